@@ -36,7 +36,7 @@ pub(super) struct Checked {
     pub(super) findings: Vec<Finding>,
 }
 
-/// Checks the whole. Paths that are tainted were spoken of already.
+/// Checks the whole configuration. Tainted paths already have a finding.
 pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>, sources: &Sources) -> Checked {
     let mut checker = Checker { tree, tainted, sources, findings: Vec::new() };
     fit_request(&mut config, &mut checker);
@@ -95,7 +95,7 @@ impl Checker<'_> {
         self.push(Finding::warning(path, None, message).help(help));
     }
 
-    /// True if a person wrote this path, in whatever layer.
+    /// True if the operator set this path, in any layer.
     pub(super) fn is_written(&self, path: &str) -> bool {
         let place = self.tree.nearest(path).filter(|(_, exact)| *exact);
         place.is_some_and(|(place, _)| self.sources.layer_of(place) > Layer::Default)
@@ -106,7 +106,7 @@ impl Checker<'_> {
         self.is_written(path) && !self.tree.is_expanded(path)
     }
 
-    /// A secret that is in the configuration itself.
+    /// Warns about a secret that is written in the configuration itself.
     pub(super) fn inline_secret(&mut self, path: &str, file_form: &str) {
         if self.is_inline(path) {
             let help = format!("put it into a file and write `{file_form}`");
@@ -130,7 +130,7 @@ impl Checker<'_> {
     }
 }
 
-/// Half of a small budget is less than the default request: then the default gives way, and only the default.
+/// Lowers the default `max_request` to half of a small budget; an explicit value is never changed.
 fn fit_request(config: &mut Config, checker: &mut Checker<'_>) {
     let half = config.memory.budget / 2;
     let Some(otlp) = &mut config.receive.otlp else { return };
@@ -205,7 +205,7 @@ fn receive(config: &Config, checker: &mut Checker<'_>) {
     credentials(checker, "receive.otlp.auth", auth);
 }
 
-/// Who may reach a listener must have been reported, unless only this machine can.
+/// A listener that is not on loopback must have an explicit `auth`.
 fn listener_auth(
     checker: &mut Checker<'_>,
     section: &str,
@@ -271,7 +271,7 @@ fn ports(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-/// A destination that is one of our own listeners sends every record round again, for ever.
+/// A destination that is one of this gateway's own listeners would loop every record forever.
 fn forwarding_loops(config: &Config, checker: &mut Checker<'_>) {
     let Some(otlp) = &config.receive.otlp else { return };
     let listeners: Vec<SocketAddr> =
@@ -328,7 +328,7 @@ fn in_the_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
     }
 }
 
-/// A gateway that takes in nothing, or has nowhere to put it, runs; but it is certainly a mistake.
+/// A gateway without input or without output runs, but is certainly a mistake.
 fn has_input_and_output(config: &Config, checker: &mut Checker<'_>) {
     let sends = config.send.all().next().is_some();
     let collects = !check_local_sources::sources(config).is_empty();

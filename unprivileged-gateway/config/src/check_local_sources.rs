@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// Longest path of a Unix socket, in bytes: `sun_path` without its end.
+/// Longest path of a Unix socket, in bytes: `sun_path` without its NUL.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 /// Shortest and longest `profiles.cpu.window`.
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 const WINDOW_MAX: Duration = Duration::from_secs(300);
-/// Shortest `profiles.pull.interval`: a profile of processor time is measured for a second less.
+/// Shortest `profiles.pull.interval`: a CPU profile is measured for a second less.
 const PULL_MIN: Duration = Duration::from_secs(2);
 /// Longest name of a unit, in bytes: systemd's own limit.
 const UNIT_BYTES_MAX: usize = 255;
@@ -59,7 +59,7 @@ pub(super) fn collect(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-/// Every section that brings something in beside `receive`, and what it brings.
+/// Every source section other than `receive`, and its signal.
 pub(super) fn sources(config: &Config) -> Vec<(&'static str, Signal)> {
     let logs = config.logs.as_ref();
     let scrape = config.scrape.as_ref();
@@ -79,7 +79,7 @@ pub(super) fn sources(config: &Config) -> Vec<(&'static str, Signal)> {
     all.into_iter().filter(|(.., on)| *on).map(|(path, signal, _)| (path, signal)).collect()
 }
 
-/// What only the probe can give needs one.
+/// Sources that only the probe can read require `probe`.
 fn probe(config: &Config, checker: &mut Checker<'_>) {
     if let Some(probe) = &config.probe {
         let length = probe.socket.as_os_str().as_bytes().len();
@@ -133,7 +133,7 @@ fn log_rules(logs: &Logs, checker: &mut Checker<'_>) {
     }
     let units = logs.journal.iter().flat_map(|journal| &journal.units);
     for (at, unit) in units.enumerate() {
-        // journalctl takes the name as an argument: what begins with a dash would be an option.
+        // journalctl takes the name as an argument: a leading dash would make it an option.
         let fine = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-*?[]".contains(c);
         if unit.is_empty() || unit.len() > UNIT_BYTES_MAX || unit.starts_with('-') || !unit.chars().all(fine) {
             let path = format!("logs.journal.units.{at}");
@@ -146,9 +146,9 @@ fn log_rules(logs: &Logs, checker: &mut Checker<'_>) {
     }
 }
 
-/// What is collected and taken by no destination is read for nothing.
+/// Reports a source whose signal no destination takes.
 fn taken(config: &Config, checker: &mut Checker<'_>, path: &str, signal: Signal) {
-    // What is scraped are series, and OTLP backends take no series.
+    // Scrapes produce series, which OTLP backends do not take.
     let otlp = signal != Signal::Metrics && config.send.otlp.values().any(|to| to.signals.contains(&signal));
     let takers = match signal {
         _ if config.send.edge.values().any(|to| to.signals.contains(&signal)) => true,

@@ -22,7 +22,7 @@ pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
             let message = format!("`{path}.targets` is empty: nothing is scraped");
             checker.warning(&join(&path, "targets"), message, "name a target, such as 127.0.0.1:9100");
         }
-        // A rule may make a parameter of a target, for an exporter at another address.
+        // A rule may turn the target into a parameter for an exporter at another address.
         let is_rewritten = job.requested.relabel.iter().any(|rule| rule.rule().target_label == "__address__");
         for (at, target) in
             job.targets.iter().enumerate().filter(|(_, target)| !is_rewritten || target.starts_with("dns+"))
@@ -52,7 +52,7 @@ pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
     }
 }
 
-/// `HOST:PORT`, or a name for several.
+/// `HOST:PORT`, or a DNS name that resolves to several targets.
 pub(super) fn address(checker: &mut Checker<'_>, path: &str, target: &str) {
     if let Some(name) = target.strip_prefix("dnssrv+") {
         if name.is_empty() || name.contains([':', '/']) {
@@ -62,12 +62,12 @@ pub(super) fn address(checker: &mut Checker<'_>, path: &str, target: &str) {
         return;
     }
     let host_and_port = target.strip_prefix("dns+").unwrap_or(target);
-    let odd = |c: char| c.is_whitespace() || "/@?#".contains(c);
+    let is_invalid = |c: char| c.is_whitespace() || "/@?#".contains(c);
     let port =
         host_and_port.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>().is_ok_and(|port| port > 0)));
     let help = "write HOST:PORT; `scheme`, `path` and `params` are keys of the job";
     match port {
-        _ if host_and_port.contains(odd) => checker.error(path, format!("`{path}` is not HOST:PORT"), help),
+        _ if host_and_port.contains(is_invalid) => checker.error(path, format!("`{path}` is not HOST:PORT"), help),
         // The port is that of the scheme.
         None if host_and_port == target && target.contains(|c: char| !c.is_ascii_digit()) => {}
         Some((host, true)) if !host.is_empty() => {}
@@ -81,7 +81,7 @@ fn requested(checker: &mut Checker<'_>, path: &str, name: &str, requested: &Scra
         checker.error(path, format!("`{name}` cannot be the name of a job"), help);
     }
     checker.within(&join(path, "interval"), requested.interval, INTERVAL_MIN, INTERVAL_MAX);
-    // The usual timeout gives way to a short interval automatically.
+    // The default timeout is lowered to a short interval automatically.
     if checker.is_written(&join(path, "timeout")) {
         checker.within(&join(path, "timeout"), requested.timeout, TIMEOUT_MIN, requested.interval.max(TIMEOUT_MIN));
     }

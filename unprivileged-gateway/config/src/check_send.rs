@@ -19,7 +19,7 @@ const TENANT_BYTES_MAX: usize = 150;
 /// Shortest and longest `timeout`.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// Smallest `at_most`: places in the log are known at about every MiB.
+/// Smallest `at_most`: WAL positions are known only about every MiB.
 const AT_MOST_MIN: u64 = 4 << 20;
 /// Headers that a destination writes itself.
 const OWN_HEADERS: [&str; 8] =
@@ -63,7 +63,7 @@ pub(super) fn send(send: &Send, checker: &mut Checker<'_>) {
     renames(checker, "send.edge", send.edge.iter().map(|(name, to)| (name, &to.common)));
 }
 
-/// `at_most` of each destination, beside what the log can hold.
+/// Checks `at_most` of each destination against `storage.max`.
 pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
     for (kind, name, common) in config.send.all() {
         let Some(at_most) = common.at_most else { continue };
@@ -332,7 +332,7 @@ fn endpoint(checker: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
     }
 }
 
-/// `http://` is its own consent and `https://` its own demand; a `tls` that specifies the opposite is a mistake in one of the two.
+/// The scheme `http://` or `https://` decides on TLS; a `tls` that contradicts it is a mistake in one of the two.
 fn tls_agrees(checker: &mut Checker<'_>, path: &str, key: &str, https: bool, tls: Option<&DestinationTls>) {
     let message = match (https, tls) {
         (true, Some(DestinationTls::Off)) => format!("`{path}.{key}` is https, but `{path}.tls` is off"),
@@ -366,7 +366,7 @@ pub(super) fn url(checker: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri
         match uri.filter(|uri| uri.host().is_some()) {
             Some(uri) if port_is_fine => return Some(uri),
             Some(_) => checker.error(at, wrong("has a port that is none"), "a port is a number from 1 to 65535"),
-            None => checker.error(at, wrong("cannot be read as a URL"), "check for blanks and odd characters"),
+            None => checker.error(at, wrong("cannot be read as a URL"), "check for blanks and invalid characters"),
         }
     }
     None

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-/// Where members talk to each other, UDP and TCP.
+/// Default gossip port, UDP and TCP.
 pub const CLUSTER_PORT: u16 = 7946;
-/// Where a member takes what another one leaves behind, UDP.
+/// Default UDP port for the hand-over from a leaving member.
 pub const HAND_OVER_PORT: u16 = 7947;
 /// Longest `cluster.name`: it goes into every packet. Unit: bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -76,7 +76,7 @@ impl Default for Cluster {
     }
 }
 
-/// `cluster.advertise`, understood.
+/// `cluster.advertise`, parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advertise {
     Auto,
@@ -84,27 +84,27 @@ pub enum Advertise {
     At(IpAddr, Option<u16>),
 }
 
-/// One line of `cluster.join`, understood.
+/// One entry of `cluster.join`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seed {
     pub kind: SeedKind,
     /// A name or an address, never empty.
     pub host: String,
-    /// None: that of the answer, else the one this member listens on.
+    /// None: the port of the DNS response, else the one this member listens on.
     pub port: Option<u16>,
 }
 
-/// What DNS is requested.
+/// Which DNS records are queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeedKind {
-    /// Addresses; services if there are none.
+    /// Addresses; SRV records if there are none.
     Either,
     Addresses,
     Services,
 }
 
 impl Cluster {
-    /// Errors: what it should be.
+    /// Errors: the expected form.
     pub fn advertised(&self) -> Result<Advertise, &'static str> {
         let help = "write `auto`, an address such as 10.0.0.5, or one with its port";
         if self.advertise == "auto" {
@@ -121,7 +121,7 @@ impl Cluster {
 }
 
 impl Seed {
-    /// Errors: what it should be.
+    /// Errors: the expected form.
     pub fn parse(text: &str) -> Result<Seed, &'static str> {
         let help = "write host:port, an address, dns+NAME or dnssrv+NAME";
         let (kind, rest) = match text.split_once('+') {
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_name_a_peer_is_understood() {
+    fn every_form_of_a_seed_is_parsed() {
         let seed = |text| Seed::parse(text).map(|seed| (seed.kind, seed.host, seed.port));
         let named = |kind, host: &str, port| Ok((kind, host.to_owned(), port));
         use SeedKind::{Addresses, Either, Services};

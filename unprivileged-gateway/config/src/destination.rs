@@ -1,6 +1,6 @@
 //! Settings of destinations: one struct for each kind of backend, and the settings that they share.
 //!
-//! The kind is the key in the file, the name the key below it; together they are the destination's identity in the log.
+//! The kind is the key in the file, the name the key below it; together they are the destination's identity in the WAL.
 
 use crate::secret::{self, Secret, SecretError, SecretSource, SourceForm};
 use crate::server::Basic;

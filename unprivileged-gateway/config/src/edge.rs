@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// Where other gateways are expected.
+/// Default port of `receive.edge`.
 pub const EDGE_PORT: u16 = 4319;
-/// A connection must outlive its handshake by far, and end while a revoked certificate still matters.
+/// A connection must last much longer than its handshake, yet end soon enough for a revocation to take effect.
 const AGE_MIN: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -51,7 +51,7 @@ fn a_thousand() -> u32 {
     1_000
 }
 
-/// Another gateway that takes what this one holds, as it is in the log.
+/// Another gateway that receives this one's frames unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "EdgeForm", into = "EdgeForm")]
 pub struct EdgeDestination {
@@ -59,7 +59,7 @@ pub struct EdgeDestination {
     pub signals: Vec<Signal>,
     pub congestion: Congestion,
     pub tls: ClientTls,
-    /// Its place in the log; nothing in it that belongs to HTTP is ever set.
+    /// The WAL settings; the HTTP fields are never set.
     pub common: Common,
 }
 

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 pub trait Environment {
     fn variable(&self, name: &str) -> Option<String>;
     fn host_name(&self) -> Option<String>;
-    /// Bytes this process may use before the kernel ends it; None: no limit is set.
+    /// Bytes this process may use before the kernel kills it; None: no limit is set.
     fn memory_limit(&self) -> Option<u64>;
-    /// Is there anything under this path?
+    /// Whether the path exists.
     fn exists(&self, path: &Path) -> bool;
 }
 
@@ -65,8 +65,8 @@ impl Environment for FakeEnvironment {
 /// Version 1 writes "no limit" with a number near 2^63; nothing real is above this.
 const UNLIMITED_FROM: u64 = 1 << 60;
 
-/// The smallest limit on the way from our own group to the root, in version 2 (`0::/path`) or 1 (`N:memory:/path`). Inside a
-/// container the path of the host may not exist; then the mounted root is our group.
+/// The smallest limit from this process's cgroup up to the root, in version 2 (`0::/path`) or 1 (`N:memory:/path`). Inside a container the host's
+/// path may not exist; then the mounted root is this cgroup.
 fn cgroup_limit(membership: &str, mount: &Path) -> Option<u64> {
     let line_of = |line: &str| {
         let mut parts = line.splitn(3, ':').skip(1);
@@ -93,7 +93,7 @@ mod tests {
     use std::fs::{create_dir_all, write};
 
     #[test]
-    fn the_smallest_limit_on_the_way_up_counts() -> std::io::Result<()> {
+    fn smallest_limit_of_all_ancestor_cgroups_applies() -> std::io::Result<()> {
         let mount = tempfile::tempdir()?;
         create_dir_all(mount.path().join("a/b"))?;
         write(mount.path().join("a/memory.max"), "268435456\n")?;
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_version_is_read_too_and_its_no_limit_is_none() -> std::io::Result<()> {
+    fn cgroup_v1_is_read_and_its_unlimited_value_is_none() -> std::io::Result<()> {
         let mount = tempfile::tempdir()?;
         create_dir_all(mount.path().join("memory"))?;
         let membership = "5:cpu,cpuacct:/x\n4:memory:/docker/abc\n0::/\n";

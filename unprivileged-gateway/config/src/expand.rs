@@ -67,7 +67,7 @@ fn substitute(text: &str, lookup: Lookup<'_>) -> Result<Option<(String, bool)>, 
     Ok(Some((out, used)))
 }
 
-/// What is between the braces: a name, and what comes after it.
+/// Splits the text between the braces into the name and the rest.
 fn split_reference(inner: &str) -> Option<(&str, &str)> {
     let end = inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inner.len());
     let (name, operator) = inner.split_at(end);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_expanded_gives_the_reason() {
+    fn failed_expansion_gives_the_reason() {
         assert_eq!(run("${B}"), Err("the variable `B` is not set".to_owned()));
         assert_eq!(
             run("${B:?ask the cluster team}"),

@@ -18,17 +18,17 @@ pub enum Severity {
     Warning,
 }
 
-/// One thing that is wrong or odd.
+/// One error or warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub severity: Severity,
     /// The configuration path it is about, such as `send.loki.logs.url`; empty for a whole file.
     pub path: String,
-    /// None when a default or the whole is to blame.
+    /// None if it concerns a default or the whole configuration.
     pub place: Option<Place>,
     /// The sentence after `error: `.
     pub message: String,
-    /// Is beside the caret: `did you mean ...`.
+    /// Shown next to the caret: `did you mean ...`.
     pub hint: Option<String>,
     /// What to do.
     pub help: Option<String>,
@@ -63,7 +63,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Sorted by source, line and column; what has no place comes last.
+    /// Sorted by source, line and column; findings without a place come last.
     pub fn new(mut all: Vec<Finding>, sources: Sources) -> Findings {
         all.iter_mut().for_each(|finding| finding.path = safe_key(&finding.path));
         all.sort_by_key(|finding| (finding.place.is_none(), finding.place, finding.severity, finding.path.clone()));
@@ -97,13 +97,13 @@ impl Findings {
         }
     }
 
-    /// The text for a terminal, one block a finding; ends with a line end unless it is empty.
+    /// The text for a terminal, one block per finding; ends with a newline unless it is empty.
     pub fn render(&self) -> String {
         let mut out = String::new();
         for finding in &self.all {
             self.render_one(finding, &mut out);
         }
-        // A name or value may hold anything; a terminal must not obey it.
+        // A name or value may contain control characters, which must not reach the terminal.
         out.chars().map(|c| if c.is_control() && c != '\n' { '\u{fffd}' } else { c }).collect()
     }
 
@@ -193,8 +193,8 @@ fn window(line: String, start: usize, end: usize) -> (String, usize, usize) {
     let cut: String = line.chars().skip(first).take(EXCERPT_WIDTH_MAX).collect();
     let lead = if first > 0 { "..." } else { "" };
     let tail = if first + EXCERPT_WIDTH_MAX < length { "..." } else { "" };
-    let room = EXCERPT_WIDTH_MAX - (start - first).min(EXCERPT_WIDTH_MAX - 1);
-    (format!("{lead}{cut}{tail}"), start - first + lead.len(), (end - start).min(room))
+    let space = EXCERPT_WIDTH_MAX - (start - first).min(EXCERPT_WIDTH_MAX - 1);
+    (format!("{lead}{cut}{tail}"), start - first + lead.len(), (end - start).min(space))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::secret::read_file;
 use crate::{Auth, Basic, Config, OAuth2, Secret, SecretSource, TargetAuth};
 
 impl Config {
-    /// As of now; a file that cannot be read has nothing to hide.
+    /// The current values; unreadable files are skipped.
     pub fn secrets(&self) -> Vec<Secret> {
         let mut held = SecretCollector::default();
         for (_, _, common) in self.send.all() {
@@ -55,7 +55,7 @@ impl SecretCollector {
     fn basic(&mut self, basic: Option<&Basic>) {
         if let Some(basic) = basic {
             self.source(&basic.password);
-            // As it goes over the wire.
+            // The encoded form, as it is sent.
             self.0.extend(basic.header().map(|header| Secret::new(header.expose().trim_start_matches("Basic "))));
         }
     }

@@ -36,7 +36,7 @@ impl Default for Kubernetes {
     }
 }
 
-/// `kubernetes.api`, understood.
+/// `kubernetes.api`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Api {
     Auto,
@@ -46,7 +46,7 @@ pub enum Api {
 }
 
 impl Kubernetes {
-    /// Errors: what it should be.
+    /// Errors: the expected form.
     pub fn api(&self) -> Result<Api, &'static str> {
         let url = match self.api.as_str() {
             "auto" => return Ok(Api::Auto),

@@ -1,4 +1,4 @@
-//! The configuration: text in, one immutable value out, or every mistake together.
+//! Loads the configuration into one immutable value, or reports all of its mistakes together.
 //!
 //! Defaults, files, environment and flags are merged in this order, validated against the schema of the types, and checked. [`Config`] is what the
 //! rest of the program sees: plain values that compare equal slice by slice, so that a reload can see what changed. [`Finding`] is a mistake with its
@@ -134,7 +134,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Destinations whose `tls: off` was the consent to send in the clear; the start names them.
+    /// Destinations that send in clear text because of `tls: off`; they are logged at startup.
     pub fn sent_in_the_clear(&self) -> Vec<String> {
         let off = |to: &&OtlpDestination| to.common.tls == Some(DestinationTls::Off) && !to.endpoint.contains("://");
         let named = self.send.otlp.iter().filter(|(_, to)| off(to));
@@ -243,7 +243,7 @@ pub struct Http {
     pub auth: Auth,
 }
 
-/// Ports users know: the page, OTLP over gRPC, OTLP over HTTP.
+/// The well-known ports: web UI, OTLP over gRPC, OTLP over HTTP.
 pub const HTTP_PORT: u16 = 12345;
 pub const OTLP_GRPC_PORT: u16 = 4317;
 pub const OTLP_HTTP_PORT: u16 = 4318;

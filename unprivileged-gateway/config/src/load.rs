@@ -16,8 +16,7 @@ use std::path::{Path, PathBuf};
 /// Largest configuration file, in bytes.
 pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// What runs when no file is named: both OTLP listeners on loopback, this machine's own numbers, the last minutes in memory; nothing
-/// leaves the machine.
+/// The configuration when no file is named: both OTLP listeners on loopback, own and host metrics, the local view; nothing leaves the machine.
 const BUILT_IN: &str = "receive: { otlp: {} }\nscrape: { self: {}, host: {} }\nlocal_view: {}\n";
 /// Added where a probe is to be expected: its socket is named or already there.
 const BUILT_IN_PROBE: &str = "probe: {}\nlogs: { pods: {} }\nprofiles: { cpu: {} }\n";
@@ -43,7 +42,7 @@ pub struct Request {
 #[derive(Clone, Debug)]
 pub struct Override {
     pub layer: Layer,
-    /// As the person knows it: `--http`, `BULKHEAD_HTTP`.
+    /// As the operator wrote it: `--http`, `BULKHEAD_HTTP`.
     pub name: String,
     pub value: OverrideValue,
 }
@@ -184,7 +183,7 @@ impl Loading<'_> {
         self.finish(node, source)
     }
 
-    /// Secrets are hidden before anything else can speak of this tree.
+    /// Marks the secrets before any finding can quote this tree.
     fn finish(&mut self, node: Option<Node>, source: usize) -> Option<Node> {
         let Some(mut node) = node else {
             self.partial = true;
@@ -218,7 +217,7 @@ impl Loading<'_> {
                     self.findings.push(finding.help("for example: --set storage.max=16GiB"));
                     return None;
                 };
-                // Blanks in place of the path keep the value's column as the person typed it.
+                // Blanks in place of the path keep the value's column as it was typed.
                 let padded = format!("{}{value}", " ".repeat(path.chars().count() + 1));
                 let keys = Place { end_column: path.chars().count(), ..whole };
                 let node =
@@ -228,7 +227,7 @@ impl Loading<'_> {
         }
     }
 
-    /// What depends on the machine, or on what else is there. Each becomes a value of the lowest layer.
+    /// Fills in defaults that depend on the machine or on other settings. Each becomes a value of the lowest layer.
     fn fill_defaults(&mut self, tree: &mut Node) {
         let listeners = tree.entry("receive").and_then(|receive| receive.node.entry("otlp")).map(|otlp| &otlp.node);
         if let Some(otlp) = listeners.filter(|node| matches!(node.value, Value::Map(_))) {
@@ -285,7 +284,7 @@ impl Loading<'_> {
         let config: Config = match serde_json::from_value(walked.json) {
             Ok(config) => config,
             Err(error) => {
-                // Shape and type disagree: our own mistake, reported as one rather than as a panic.
+                // Schema and type disagree: a bug, reported as a finding rather than as a panic.
                 let finding = Finding::error("", None, format!("the configuration could not be read: {error}"));
                 self.findings.push(finding.help("please report this with the file"));
                 return Err(Findings::new(self.findings, self.sources));
@@ -305,7 +304,7 @@ fn well_formed(path: &str) -> bool {
     !path.is_empty() && path.split('.').all(|key| !key.is_empty() && !key.contains(char::is_whitespace))
 }
 
-/// The value below the keys of a path.
+/// Nests the value under the keys of a path.
 fn nest(path: &str, node: Node, place: Place) -> Node {
     let wrap = |node: Node, key: &str| {
         let entry = Entry { key: key.to_owned(), key_place: place, node };

@@ -10,13 +10,13 @@ use crate::secret::MASK;
 const SECRET_WORDS: [&str; 8] =
     ["password", "passwd", "pasword", "secret", "token", "bearer", "authorization", "api-key"];
 
-/// Longest run in the place of a key that is taken for one, in characters.
+/// Longest text in key position that is treated as a key, in characters.
 const KEY_CHARS_MAX: usize = 40;
 
-/// Longest path that is repeated, in characters.
+/// Longest path that a message quotes, in characters.
 const PATH_CHARS_MAX: usize = 200;
 
-/// A stretch of a line in characters, the end exclusive.
+/// A range of a line in characters, the end exclusive.
 pub(super) type Cut = (usize, usize);
 
 /// True for a key whose value should not be shown even though the key is not known. File forms hold a path, which is fine.
@@ -25,20 +25,20 @@ pub fn secret_like(key: &str) -> bool {
     !key.ends_with("-file") && SECRET_WORDS.iter().any(|word| key.contains(word))
 }
 
-/// A key as it may be shown. One that is no word holds what was meant to be its value: `bearer x`, `password:x`.
+/// A key as it may be shown. A malformed key may contain its intended value: `bearer x`, `password:x`.
 pub(super) fn safe_key(key: &str) -> String {
     let word = word_of(key);
     if word.len() == key.len() { key.to_owned() } else { format!("{word}...") }
 }
 
-/// The part of a key, or of a path, that is a word.
+/// The leading word of a key or path.
 pub(super) fn word_of(key: &str) -> &str {
     let end = key.find(|c: char| !c.is_alphanumeric() && !"_-./".contains(c)).unwrap_or(key.len());
     let end = key.char_indices().nth(PATH_CHARS_MAX).map_or(end, |(at, _)| end.min(at));
     &key[..end]
 }
 
-/// Where a comment on this line seems to hold a secret; comments are no part of a tree.
+/// Where a comment on this line seems to hold a secret; comments are not in the tree.
 pub(super) fn comment_cut(line: &[char]) -> Option<Cut> {
     let at = line.windows(2).position(|pair| pair == [' ', '#'])? + 1;
     let comment: String = line[at..].iter().collect();
@@ -46,7 +46,7 @@ pub(super) fn comment_cut(line: &[char]) -> Option<Cut> {
     SECRET_WORDS.iter().any(|word| lower.contains(word)).then_some((at, line.len()))
 }
 
-/// What to cover of a line of a text that never became a tree. `path`: the line begins with `a.b.c=`.
+/// The ranges to mask in a line of a text that could not be parsed. `path`: the line begins with `a.b.c=`.
 pub(super) fn doubtful_cuts(line: &[char], path: bool) -> Vec<Cut> {
     let mut reader = Reader { cuts: Vec::new(), key: None, at_key: true };
     let mut at = 0;
@@ -97,7 +97,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// One run without structure: a key, a value, or who knows.
+    /// Handles one run of text without structure: a key, a value, or neither.
     fn run(&mut self, line: &[char], from: usize, to: usize) {
         let text: String = line[from..to].iter().collect();
         let text = text.trim().trim_start_matches("- ");
@@ -112,7 +112,7 @@ impl Reader {
             self.at_key = false;
             return;
         }
-        // A separator is before a value's run; it belongs to no text.
+        // A separator before the value is not part of it.
         let from = from + line[from..to].iter().take_while(|c| matches!(c, ':' | ' ')).count();
         let shown = self.key.as_deref().is_some_and(schema::is_harmless_key) && !is_key && !text.contains('@');
         if !shown {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_text_that_is_not_understood_only_the_harmless_is_shown() {
+    fn unparsed_text_shows_only_keys_and_harmless_values() {
         for (line, expected) in [
             ("    grpc: 127.0.0.1:4317", "    grpc: 127.0.0.1:4317"),
             ("  x: { endpoint: \"a:1\", tls: off", "  x: { endpoint: \"a:1\", tls: off"),

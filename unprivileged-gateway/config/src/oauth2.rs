@@ -1,4 +1,4 @@
-//! `oauth2`: a token that is fetched, shown and fetched again before it ends (RFC 6749, section 4.4).
+//! `oauth2`: a token that is fetched, sent with requests, and renewed before it expires (RFC 6749, section 4.4).
 
 use crate::secret::{Secret, SecretSource};
 use crate::server::{one_of, split};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Client credentials, and where they are changed for a token.
+/// Client credentials, and where they are exchanged for a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuth2 {
     pub client_id: String,

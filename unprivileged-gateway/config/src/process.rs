@@ -15,15 +15,15 @@ use std::sync::Arc;
 
 /// Longest name of a stage, in characters.
 const NAME_CHARS_MAX: usize = 64;
-/// What is in the place of a secret if nothing else is requested.
+/// The default replacement of `redact`.
 const STARS: &str = "***";
 /// The value of `with` that requests a hash.
 const HASH: &str = "hash";
-/// Keys of `redact` that are no fields.
+/// Keys of `redact` that are not fields.
 const WITH: &str = "with";
 const KEY_FILE: &str = "key_file";
 const ACTIONS: [&str; 7] = ["drop", "redact", "set", "delete", "rename", "relabel", "sample"];
-/// What users call the text and the level of a line.
+/// Other common names for the text and the level of a line.
 const OTHER_NAMES: [(&str, &str); 6] = [
     ("body", "line"),
     ("message", "line"),
@@ -125,7 +125,7 @@ impl Stage {
         self.redact.as_ref().and_then(|redact| redact.get(WITH)).is_some_and(|with| with == HASH)
     }
 
-    /// As the codecs take it; `hasher` is used by `with: hash`. None: it has no action.
+    /// The stage in the form of `model::process`; `hasher` is used by `with: hash`. None: it has no action.
     pub fn compiled(&self, hasher: Hasher) -> Option<model::process::Stage> {
         let action = if let Some(tests) = &self.drop {
             Action::Drop(pairs(tests))
@@ -168,7 +168,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         let path = format!("process.{at}");
         let name = &stage.name;
         if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.contains(char::is_control) {
-            let message = format!("`{path}.name` has no characters, more than {NAME_CHARS_MAX}, or odd ones");
+            let message = format!("`{path}.name` has no characters, more than {NAME_CHARS_MAX}, or invalid ones");
             checker.error(&format!("{path}.name"), message, "write a short word, such as no-health");
         }
         if !names.insert(name) {
@@ -180,7 +180,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
             );
         }
         match stage.actions()[..] {
-            // Of a mistyped action enough has been reported.
+            // A mistyped action already has a finding.
             [] if ACTIONS.iter().any(|key| checker.is_tainted(&format!("{path}.{key}"))) => {}
             [] => {
                 let message = format!("stage `{name}` does nothing");
@@ -205,7 +205,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-/// An attribute that is probably none.
+/// Warns about an attribute name that probably means `line` or `level`.
 fn unlikely(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     if stage.signal != Records::Logs {
         return;

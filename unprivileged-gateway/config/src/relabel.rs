@@ -70,7 +70,7 @@ impl Default for Relabel {
 }
 
 impl Relabel {
-    /// The rule as the engine takes it.
+    /// The rule in the form of `model::relabel`.
     pub fn rule(&self) -> Rule {
         Rule {
             source_labels: self.source_labels.clone(),
@@ -96,7 +96,7 @@ impl Relabel {
     }
 }
 
-/// Reads a list of rules that is in a file of its own, or everything that is wrong with it. `name`: the file's, for findings.
+/// Reads a file that holds a list of rules, or returns all its mistakes. `name`: the file's, for findings.
 pub fn read_rules(name: &str, text: &str) -> Result<(Vec<Rule>, Rules), Findings> {
     let mut sources = Sources::default();
     let source = sources.add(Source::new(Layer::File, name, text));

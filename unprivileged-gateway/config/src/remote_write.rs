@@ -1,4 +1,4 @@
-//! `send.remote_write`: receivers of Prometheus remote write, and how they are spoken to.
+//! Settings of `send.remote_write`: receivers of Prometheus remote write.
 
 use crate::unit::{self, DurationText};
 use crate::{Common, Relabel};

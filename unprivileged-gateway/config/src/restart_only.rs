@@ -31,7 +31,7 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
     hold("cluster", old.cluster == new.cluster);
     hold("local_view", old.local_view == new.local_view);
     if let (true, Some(listeners)) = (budget, &mut new.receive.otlp) {
-        // A request larger than half the budget could starve for ever.
+        // A request larger than half the budget could starve forever.
         listeners.max_request = listeners.max_request.min(old.memory.budget / 2);
     }
     let Config { node, storage, memory, probe, kubernetes, cluster, local_view, .. } = old.clone();
@@ -45,7 +45,7 @@ mod tests {
     use crate::{Auth, Loki, Otlp};
 
     #[test]
-    fn walls_stay_and_are_named_and_everything_else_is_new() {
+    fn restart_only_settings_are_kept_and_listed_and_others_are_applied() {
         let old = Config::default();
         let mut requested = old.clone();
         requested.storage.max *= 2;
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_wait_for_the_listener_they_belong_to_and_requests_for_their_budget() {
+    fn credentials_are_kept_with_their_listener_and_max_request_with_the_budget() {
         let old = Config::default();
         let mut requested = old.clone();
         (requested.http.listen, requested.http.auth) = ("0.0.0.0:1".parse().unwrap(), Auth::Open);

@@ -1,7 +1,7 @@
 //! The shapes that a configuration is validated against, derived from the JSON schema of its types.
 //!
-//! So the types, the published schema, the checks and the suggestions cannot disagree. Limitation: only the part of JSON schema that
-//! our own types produce is understood; a test fails when a new type leaves it.
+//! So the types, the published schema, the checks and the suggestions cannot disagree. Limitation: only the subset of JSON schema that our own types
+//! produce is supported; a test fails when a new type needs more.
 
 use crate::Config;
 use schemars::JsonSchema;
@@ -46,7 +46,7 @@ pub(super) struct Field {
     pub(super) required: bool,
 }
 
-/// What a text must be; the words are the schema's `format`.
+/// The required form of a text, from the schema's `format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// Not empty.
@@ -64,7 +64,7 @@ pub(super) enum Form {
 }
 
 impl Schema {
-    /// True if whatever is here, right or wrong, may be a secret: credentials and maps of them, not whole destinations.
+    /// True if any value here, valid or not, may be a secret: credentials and maps of them, not whole destinations.
     pub(super) fn is_credential(&self) -> bool {
         match self {
             Schema::Text(form) => *form == Form::Secret,
@@ -131,7 +131,7 @@ pub(super) fn of<T: JsonSchema>() -> Schema {
     shape_of(&schema.to_value()).unwrap_or(Schema::Struct { fields: BTreeMap::new(), one_of: Vec::new() })
 }
 
-/// None: a part of JSON schema that is not understood; `the_types_stay_within_the_shapes` keeps that from shipping.
+/// None: an unsupported part of JSON schema; `the_types_stay_within_the_shapes` keeps that from shipping.
 fn shape_of(schema: &Json) -> Option<Schema> {
     if let Some(options) = schema.get("anyOf").and_then(Json::as_array) {
         return either_of(options);
@@ -158,7 +158,7 @@ fn shape_of(schema: &Json) -> Option<Schema> {
     }
 }
 
-/// The type, whether or not null is allowed beside it.
+/// The type, whether or not it is nullable.
 fn type_of(schema: &Json) -> Option<&str> {
     match schema.get("type")? {
         Json::String(name) => Some(name),
@@ -183,7 +183,7 @@ fn struct_of(schema: &Json, properties: &Map<String, Json>) -> Option<Schema> {
     for (key, value) in properties {
         fields.insert(key.clone(), Field { shape: shape_of(value)?, required: is_required(key) });
     }
-    // Credentials that exclude each other; a destination (it has a timeout) may do without.
+    // Mutually exclusive credentials; a destination (recognised by its timeout) may have none.
     let groups = [
         (true, &["password_file", "password"][..]),
         (true, &["client_secret_file", "client_secret"][..]),
@@ -237,7 +237,7 @@ pub(super) fn paths() -> Vec<String> {
     out
 }
 
-/// True for a key whose value is, wherever the key is known, one scalar that is no secret.
+/// True for a key whose value is a non-secret scalar wherever the key is known.
 pub(super) fn is_harmless_key(key: &str) -> bool {
     static HARMLESS: LazyLock<BTreeMap<String, bool>> = LazyLock::new(|| {
         fn collect(shape: &Schema, out: &mut BTreeMap<String, bool>) {
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_has_a_file_form_beside_it() {
+    fn every_secret_has_a_file_form() {
         let known = paths();
         for path in known.iter().filter(|path| path.ends_with(".password") || path.ends_with(".bearer")) {
             assert!(known.contains(&format!("{path}_file")), "{path} has no file form");

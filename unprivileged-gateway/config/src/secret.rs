@@ -77,7 +77,7 @@ pub enum SecretSource {
 }
 
 impl SecretSource {
-    /// The secret as of now. Reads the file form again each time; white space around it is not part of the secret.
+    /// The current value. A file is read again each time; surrounding white space is not part of the secret.
     pub fn read(&self) -> Result<Secret, SecretError> {
         match self {
             SecretSource::Inline(secret) => Ok(secret.clone()),
@@ -153,7 +153,7 @@ pub(super) fn read_line(path: &Path) -> Result<Secret, SecretError> {
 }
 
 impl Secret {
-    /// The key of a cluster. Only one line end is left out: members of every release must find the same bytes in one file.
+    /// The key of a cluster. Only one trailing newline is removed: members of every release must read the same bytes from one file.
     pub fn read_key(path: &Path) -> Result<Secret, SecretError> {
         let bytes = text_file::read_bytes(path, SECRET_FILE_BYTES_MAX).map_err(|e| failed(path, e))?;
         let text = String::from_utf8(bytes).map_err(|_| failed(path, ErrorKind::InvalidData.into()))?;
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_shows_only_that_it_is_one() {
+    fn secret_is_shown_as_a_mask() {
         let secret = Secret::new("hunter2");
         assert_eq!(format!("{secret} {secret:?}"), "(secret) (secret)");
         assert_eq!(serde_json::to_string(&secret).ok().as_deref(), Some("\"(secret)\""));

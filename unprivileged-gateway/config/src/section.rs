@@ -11,7 +11,7 @@ use crate::yaml_tree::parse;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
-/// The section that is at the first of these paths that is there; its default if none is. `name`: the file's, for findings.
+/// The section at the first of these paths that exists, else its default. `name`: the file's, for findings.
 pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
     name: &str,
     text: &str,

@@ -28,12 +28,12 @@ pub struct ServerTls {
 /// Who may use a listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Auth {
-    /// Nothing was reported: fine on loopback (the page then requests the printed token), refused off loopback.
+    /// No `auth`: allowed on loopback (the web UI then requires the printed token), refused elsewhere.
     #[default]
     Unset,
     /// `auth: none`: any client that reaches the port, set explicitly.
     Open,
-    /// `auth: mtls`: any client that shows a certificate signed by `tls.client_ca_file`.
+    /// `auth: mtls`: any client that presents a certificate signed by `tls.client_ca_file`.
     Mtls,
     /// `Authorization: Bearer ...` must equal this.
     Bearer(SecretSource),

@@ -31,7 +31,7 @@ impl Layer {
 #[derive(Clone, Debug)]
 pub struct Source {
     pub layer: Layer,
-    /// File name as the person gave it, `BULKHEAD_HTTP`, or `--http`.
+    /// File name as the operator gave it, `BULKHEAD_HTTP`, or `--http`.
     pub name: String,
     /// Its lines, without line ends.
     pub lines: Vec<String>,
@@ -43,7 +43,7 @@ impl Source {
     }
 }
 
-/// A stretch of one source. Lines count from 1, columns from 0 and in characters; the end is exclusive.
+/// A range of one source. Lines count from 1, columns from 0 and in characters; the end is exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// Index into [`Sources`].
@@ -54,12 +54,12 @@ pub struct Place {
     pub end_column: usize,
 }
 
-/// All texts of one load, in the order in which they were read, and which stretches of them are secret.
+/// All texts of one load, in the order in which they were read, and which ranges of them are secret.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     all: Vec<Source>,
     secrets: Vec<Place>,
-    /// Sources that became a tree, so that their secrets are known by place.
+    /// Sources that were parsed, so that the places of their secrets are known.
     understood: BTreeSet<usize>,
 }
 
@@ -73,12 +73,12 @@ impl Sources {
         self.all.get(index)
     }
 
-    /// From now on this stretch is never shown in an excerpt.
+    /// From now on this range is never shown in an excerpt.
     pub fn hide(&mut self, place: Place) {
         self.secrets.push(place);
     }
 
-    /// This source became a tree, and every secret of it has been hidden.
+    /// Records that this source was parsed and all its secrets are hidden.
     pub(super) fn understand(&mut self, source: usize) {
         self.understood.insert(source);
     }

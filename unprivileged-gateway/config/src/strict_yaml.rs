@@ -10,14 +10,14 @@ use crate::yaml_tree::{Node, Value, parse};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
-/// What was read, and its position.
+/// The parsed value, and its positions.
 pub struct StrictYaml<T> {
     pub value: T,
     tree: Node,
     sources: Sources,
 }
 
-/// Adds the caller's own finding about a value.
+/// The caller's own finding about a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SemanticError {
     /// Such as `tests.0.expect`.

@@ -28,7 +28,7 @@ const OTHER_NAMES: [(&str, &str); 22] = [
     ("server", "http"),
 ];
 
-/// Characters of a word that are compared; longer ones are no typos.
+/// Characters of a word that are compared; longer words are not typos.
 const WORD_CHARS_MAX: usize = 64;
 
 /// The known word nearest to `wrong`, if any is near enough to be worth naming.
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_word_is_named_and_a_far_one_is_not() {
+    fn near_word_is_suggested_and_distant_word_is_not() {
         let known = ["url", "tenant", "timeout", "external_labels", "max_request"];
         let near = |wrong| nearest(wrong, known.into_iter());
         assert_eq!(near("ulr"), Some("url"));

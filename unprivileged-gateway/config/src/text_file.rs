@@ -5,7 +5,7 @@ use model::quantity::print_size;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-/// The text of a file without its mark. Errors: `FileTooLarge` beyond `max` bytes, `InvalidData` with the cause for what is no text.
+/// The text of a file without its byte order mark. Errors: `FileTooLarge` beyond `max` bytes, `InvalidData` with the cause if it is not text.
 pub fn read(path: &Path, max: u64) -> io::Result<String> {
     let bytes = read_bytes(path, max)?;
     let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
@@ -38,7 +38,7 @@ pub(crate) fn read_bytes(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_mark_names_the_encoding_and_other_bytes_are_refused_with_their_line() {
+    fn bom_selects_the_encoding_and_invalid_bytes_are_refused_with_their_line() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let read = |bytes: &[u8]| {
             std::fs::write(&file, bytes).and_then(|()| super::read(file.path(), 8)).map_err(|e| e.to_string())

@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// What a value must look like beyond being text; kept in the schema as `format`, checked by `shape`.
+/// Defines a required form of text; kept in the schema as `format`, checked by `validate`.
 macro_rules! text_format {
     ($(#[$doc:meta])* $name:ident, $format:literal) => {
         $(#[$doc])*

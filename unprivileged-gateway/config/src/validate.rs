@@ -13,12 +13,12 @@ use model::quantity::NotAQuantity;
 use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest value that a message repeats, in characters.
+/// Longest value that a message quotes, in characters.
 const QUOTED_MAX: usize = 60;
 
-/// What the walk brought back.
+/// The result of a validation.
 pub(super) struct Validated {
-    /// Fits the types, always.
+    /// Always fits the types.
     pub(super) json: Json,
     pub(super) invalid_paths: BTreeSet<String>,
     pub(super) findings: Vec<Finding>,
@@ -31,7 +31,7 @@ pub(super) fn walk_part(node: &Node, shape: &Schema, path: &str) -> Validated {
     Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings }
 }
 
-/// Walks the whole tree. `partial`: a text could not be read, so what is missing here may be there.
+/// Walks the whole tree. `partial`: a text could not be read, so a missing key may be in that text.
 pub(super) fn walk(node: &Node, partial: bool) -> Validated {
     let tainted = if partial { BTreeSet::from([String::new()]) } else { BTreeSet::new() };
     let mut walk = Walk { partial, invalid_paths: tainted, findings: Vec::new() };
@@ -95,7 +95,7 @@ impl Walk {
                 }
                 None => {
                     let near = nearest(&entry.key, fields.keys().map(String::as_str));
-                    // What was meant is as good as written; no more needs to be reported about it.
+                    // The key that was probably meant gets no second finding.
                     self.invalid_paths.extend(near.map(|word| join(path, word)));
                     self.findings.push(unknown_key(entry, near, fields, path));
                 }
@@ -135,7 +135,7 @@ impl Walk {
         }
     }
 
-    /// Something that fits the type, so that the rest can be checked; its path is tainted.
+    /// A value that fits the type, so that the rest can be checked; its path is tainted.
     fn placeholder(&mut self, shape: &Schema, path: &str) -> Json {
         self.invalid_paths.insert(path.to_owned());
         match shape {
@@ -174,7 +174,7 @@ fn checker(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Find
         Schema::Enum(words) if words.iter().any(|word| word == text) => Ok(Json::from(text)),
         Schema::Enum(words) => {
             let near = nearest(text, words.iter().map(String::as_str));
-            // A word that is nowhere near may be a token that was meant for `auth`.
+            // A word that resembles no known one may be a token that was meant for `auth`.
             if near.is_none() && path.ends_with("auth") {
                 return refused(wrong(format!("`{path}` must be {}, or a map with a credential", shape.describe())));
             }
@@ -322,8 +322,8 @@ fn unknown_key(entry: &Entry, near: Option<&str>, fields: &BTreeMap<String, Fiel
     finding.hint(hint).help(format!("known here: {known}"))
 }
 
-/// Marks every secret of a tree in its source, before anything is shown of it: by shape where the key is known, or clearly
-/// meant; elsewhere everything but the values of keys that never hold a secret.
+/// Marks every secret of a tree in its source, before any excerpt is shown: by shape where the key is known or clearly meant; elsewhere everything
+/// but the values of keys that never hold a secret.
 pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, path: &str, sources: &mut Sources) {
     match (&node.value, shape) {
         (Value::Map(entries), Some(Schema::Struct { fields, .. })) => {
@@ -383,7 +383,7 @@ fn hide_in_struct(entry: &Entry, fields: &BTreeMap<String, Field>, path: &str, s
     }
 }
 
-/// Of a key that is no word the rest may be a value: `bearer x`, `password:x`.
+/// The rest of a malformed key may be a value: `bearer x`, `password:x`.
 fn hide_rest_of_key(entry: &Entry, sources: &mut Sources) {
     let word = word_of(&entry.key);
     if word.len() < entry.key.len() {

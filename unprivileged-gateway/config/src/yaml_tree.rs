@@ -8,7 +8,7 @@ use crate::source::Place;
 use granit_parser::{Event, Options, Parser, ScalarStyle, Span};
 use std::collections::BTreeSet;
 
-/// Most nodes of one document, aliases counted as often as they are used; far above any real file, far below a bomb.
+/// Most nodes of one document, each use of an alias counted; far above any real file, far below a YAML bomb.
 const NODES_MAX: usize = 100_000;
 
 /// Deepest nesting; the configuration needs 6.
@@ -21,21 +21,21 @@ pub(super) struct Node {
     pub(super) value: Value,
 }
 
-/// What is there. Scalars are text; what they mean is the schema's business.
+/// The content of a node. Scalars are text; the schema decides their type.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     /// `~`, or no text at all, which is usually a mistake of indentation.
     Null,
     /// `null`, unquoted: removes its key.
     Removed,
-    /// A finding was already given; report no more.
+    /// Already has a finding; report no more.
     Unusable,
     Scalar(Scalar),
     Map(Vec<Entry>),
     List(Vec<Node>),
 }
 
-/// A text and how it came about.
+/// A text and how it was written.
 #[derive(Clone, Debug)]
 pub(super) struct Scalar {
     pub(super) text: String,
@@ -155,7 +155,7 @@ pub(super) fn parse(text: &str, source: usize, findings: &mut Vec<Finding>) -> O
     Some(Node { place: node.place, value })
 }
 
-/// Parses one value; an empty text is no value. Findings: a syntax error, a repeated key, a second document, an odd key.
+/// Parses one value; an empty text is no value. Findings: a syntax error, a repeated key, a second document, an invalid key.
 pub(super) fn parse_value(text: &str, source: usize, findings: &mut Vec<Finding>) -> Option<Node> {
     let mut options = Options::default();
     options.set_emit_comments(false);
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_knows_its_line_and_column() {
+    fn every_value_has_its_line_and_column() {
         let (node, findings) = tree("a:\n  b: { c: 1 }\n  d: [x, 'y']\n");
         assert!(findings.is_empty());
         let shown = |(place, exact): (Place, bool)| (place.line, place.column, place.end_column, exact);
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_without_end_is_refused_and_nothing_panics() {
+    fn excessive_nesting_is_refused_without_panic() {
         assert!(tree(&"[".repeat(100_000)).0.is_none());
         assert!(tree(&"a: ".repeat(10_000)).0.is_none());
         for text in [

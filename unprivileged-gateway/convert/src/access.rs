@@ -5,7 +5,7 @@ use crate::source::Position;
 use crate::value::{Piece, Setting, Text, Value, looks_secret};
 use crate::yaml_output::{Map, Yaml};
 
-/// The address of a destination. `user:password@` becomes `basic` beside it; see [`put_url`].
+/// The address of a destination. `user:password@` becomes the sibling key `basic`; see [`put_url`].
 pub(crate) fn put_address(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some((user, at)) = put_url(conversion, part, name, out, ours) else { return };
     let password = Setting::new("password".to_owned(), String::new(), at, Value::Null);
@@ -15,7 +15,7 @@ pub(crate) fn put_address(conversion: &mut Conversion, part: SourceSection<'_>, 
     }
 }
 
-/// An address without what a URL may not hold here: credentials, and parameters that are secrets. Returns the user whose password was in it.
+/// Writes an address without its credentials and secret parameters. Returns the user whose password was in it.
 fn put_url(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -62,16 +62,16 @@ pub(crate) fn put_bare_url(
     }
 }
 
-/// First of the signs that stand for variables while a text is taken apart; Unicode leaves them to private use.
-const STAND_IN: u32 = 0xf_0000;
+/// First of the private-use characters that represent variables while a text is parsed.
+const PLACEHOLDER_FIRST: u32 = 0xf_0000;
 
 fn fold(text: &Text) -> (String, Vec<Piece>) {
     let (mut out, mut variables) = (String::new(), Vec::new());
     for piece in &text.0 {
         match piece {
-            Piece::Words(words) => out.extend(words.chars().filter(|c| u32::from(*c) < STAND_IN)),
+            Piece::Words(words) => out.extend(words.chars().filter(|c| u32::from(*c) < PLACEHOLDER_FIRST)),
             Piece::Variable { .. } => {
-                out.extend(char::from_u32(STAND_IN + variables.len() as u32));
+                out.extend(char::from_u32(PLACEHOLDER_FIRST + variables.len() as u32));
                 variables.push(piece.clone());
             }
         }
@@ -81,7 +81,7 @@ fn fold(text: &Text) -> (String, Vec<Piece>) {
 
 fn unfold(text: &str, variables: &[Piece]) -> Text {
     text.chars().fold(Text::default(), |out, c| {
-        let variable = u32::from(c).checked_sub(STAND_IN).and_then(|index| variables.get(index as usize));
+        let variable = u32::from(c).checked_sub(PLACEHOLDER_FIRST).and_then(|index| variables.get(index as usize));
         out.join(Text(vec![variable.cloned().unwrap_or_else(|| Piece::Words(c.to_string()))]))
     })
 }
@@ -100,7 +100,7 @@ pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) 
         if kind.eq_ignore_ascii_case("bearer") {
             conversion.put_secret(authorization, "credentials", &mut out, "bearer");
         } else {
-            authorization.body.tick_all();
+            authorization.body.mark_all_read();
             let fix = "put the whole value of `Authorization` into a file and name it below `headers`";
             conversion.lost(part, authorization.at, "its `authorization` is not of the type Bearer", fix);
         }
@@ -142,7 +142,7 @@ pub(crate) fn put_bearer(conversion: &mut Conversion, part: SourceSection<'_>, o
     }
 }
 
-/// The files of `tls_config`; `insecure`: the name of our key for "take any certificate", where there is one.
+/// The files of `tls_config`; `insecure`: our key for skipping verification, where there is one.
 pub(crate) fn tls(conversion: &mut Conversion, part: SourceSection<'_>, insecure: Option<&str>) -> Map {
     let mut out = Map::default();
     for name in ["ca_file", "cert_file", "key_file", "server_name"] {
@@ -193,7 +193,7 @@ pub(crate) fn put_headers(conversion: &mut Conversion, part: SourceSection<'_>, 
     for header in &headers.body.0 {
         header.mark_used();
         if header.name.eq_ignore_ascii_case("x-scope-orgid") {
-            // An OTLP destination has no key for it.
+            // An OTLP destination has no `tenant`.
             match out.has("signals") {
                 true => conversion.put_text(headers, &header.name, out.at(&["headers"]), &header.name),
                 false => conversion.put_text(headers, &header.name, out, "tenant"),
@@ -207,7 +207,7 @@ pub(crate) fn put_headers(conversion: &mut Conversion, part: SourceSection<'_>, 
     }
 }
 
-/// What a destination needs beside its address. `out` holds that already.
+/// The settings of a destination other than its address, which `out` already holds.
 pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let found = credentials(conversion, part);
     for key in ["basic", "bearer", "bearer_file", "oauth2"] {
@@ -216,7 +216,7 @@ pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'
     put_headers(conversion, part, "headers", out);
     let clear = matches!(out.get("url"), Some(Yaml::Text(url)) if url.opening().starts_with("http://"));
     match part.below("tls_config") {
-        Some(certificates) if clear => certificates.body.tick_all(),
+        Some(certificates) if clear => certificates.body.mark_all_read(),
         Some(certificates) => {
             let inner = tls(conversion, certificates, None);
             if !inner.is_empty() {
@@ -243,7 +243,7 @@ pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'
     }
 }
 
-/// What scraped targets are shown.
+/// Credentials and certificates for scraped targets.
 pub(crate) fn put_targets(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let found = credentials(conversion, part);
     for key in ["basic", "bearer", "bearer_file"] {
@@ -262,7 +262,7 @@ pub(crate) fn put_targets(conversion: &mut Conversion, part: SourceSection<'_>, 
     conversion.put_flag(part, "follow_redirects", out, "follow_redirects");
 }
 
-/// Certificates of a listener, as `tls` below it. What is not in files has to be written to some: the listener does not open without.
+/// Certificates of a listener, as its `tls`. Inline ones have to be written to files: the listener does not open without them.
 pub(crate) fn put_server_tls(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let mut inner = Map::default();
     for name in ["cert", "key", "client_ca"] {

@@ -23,7 +23,7 @@ pub(crate) fn is_values(inputs: &[Input]) -> bool {
 /// The Secret with the keys of our own pods.
 const KEYS: &str = "bulkhead-keys";
 
-/// Adds Alloy's configuration as a text of its own, moved down so that its lines are those of the values.
+/// Adds Alloy's configuration as a separate input, padded so that its line numbers are those of the values.
 pub(crate) fn extract_config(inputs: &mut Vec<Input>) {
     let [values] = inputs.as_slice() else { return };
     let Ok(body) = yaml_input::parse(&values.text, 0, yaml_input::typed) else { return };
@@ -90,7 +90,7 @@ fn hinted(mistake: SyntaxError) -> SyntaxError {
     SyntaxError { help, ..mistake }
 }
 
-/// The chart's own defaults hold where nothing is reported, so what the old file did not do is switched off by name.
+/// The chart's defaults apply to unset keys, so what the old file did not do is explicitly set to `null`.
 fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
     for (section, key) in
         [(section, key)].into_iter().chain(more.first().zip(more.get(1)).map(|(section, key)| (*section, *key)))
@@ -134,7 +134,7 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
         ];
         keys.iter().for_each(|(name, ours)| conversion.put_number(chosen, name, &mut auto, ours));
         for name in ["scaleUp", "scaleDown"] {
-            chosen.below(name).iter().for_each(|inner| inner.body.tick_all());
+            chosen.below(name).iter().for_each(|inner| inner.body.mark_all_read());
         }
     }
     out.put("autoscaling", auto);
@@ -150,7 +150,7 @@ fn service(conversion: &mut Conversion, whole: SourceSection<'_>, alloy: SourceS
     if let Some(service) = whole.below("service") {
         conversion.put_text(service, "type", out.at(&["service"]), "type");
         copy(service, "annotations", out.at(&["service"]), "annotations");
-        service.body.tick_all();
+        service.body.mark_all_read();
     }
     if let Some(clustering) = alloy.below("clustering") {
         match conversion.flag(clustering, "enabled") {
@@ -170,11 +170,11 @@ fn service(conversion: &mut Conversion, whole: SourceSection<'_>, alloy: SourceS
             Some(false) => out.at(&["cluster"]).put("enabled", Yaml::word(false)),
             None => {}
         }
-        clustering.body.tick_all();
+        clustering.body.mark_all_read();
     }
     for port in alloy.each("extraPorts") {
         let number = port.body.peek("port").and_then(|port| as_text(&port.value));
-        port.body.tick_all();
+        port.body.mark_all_read();
         if !number.is_some_and(|number| matches!(number.plain(), Some("4317" | "4318"))) {
             conversion.lost(
                 alloy,
@@ -186,7 +186,7 @@ fn service(conversion: &mut Conversion, whole: SourceSection<'_>, alloy: SourceS
     }
 }
 
-/// What the pods look like; the keys are alike.
+/// Pod settings; the keys are the same in both charts.
 fn pods(
     conversion: &mut Conversion,
     whole: SourceSection<'_>,
@@ -205,7 +205,7 @@ fn pods(
         for key in ["create", "name", "annotations"] {
             copy(account, key, &mut ours, key);
         }
-        account.body.tick_all();
+        account.body.mark_all_read();
         if !ours.is_empty() {
             out.put("serviceAccount", ours);
         }
@@ -227,7 +227,7 @@ fn pods(
         } else {
             copy(part, key, out, ours);
         }
-        part.body.tick_all();
+        part.body.mark_all_read();
     }
     if let Some(flags) =
         alloy.body.take("extraArgs").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
@@ -242,12 +242,12 @@ fn pods(
     if let Some(from) =
         alloy.body.take("envFrom").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
     {
-        alloy.each("envFrom").for_each(|inner| inner.body.tick_all());
+        alloy.each("envFrom").for_each(|inner| inner.body.mark_all_read());
         conversion.lost(alloy, from.at, "variables are not taken from whole objects", "name each one below `extraEnv`");
     }
 }
 
-/// Everything else of the values.
+/// The remaining values.
 fn rest(
     conversion: &mut Conversion,
     whole: SourceSection<'_>,
@@ -259,7 +259,7 @@ fn rest(
             conversion.out.at(&["monitoring"]).put("enabled", Yaml::word(true));
             copy(monitor, "additionalLabels", conversion.out.at(&["monitoring"]), "labels");
         }
-        monitor.body.tick_all();
+        monitor.body.mark_all_read();
     }
     copy(whole, "extraObjects", &mut conversion.out, "extraObjects");
     for (name, what, fix) in [
@@ -278,7 +278,7 @@ fn rest(
         if conversion.flag(part, "enabled") == Some(true) {
             conversion.lost(whole, part.at, what, fix);
         }
-        part.body.tick_all();
+        part.body.mark_all_read();
     }
     // They configure how Alloy itself is run.
     let inner = [
@@ -290,24 +290,24 @@ fn rest(
     ];
     for (part, names) in inner {
         for name in names {
-            part.each(name).for_each(|inner| inner.body.tick_all());
+            part.each(name).for_each(|inner| inner.body.mark_all_read());
             part.body.all(name).for_each(|entry| entry.mark_used());
         }
-        part.body.tick_all();
+        part.body.mark_all_read();
     }
     for name in ["image", "global", "rbac", "configReloader", "crds", "nameOverride", "namespaceOverride"] {
         whole.body.all(name).for_each(|entry| {
             entry.mark_used();
-            entry.value.body().iter().for_each(|body| body.tick_all());
+            entry.value.body().iter().for_each(|body| body.mark_all_read());
         });
     }
     conversion.finish(whole, &[]);
 }
 
-/// Copies what is there, with its types.
+/// Copies a setting, keeping its types.
 fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some(value) = part.body.take(name).map(|entry| entry.value.clone()) else { return };
-    part.each(name).for_each(|inner| inner.body.tick_all());
+    part.each(name).for_each(|inner| inner.body.mark_all_read());
     let nothing = match &value {
         Value::Null => true,
         Value::Text(text) => text.is_empty(),

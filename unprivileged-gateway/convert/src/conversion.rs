@@ -7,7 +7,7 @@ use crate::report::{ItemStatus, Report};
 use crate::source::Position;
 use crate::unit;
 use crate::value::{Body, Piece, Setting, Text, Value};
-use crate::yaml_output::{Map, Yaml, can_stand_plain};
+use crate::yaml_output::{Map, Yaml, can_be_unquoted};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where files with secrets are expected.
@@ -16,14 +16,14 @@ const SECRETS: &str = "/etc/bulkhead/secrets";
 /// A part of the old configuration while it is read.
 #[derive(Clone, Copy)]
 pub(crate) struct SourceSection<'a> {
-    /// `loki.write.default`, or the way to a place in a YAML file.
+    /// `loki.write.default`, or a path in a YAML file.
     pub(crate) id: &'a str,
     pub(crate) at: Position,
     pub(crate) body: &'a Body,
 }
 
 impl<'a> SourceSection<'a> {
-    /// The settings below a name, spoken of as the same part.
+    /// The settings below a name, reported under the same part.
     pub(crate) fn below(self, name: &str) -> Option<SourceSection<'a>> {
         let entry = self.body.take(name)?;
         entry.body().map(|body| SourceSection { at: entry.at, body, ..self })
@@ -53,24 +53,24 @@ impl Setting {
 pub(crate) enum ExportedSecret {
     /// `local.file`: its path.
     File(Text),
-    /// What else: how a person would name it.
+    /// Any other source, described for the report.
     Elsewhere(String),
 }
 
-/// What is being written.
+/// The output and the report so far.
 #[derive(Default)]
 pub(crate) struct Conversion {
     pub(crate) report: Report,
     pub(crate) out: Map,
     /// By the part that exports them.
     pub(crate) kept: BTreeMap<String, ExportedSecret>,
-    /// Files that were given out, and for which place of the old file.
+    /// Secret files that were assigned, and for which position in the old file.
     files: BTreeMap<String, Position>,
     /// Names of stages that are taken.
     stages: BTreeSet<String>,
     /// Signals of which a stage keeps a share.
     pub(crate) sampled: BTreeSet<String>,
-    /// For our chart, which adds what surrounds the gateway: the Secret whose keys are those files.
+    /// For our chart, which adds the settings around the gateway: the Secret whose keys are those files.
     chart: Option<&'static str>,
 }
 
@@ -126,7 +126,7 @@ impl Conversion {
         self.report.add(ItemStatus::Kept, part.at, part.id, why, "");
     }
 
-    /// A value that is there and cannot be read.
+    /// Reports a value that is present and cannot be read.
     fn unreadable(&mut self, part: SourceSection<'_>, entry: &Setting) {
         let why = match &entry.value {
             Value::Opaque(why) => format!("comes from {why}, which is computed when Alloy runs"),
@@ -140,11 +140,11 @@ impl Conversion {
         part.body.take(name).and_then(|entry| self.read(part, entry))
     }
 
-    /// The text of an entry that is at hand.
+    /// The text of this entry.
     pub(crate) fn read(&mut self, part: SourceSection<'_>, entry: &Setting) -> Option<Text> {
         entry.mark_used();
         let text = as_text(&entry.value);
-        if text.as_ref().is_none_or(|text| text.plain().is_none() && !can_stand_plain(text)) {
+        if text.as_ref().is_none_or(|text| text.plain().is_none() && !can_be_unquoted(text)) {
             if entry.value != Value::Null {
                 self.unreadable(part, entry);
             }
@@ -284,7 +284,7 @@ impl Conversion {
         path
     }
 
-    /// Where a secret is to be found from now on.
+    /// The new location of a secret.
     pub(crate) fn hidden(&mut self, part: SourceSection<'_>, entry: &Setting) -> SecretLocation {
         let from_environment = |text: &Text| {
             !text.0.is_empty() && text.0.iter().all(|piece| matches!(piece, Piece::Variable { default: None, .. }))
@@ -320,7 +320,7 @@ impl Conversion {
         Yaml::Text(path)
     }
 
-    /// Every unread setting is a loss, but what is in `irrelevant` (name, why it needs no counterpart).
+    /// Reports every unread setting as lost, except those in `irrelevant` (name, why it needs no counterpart).
     pub(crate) fn finish(&mut self, part: SourceSection<'_>, irrelevant: &[(&str, &str)]) {
         let is_below =
             |path: &str, name: &str| path == name || path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
@@ -332,11 +332,11 @@ impl Conversion {
                 None => self.lost(part, at, format!("`{path}` has no counterpart"), ""),
             }
         }
-        part.body.tick_all();
+        part.body.mark_all_read();
     }
 }
 
-/// Where a secret is stored after the move.
+/// Where a secret is stored after the conversion.
 pub(crate) enum SecretLocation {
     Variable(Text),
     File(Text),

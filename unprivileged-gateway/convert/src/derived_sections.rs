@@ -1,10 +1,10 @@
-//! Sections that follow from the others, and what sending from a log on the disk makes needless.
+//! Sections that are derived from the others, and settings that the WAL makes unnecessary.
 
 use crate::conversion::Conversion;
 use crate::value::{Piece, Text};
 use crate::yaml_output::{Map, Yaml};
 
-/// Settings of destinations that the log on the disk, and sending from it, make needless.
+/// Settings of destinations that sending from the WAL makes unnecessary.
 pub(crate) const SENDING: [(&str, &str); 23] = [
     ("batch_wait", "needs no setting: what waits is sent as one"),
     ("batch_size", "needs no setting: what waits is sent as one"),
@@ -31,7 +31,7 @@ pub(crate) const SENDING: [(&str, &str); 23] = [
     ("disable_keep_alives", "needs no setting"),
 ];
 
-/// Adds what the carried-over sections need beside them, and puts all in the usual order.
+/// Adds the sections that the converted ones depend on, and puts all in the usual order.
 pub(crate) fn sections(conversion: &mut Conversion) {
     let has = |conversion: &Conversion, section: &str, keys: &[&str]| match conversion.out.get(section) {
         Some(Yaml::Map(map)) => keys.iter().any(|key| map.has(key)),

@@ -1,4 +1,4 @@
-//! Configuration files of other collectors, rewritten as ours: texts in, a text and a report out.
+//! Converts configuration files of other collectors to ours, with a report.
 //!
 //! [`convert`] takes [`Input`]s and returns [`Converted`]; it does no I/O. What is understood becomes `gateway.yaml`; what is not
 //! becomes a line of the report with its place and what to do. Secrets are never copied. Flags of the old command line are not seen.
@@ -31,12 +31,12 @@ pub use source::{Input, Unreadable};
 use std::path::Path;
 pub use yaml_input::{NO_BREAK_SPACE, no_break_space};
 
-/// Whose files these are.
+/// The program that the files are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceFormat {
     /// Grafana Alloy; several files are one configuration, as in its folder. Values of its chart and the other kinds are recognised.
     Alloy,
-    /// Values of Grafana's chart `alloy`; the result are values of ours.
+    /// Values of Grafana's chart `alloy`; they become values of our chart.
     AlloyChart,
     Prometheus,
     Promtail,
@@ -44,14 +44,14 @@ pub enum SourceFormat {
     Otelcol,
 }
 
-/// What came of it.
+/// The result of a conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Converted {
     /// `gateway.yaml`.
     pub yaml: String,
     /// What became of each part, in Markdown.
     pub report: String,
-    /// What nothing here does, one line each; empty: everything was carried over.
+    /// Features without a counterpart, one line each; empty: everything was converted.
     pub losses: Vec<String>,
 }
 
@@ -63,7 +63,7 @@ pub fn convert(from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unre
     convert_in(Path::new(""), from, inputs)
 }
 
-/// The same for files whose names count from `folder`.
+/// The same, with paths relative to `folder`.
 pub fn convert_in(folder: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
     if inputs.iter().map(|input| input.text.len()).sum::<usize>() > INPUT_BYTES_MAX {
         let mib = INPUT_BYTES_MAX >> 20;
@@ -100,7 +100,7 @@ pub fn convert_in(folder: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> 
     Ok(Converted { yaml, report: conversion.report.markdown(&files, &title), losses: conversion.report.losses(&files) })
 }
 
-/// Empty if it is no YAML. Errors: it only contains a configuration, or it is broken YAML that would be read as Alloy's syntax.
+/// Empty if it is not YAML. Errors: it only wraps a configuration, or it is broken YAML that would be read as Alloy's syntax.
 fn first_as_yaml(inputs: &[Input], from: SourceFormat) -> Result<value::Body, source::SyntaxError> {
     let Some(Input { name, text }) = inputs.first() else { return Ok(Default::default()) };
     let seems_yaml =
@@ -112,7 +112,7 @@ fn first_as_yaml(inputs: &[Input], from: SourceFormat) -> Result<value::Body, so
     }
 }
 
-/// The kind of files for which none was named, by the keys of the first.
+/// Detects the format from the keys of the first file, when none was named.
 fn kind_of(inputs: &[Input], first: &value::Body) -> SourceFormat {
     let has = |keys: &[&str]| keys.iter().any(|key| first.peek(key).is_some());
     match () {

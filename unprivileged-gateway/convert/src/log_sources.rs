@@ -1,4 +1,4 @@
-//! Logs that this machine's files and journal hold, as Alloy and Promtail name them.
+//! Converts the file and journal sources of Alloy and Promtail.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::pods::{Purpose, pick};
@@ -44,13 +44,13 @@ pub(crate) fn files(
             "run one gateway for each tenant",
         );
     }
-    target.body.tick_all();
+    target.body.mark_all_read();
     let Some(pattern) = pattern else {
         conversion.lost(part, target.at, "a target has no `__path__`", "name its files below `logs.files`");
         return Found::Nothing;
     };
     for rule in rules {
-        rule.body.tick_all();
+        rule.body.mark_all_read();
         conversion.lost(
             *rule,
             rule.at,
@@ -143,7 +143,7 @@ pub(crate) fn journal(conversion: &mut Conversion, part: SourceSection<'_>, rule
     }
     let fix = "its lines have `job=\"systemd-journal\"`, `unit`, `hostname` and `level`";
     for rule in rules {
-        rule.body.tick_all();
+        rule.body.mark_all_read();
         let known = |rule: Rule| JOURNAL.iter().any(|(to, from)| rule.target == *to && rule.copies(&[from]));
         if !Rule::read(rule.body).is_some_and(known) {
             conversion.lost(*rule, rule.at, "a label of the journal is not set", fix);
@@ -185,7 +185,7 @@ pub(crate) fn put_journal(conversion: &mut Conversion, part: SourceSection<'_>, 
             );
             return false;
         }
-        // No units are all units.
+        // An empty list means all units.
         if let (Some(Yaml::List(first)), Some(Yaml::List(more))) = (before.get("units"), out.remove("units"))
             && !first.is_empty()
             && !more.is_empty()
@@ -234,7 +234,7 @@ pub(crate) fn instead_of(stage: &str) -> &'static str {
     }
 }
 
-/// Labels that streams have by themselves. Here an external label wins over them; with the old programs it was the other way round.
+/// Labels that streams get automatically. Here an external label overrides them; in the old programs it was the other way round.
 const OWN: [&str; 14] = [
     "job",
     "namespace",
@@ -252,7 +252,7 @@ const OWN: [&str; 14] = [
     "container_runtime",
 ];
 
-/// `external_labels` of a Loki destination, but those that would hide the streams' own labels.
+/// `external_labels` of a Loki destination, except those that would hide the streams' own labels.
 pub(crate) fn external_labels(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let Some(labels) = part.below("external_labels") else {
         return conversion.put_labels(part, "external_labels", out, "external_labels");
@@ -273,7 +273,7 @@ pub(crate) fn external_labels(conversion: &mut Conversion, part: SourceSection<'
         labels.at,
         Value::Map(crate::value::Body(others)),
     );
-    labels.body.tick_all();
+    labels.body.mark_all_read();
     conversion.put_labels(
         SourceSection { body: &crate::value::Body(vec![others]), ..part },
         "external_labels",

@@ -1,7 +1,7 @@
 //! The configuration of OpenTelemetry's collector.
 //!
-//! Its pipelines name who takes part: a receiver or exporter that none of them names does nothing, and is left out. Pipelines of one signal that end
-//! at different exporters become one, which is reported.
+//! A receiver or exporter that no pipeline names does nothing, and is left out. Pipelines of one signal that end at different exporters become one,
+//! which is reported.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
@@ -34,7 +34,7 @@ type Ends = BTreeMap<String, Vec<(String, Position, BTreeSet<String>)>>;
 /// For each signal the processors that become stages, in the order of each pipeline.
 type Orders = BTreeMap<String, BTreeSet<Vec<String>>>;
 
-/// Who takes part, and in which signals.
+/// The components that pipelines use, and for which signals.
 type Used = BTreeMap<String, BTreeSet<String>>;
 
 fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
@@ -70,7 +70,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
             let (empty, id) = (Body::default(), format!("{list}.{}", entry.name));
             let one = SourceSection { id: &id, at: entry.at, body: entry.body().unwrap_or(&empty) };
             let Some(signals) = used.get(&entry.name) else {
-                one.body.tick_all();
+                one.body.mark_all_read();
                 conversion.report.add(ItemStatus::Unconnected, entry.at, &id, "no pipeline names it", "");
                 continue;
             };
@@ -96,7 +96,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         }
     }
     if let Some(connectors) = part.below("connectors") {
-        connectors.body.tick_all();
+        connectors.body.mark_all_read();
         conversion.lost(
             part,
             connectors.at,
@@ -104,7 +104,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
             "let Tempo's metrics generator make metrics of spans",
         );
     }
-    part.below("extensions").iter().for_each(|extensions| extensions.body.tick_all());
+    part.below("extensions").iter().for_each(|extensions| extensions.body.mark_all_read());
     if let Some(service) = service {
         conversion.finish(
             service,
@@ -129,7 +129,7 @@ fn stages(conversion: &mut Conversion, all: SourceSection<'_>, orders: &Orders) 
                 let stem = slug(name.split_once('/').map_or(name, |(_, name)| name));
                 otel::processor(conversion, one, kind(name), &stem, signal, &Vec::new());
             } else {
-                one.body.tick_all();
+                one.body.mark_all_read();
                 let what =
                     format!("only some pipelines of {signal} name it, and here all {signal} pass the same stages");
                 conversion.lost(one, one.at, what, "write a stage of `process` with a `where` that distinguishes them");
@@ -186,7 +186,7 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
         "hostmetrics" => {
             let mut out = Map::default();
             conversion.put_duration(part, "collection_interval", &mut out, "interval");
-            part.body.tick_all();
+            part.body.mark_all_read();
             crate::scrape_job::section(conversion, part, "host", out);
             conversion.changed(
                 part,
@@ -208,7 +208,7 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
                 }
             }
             if let Some(operators) = part.body.take("operators") {
-                part.each("operators").for_each(|inner| inner.body.tick_all());
+                part.each("operators").for_each(|inner| inner.body.mark_all_read());
                 conversion.lost(
                     part,
                     operators.at,
@@ -226,7 +226,7 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
         }
         "journald" => journal(conversion, part),
         other => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             conversion.lost(
                 part,
                 part.at,
@@ -279,7 +279,7 @@ fn processor(conversion: &mut Conversion, part: SourceSection<'_>, name: &str) {
     if otel::is_known(kind(name)) {
         return;
     }
-    part.body.tick_all();
+    part.body.mark_all_read();
     match kind(name) {
         "batch" => conversion.not_needed(part, "needs no counterpart: what waits is sent as one"),
         "memory_limiter" => {
@@ -335,12 +335,12 @@ fn exporter(
             if kind(name) == "loki" { "loki" } else { "remote_write" }
         }
         local if LOCAL.contains(&local) => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             conversion.out.at(&["local_view"]);
             return conversion.kept(part, "local_view");
         }
         other => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             return conversion.lost(
                 part,
                 part.at,

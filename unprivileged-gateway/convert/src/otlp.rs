@@ -1,4 +1,4 @@
-//! OTLP's listeners and its clients, which Alloy and the collector that it is made of write alike.
+//! OTLP listeners and clients, which Alloy and OpenTelemetry's collector configure alike.
 
 use crate::access;
 use crate::conversion::{Conversion, SourceSection};
@@ -22,10 +22,10 @@ const IRRELEVANT: [(&str, &str); 14] = [
     ("read_timeout", "needs no setting"),
 ];
 
-/// From the `auth` of a listener to the kind and the settings of what it names.
+/// Resolves the `auth` of a listener to the kind and the settings of the component that it names.
 pub(crate) type FindAuth<'a> = &'a dyn Fn(&Value) -> Option<(&'a str, SourceSection<'a>)>;
 
-/// `receive.otlp`. `listeners` holds `grpc` and `http`; `host` is where they listen unless they report it.
+/// `receive.otlp`. `listeners` holds `grpc` and `http`; `host` is their default host.
 pub(crate) fn receiver(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -48,7 +48,7 @@ pub(crate) fn receiver(
             access::put_server_tls(conversion, tls, &mut guard);
         }
         if let Some(auth) = entry.body().and_then(|listener| listener.take("auth")) {
-            auth.body().iter().for_each(|body| body.tick_all());
+            auth.body().iter().for_each(|body| body.mark_all_read());
             guard.put("auth", server_auth(conversion, SourceSection { at: auth.at, ..part }, find(&auth.value)));
         }
         guards.push(guard);
@@ -85,7 +85,7 @@ pub(crate) fn receiver(
     conversion.kept(part, "receive.otlp");
 }
 
-/// The old receiver refused a signal that will have a destination.
+/// Reports a signal that the old receiver refused and that now has a destination.
 pub(crate) fn newly_taken(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) {
     let what = format!("it refused {signal}; now they are taken and go to every destination of {signal}");
     conversion.lost(
@@ -96,7 +96,7 @@ pub(crate) fn newly_taken(conversion: &mut Conversion, part: SourceSection<'_>, 
     );
 }
 
-/// What a listener demands of senders. What cannot be carried over becomes a secret that has to be written, so the port is never open.
+/// A listener's authentication. What cannot be converted becomes a secret that the operator has to write, so the port is never open.
 fn server_auth(
     conversion: &mut Conversion,
     listener: SourceSection<'_>,
@@ -161,7 +161,7 @@ fn address(text: Text) -> Text {
     }
 }
 
-/// `send.otlp` but its signals and credentials. `client` holds `endpoint` and how to reach it.
+/// `send.otlp` without its signals and credentials. `client` holds `endpoint` and how to reach it.
 pub(crate) fn client(
     conversion: &mut Conversion,
     part: SourceSection<'_>,

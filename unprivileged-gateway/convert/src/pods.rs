@@ -35,7 +35,7 @@ pub(crate) fn pick(
     discovery(conversion, found, purpose);
     let mut picked = PodSelection::default();
     for part in rules {
-        part.body.tick_all();
+        part.body.mark_all_read();
         let known = Rule::read(part.body).is_some_and(|rule| is_known(&rule, purpose, &mut picked));
         if !known {
             let (what, fix) = describe(Rule::read(part.body).as_ref(), purpose);
@@ -83,7 +83,7 @@ fn is_known(rule: &Rule, purpose: Purpose, picked: &mut PodSelection) -> bool {
         "keep" | "drop" => {
             let keeps = rule.action == "keep";
             match sources[..] {
-                [name] if keeps && rule.regex == "true" && asks(name, purpose) => picked.annotated = true,
+                [name] if keeps && rule.regex == "true" && opts_in(name, purpose) => picked.annotated = true,
                 ["pod_phase"] => return is_phase(rule, keeps),
                 ["pod_container_init"] => return !keeps && rule.regex == "true" && purpose != Purpose::Logs,
                 ["pod_node_name"] => return keeps && purpose != Purpose::Scrape,
@@ -106,8 +106,8 @@ fn is_known(rule: &Rule, purpose: Purpose, picked: &mut PodSelection) -> bool {
     }
 }
 
-/// The annotation by which a pod requests it.
-fn asks(name: &str, purpose: Purpose) -> bool {
+/// Whether this is the annotation by which a pod opts in to `purpose`.
+fn opts_in(name: &str, purpose: Purpose) -> bool {
     match purpose {
         Purpose::Scrape => name == "pod_annotation_prometheus_io_scrape",
         Purpose::Profiles => name.starts_with("pod_annotation_profiles_grafana_com_") && name.ends_with("_scrape"),

@@ -1,7 +1,7 @@
-//! `prometheus.yml`.
+//! Converts `prometheus.yml`.
 //!
-//! Jobs and remote writes are alike on both sides, word by word. What is not: the samples themselves, which Prometheus stores and this gateway passes
-//! on, and rules, which something with a store has to evaluate.
+//! Jobs and remote writes map key by key. Storage and rules do not: this gateway only forwards samples, and rules must be evaluated by a program that
+//! stores them.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::pods::{Purpose, pick};
@@ -25,7 +25,7 @@ pub(crate) fn convert(files: &Files, folder: &Path) -> Result<Conversion, Vec<Sy
     Ok(conversion)
 }
 
-/// What Prometheus does when it loads its file: paths count from the file's `folder`, and external labels may hold variables.
+/// As Prometheus does on loading: paths are relative to the file's `folder`, and external labels may hold variables.
 fn resolve(body: &mut Body, folder: &Path) {
     for entry in &mut body.0 {
         let name = entry.name.as_str();
@@ -79,7 +79,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         ("remote_read", "nothing is read from elsewhere", "query that backend itself"),
     ] {
         if let Some(entry) = part.body.take(name) {
-            part.each(name).for_each(|inner| inner.body.tick_all());
+            part.each(name).for_each(|inner| inner.body.mark_all_read());
             conversion.lost(part, entry.at, what, fix);
         }
     }
@@ -95,7 +95,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         .finish(part, &[("storage", "is not needed: nothing is kept for queries"), ("tracing", "is on the page")]);
 }
 
-/// Ways to find targets that are known.
+/// The supported kinds of service discovery.
 const FOUND: [&str; 4] = ["static_configs", "file_sd_configs", "dns_sd_configs", "kubernetes_sd_configs"];
 
 /// Jobs below `scrape_configs`, wherever that is.
@@ -163,7 +163,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
         .collect();
     for entry in others {
         entry.mark_used();
-        part.each(&entry.name).for_each(|inner| inner.body.tick_all());
+        part.each(&entry.name).for_each(|inner| inner.body.mark_all_read());
         let fix = "let a program write the targets to a file, and name that below `scrape.files`";
         conversion.lost(part, entry.at, format!("targets of `{}` are not found here", entry.name), fix);
     }
@@ -192,7 +192,7 @@ fn write(
     conversion.kept(part, &format!("scrape.{kind}.{name}"));
 }
 
-/// Names that are looked up, as targets of ours.
+/// DNS names, as our targets.
 pub(crate) fn by_name(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<Text> {
     let kind = conversion.plain(part, "type").unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
     let port = conversion.text(part, "port");
@@ -224,15 +224,15 @@ fn kubernetes(
     settings: &Map,
 ) {
     let role = conversion.plain(found, "role").unwrap_or_default();
-    let asks = |rule: &&SourceSection<'_>| {
+    let opts_in = |rule: &&SourceSection<'_>| {
         let rule = relabel::Rule::read(rule.body);
         rule.is_some_and(|rule| {
             rule.action == "keep" && rule.sources == ["__meta_kubernetes_pod_annotation_prometheus_io_scrape"]
         })
     };
-    if role != "pod" || !relabel.iter().any(|rule| asks(&rule)) {
-        found.body.tick_all();
-        relabel.iter().chain(metric).for_each(|rule| rule.body.tick_all());
+    if role != "pod" || !relabel.iter().any(|rule| opts_in(&rule)) {
+        found.body.mark_all_read();
+        relabel.iter().chain(metric).for_each(|rule| rule.body.mark_all_read());
         let fix = "write a ServiceMonitor or PodMonitor for them; its relabelling is the same";
         return conversion.lost(
             part,
@@ -244,7 +244,7 @@ fn kubernetes(
     let picked = pick(conversion, found, relabel, Purpose::Scrape);
     scrape_job::not_for_annotated(conversion, part, settings);
     for rule in metric {
-        rule.body.tick_all();
+        rule.body.mark_all_read();
         conversion.lost(
             part,
             rule.at,

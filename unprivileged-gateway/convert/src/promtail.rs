@@ -1,7 +1,7 @@
 //! Promtail's configuration.
 //!
-//! It reads files, the journal and logs of pods, which the probe and the gateway do here, and sends them to Loki. Its stages become those of `process`, which
-//! all logs pass: where a job is not the only one, its stages get a condition that only its lines fulfil.
+//! Its sources (files, the journal, logs of pods) become those of the probe and the gateway, with Loki as the destination. Its stages become those
+//! of `process`, which all logs pass: where a job is not the only one, its stages get a condition that only its lines fulfil.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::process::lines::{StageContext, stage};
@@ -18,7 +18,7 @@ pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
         let part = SourceSection { id: "promtail", at: Position { file: at, byte: 0 }, body: &body };
         part.each("clients").chain(part.each("client")).for_each(|client| send(&mut conversion, client));
         let jobs: Vec<SourceSection<'_>> = part.each("scrape_configs").collect();
-        // Every set of files has to be there before it is known what distinguishes one from the others.
+        // All sets of files must exist before it is known what distinguishes one from the others.
         let found: Vec<Found> = jobs.iter().map(|config| job(&mut conversion, *config)).collect();
         jobs.iter().zip(&found).for_each(|(config, found)| pipeline(&mut conversion, *config, found, jobs.len() == 1));
         let irrelevant = [
@@ -59,7 +59,7 @@ fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.kept(part, &format!("send.loki.{name}"));
 }
 
-/// What a job turned out to read.
+/// The sources that a job reads.
 #[derive(Default)]
 struct Found {
     name: String,
@@ -117,7 +117,7 @@ fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found,
                 }
                 (kind, _, Err(why)) if !matches!(kind, "cri" | "docker") => {
                     entry.mark_used();
-                    entry.value.body().iter().for_each(|body| body.tick_all());
+                    entry.value.body().iter().for_each(|body| body.mark_all_read());
                     conversion.lost(
                         part,
                         entry.at,
@@ -135,7 +135,7 @@ fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found,
 fn mark(conversion: &mut Conversion, found: &Found) -> Result<Tests, String> {
     let unclear = || Err("its lines cannot be distinguished from those of other jobs".to_owned());
     match (&found.sets[..], found.pods, found.journal) {
-        // Only lines of containers come from an output.
+        // Only lines of containers have a `stream`.
         ([], true, false) => Ok(vec![("stream".to_owned(), "stdout|stderr".to_owned())]),
         (sets @ [_, ..], false, false) => {
             let mut jobs = Vec::new();

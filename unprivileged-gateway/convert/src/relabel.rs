@@ -4,7 +4,7 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
-/// One rule as a line of `relabel`, `metric_relabel` or `write_relabel`. None: something in it cannot be recorded, and was reported.
+/// One rule as an entry of `relabel`, `metric_relabel` or `write_relabel`. None: a part of it cannot be converted, and was reported.
 pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Yaml> {
     let mut out = Map::default();
     let losses = conversion.report.losses_reported;
@@ -64,7 +64,7 @@ impl Rule {
         })
     }
 
-    /// Copies the values of these labels, and nothing less than all of each.
+    /// Whether it copies the whole values of these labels.
     pub(crate) fn copies(&self, sources: &[&str]) -> bool {
         let whole = matches!(self.regex.as_str(), "(.*)" | "(.+)" | ".*" | ".+" | "(.*);(.*)" | "(.+);(.+)");
         let takes = matches!(self.replacement.as_str(), "$1" | "${1}" | "$0" | "$1/$2" | "${1}/${2}");

@@ -32,7 +32,7 @@ pub(crate) struct Item {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     items: BTreeSet<Item>,
-    /// How often something was reported to be lost.
+    /// How many losses were reported.
     pub(crate) losses_reported: usize,
 }
 
@@ -53,7 +53,7 @@ impl Report {
         self.items.iter().filter(move |item| item.status == status)
     }
 
-    /// One line a loss, for a terminal.
+    /// One line per loss, for a terminal.
     pub(crate) fn losses(&self, files: &Files) -> Vec<String> {
         let line = |item: &Item| {
             let fix = if item.fix.is_empty() { String::new() } else { format!(" ({})", item.fix) };
@@ -108,7 +108,7 @@ impl Report {
     }
 }
 
-/// Names come from the file; neither a terminal nor Markdown must obey them.
+/// Names come from the file, so neither a terminal nor Markdown may interpret them.
 fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

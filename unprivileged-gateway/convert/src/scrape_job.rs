@@ -19,7 +19,7 @@ pub(crate) const IRRELEVANT: [(&str, &str); 10] = [
     ("honor_metadata", "needs no setting"),
 ];
 
-/// Settings that every job has, whatever finds its targets; `common` is what holds unless the job specifies otherwise.
+/// Settings that every job has, whatever finds its targets; `common` holds the defaults.
 pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) -> Map {
     let mut out = common.clone();
     conversion.put_duration(part, "scrape_interval", &mut out, "interval");
@@ -35,7 +35,7 @@ pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, com
     conversion.put_flag(part, "track_timestamps_staleness", &mut out, "track_timestamps_staleness");
     let native = ["scrape_native_histograms", "enable_protobuf_negotiation"]
         .map(|name| part.body.peek(name).and_then(|_| conversion.flag(part, name)));
-    // Without it the old side took classic buckets only.
+    // Without it the old program scraped only classic buckets.
     if native.contains(&Some(false)) && !native.contains(&Some(true)) {
         out.put("native_histograms", Yaml::word(false));
     }

@@ -1,6 +1,6 @@
 //! The texts that are converted, and places in them.
 //!
-//! An [`Position`] is stored with every value and printed as `file:line`. Strings in a shown line are masked, since any may be a password.
+//! A [`Position`] is stored with every value and printed as `file:line`. Strings in a shown line are masked, since any may be a password.
 
 use crate::value::looks_secret;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::fmt;
 /// One file, as it was read.
 #[derive(Clone, Debug)]
 pub struct Input {
-    /// As the person named it.
+    /// As the operator named it.
     pub name: String,
     pub text: String,
 }
@@ -66,7 +66,7 @@ impl Files {
             mistake.message,
             " ".repeat(mark),
         );
-        // A file may hold anything; a terminal must not obey it.
+        // A file may contain control characters, which must not reach the terminal.
         text.chars().map(|c| if c.is_control() && c != '\n' { '\u{fffd}' } else { c }).collect()
     }
 }
@@ -74,7 +74,7 @@ impl Files {
 /// Widest excerpt, in characters.
 const EXCERPT_CHARS_MAX: usize = 120;
 
-/// The line with what is between quotes left out, and where a column of it went.
+/// The line without its quoted strings, and the new position of `column`.
 fn redacted(line: &str, column: usize) -> (String, usize) {
     let (mut shown, mut mark, mut quote, mut hidden) = (String::new(), 0, None, false);
     let mut count = 0;
@@ -104,7 +104,7 @@ fn redacted(line: &str, column: usize) -> (String, usize) {
             c
         });
         count += 1;
-        // A value that lacks its quotes is one all the same.
+        // An unquoted secret is masked too.
         if !inside && matches!(c, '=' | ':') && looks_secret(&line[..line.len().min(byte_of(line, at))]) {
             shown.push_str(" (secret)");
             break;
@@ -117,7 +117,7 @@ fn byte_of(line: &str, at: usize) -> usize {
     line.char_indices().nth(at).map_or(line.len(), |(byte, _)| byte)
 }
 
-/// Why a text cannot be read. Nothing after the place was looked at.
+/// Why a text cannot be read. Nothing after the position was parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SyntaxError {
     pub(crate) at: Position,
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shown_line_keeps_its_mark_and_loses_its_strings() {
+    fn shown_line_keeps_its_caret_and_masks_its_strings() {
         assert_eq!(redacted(r#"  a = "hunter2" ]"#, 16), ("  a = \"\u{2026}\" ]".to_owned(), 10));
         assert_eq!(redacted(r#"a = "open"#, 4), ("a = \"\u{2026}".to_owned(), 4));
         assert_eq!(redacted("password = hunter2", 11).0, "password = (secret)");

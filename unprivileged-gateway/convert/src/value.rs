@@ -70,7 +70,7 @@ impl Text {
         }
     }
 
-    /// The words before the first variable.
+    /// The literal text before the first variable.
     pub(crate) fn opening(&self) -> &str {
         match self.0.first() {
             Some(Piece::Words(words)) => words,
@@ -79,7 +79,7 @@ impl Text {
     }
 
     pub(crate) fn join(mut self, other: Text) -> Text {
-        // No empty words between variables: a text that is a variable alone must be seen to be one.
+        // No empty literals between variables: a text that is only a variable must be recognisable as one.
         self.0.retain(|piece| !is_nothing(piece));
         for piece in other.0.into_iter().filter(|piece| !is_nothing(piece)) {
             match (self.0.last_mut(), piece) {
@@ -136,12 +136,12 @@ impl Setting {
 }
 
 impl Body {
-    /// The entry of this name; it counts as dealt with.
+    /// The entry of this name; marks it as read.
     pub(crate) fn take(&self, name: &str) -> Option<&Setting> {
         self.all(name).next()
     }
 
-    /// The settings below this name; none if it is missing or no map.
+    /// The settings below this name; none if it is missing or not a map.
     pub(crate) fn below(&self, name: &str) -> Option<&Body> {
         match &self.take(name)?.value {
             Value::Map(body) => Some(body),
@@ -159,7 +159,7 @@ impl Body {
         self.0.iter().find(|entry| entry.name == name)
     }
 
-    /// Unread settings, deepest names first written with their parents: `client.tls.min_version`.
+    /// Unread settings, each with its full path: `client.tls.min_version`.
     pub(crate) fn unused_settings(&self) -> Vec<(String, Position)> {
         let mut found = Vec::new();
         self.collect("", &mut found);
@@ -180,13 +180,13 @@ impl Body {
         }
     }
 
-    /// Nothing below here needs to be spoken of.
-    pub(crate) fn tick_all(&self) {
+    /// Marks all settings below as read, so that none is reported.
+    pub(crate) fn mark_all_read(&self) {
         for entry in &self.0 {
             entry.mark_used();
             match &entry.value {
-                Value::Map(body) => body.tick_all(),
-                Value::List(items) => items.iter().filter_map(|item| item.value.body()).for_each(Body::tick_all),
+                Value::Map(body) => body.mark_all_read(),
+                Value::List(items) => items.iter().filter_map(|item| item.value.body()).for_each(Body::mark_all_read),
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Recognises files that only contain a configuration, and explains how to take it out. Converted as they are, they would give an empty result.
+//! Recognises files that only wrap a configuration, and explains how to extract it. Converted as they are, they would give an empty result.
 
 use crate::source::SyntaxError;
 use crate::value::{Body, Setting};

@@ -20,7 +20,7 @@ pub(crate) type Scalar = fn(&str, bool) -> Value;
 pub const NO_BREAK_SPACE: (&str, &str) =
     ("a no-break space (U+00A0) is here, as in text copied from a web page", "write an ordinary blank");
 
-/// The first no-break space where YAML needs a blank: in an indentation, or behind a key's colon.
+/// The first no-break space where YAML needs a blank: in an indentation, or after a key's colon.
 pub fn no_break_space(text: &str) -> Option<usize> {
     let mut end = 0;
     text.split_inclusive('\n').find_map(|line| {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_knows_its_line() {
+    fn every_value_has_its_line() {
         let text = "a: 1\nb:\n  - c: \u{e9}\n    d: ~\n";
         let body = parse(text, 0, bare).expect("sound");
         let Some(Value::List(items)) = body.take("b").map(|entry| &entry.value) else { panic!("a list") };

@@ -1,12 +1,12 @@
-//! YAML as a person would write it: block style, one key a line, a comment where a part came from.
+//! Writes readable YAML: block style, one key per line, and a comment on where each part came from.
 //!
-//! Variables are expanded by the gateway in plain scalars only, so a text with one in it is written without quotes, and must be such that it can.
-//! Every other text that could be taken for something else gets quotes.
+//! The gateway expands variables in plain scalars only, so a text with one is written without quotes and must be valid that way. Every other text
+//! that YAML could misread gets quotes.
 
 use crate::value::{Piece, Text};
 use std::collections::BTreeMap;
 
-/// What is written.
+/// A value of the output.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Yaml {
     /// A number, a flag or a word of ours, as it is.
@@ -60,7 +60,7 @@ impl Map {
         self.index.get(key).map(|at| &self.lines[*at].value)
     }
 
-    /// What is at a path, if anything does.
+    /// The value at a path, if there is one.
     pub(crate) fn find(&self, path: &[String]) -> Option<&Yaml> {
         let (last, above) = path.split_last()?;
         let mut map = self;
@@ -78,13 +78,13 @@ impl Map {
     /// A key that is not taken: `stem`, or `stem-2` and so on.
     pub(crate) fn free(&self, stem: &str) -> String {
         let short: String = stem.chars().take(56).collect();
-        // Beyond a handful the count of all keys is where a free number is found immediately.
+        // After a handful of tries, starting at the number of keys finds a free number immediately.
         let numbers = (2..10).chain(self.lines.len() + 1..);
         let mut names = std::iter::once(stem.to_owned()).chain(numbers.map(|n| format!("{short}-{n}")));
         names.find(|name| !self.has(name)).unwrap_or(short)
     }
 
-    /// Puts a value in place of one that is there.
+    /// Sets a value, replacing an existing one.
     pub(crate) fn put(&mut self, key: &str, value: impl Into<Yaml>) {
         self.slot(key).value = value.into();
     }
@@ -109,7 +109,7 @@ impl Map {
         });
     }
 
-    /// Puts items behind those of a list.
+    /// Appends items to a list.
     pub(crate) fn extend(&mut self, key: &str, items: Vec<Yaml>) {
         let line = self.slot(key);
         match &mut line.value {
@@ -174,7 +174,7 @@ impl Map {
 }
 
 impl Yaml {
-    /// Behind `key:` or `-`; ends with a line end.
+    /// Writes the value after `key:` or `-`; ends with a newline.
     fn write_after_key(&self, indent: usize, out: &mut String) {
         match self {
             Yaml::Map(map) if map.is_empty() => out.push_str(" {}\n"),
@@ -193,7 +193,7 @@ impl Yaml {
                     let mut inner = String::new();
                     match item {
                         Yaml::Map(map) if !map.is_empty() => {
-                            // What is reported of the first key is reported of the item.
+                            // Comments on the first key are written above the item.
                             let mut map = map.clone();
                             for note in
                                 map.lines.first_mut().map(|line| std::mem::take(&mut line.notes)).into_iter().flatten()
@@ -236,8 +236,8 @@ fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Whether a text with variables can be written without quotes. What comes from the variables is of no matter: they are expanded later.
-pub(crate) fn can_stand_plain(text: &Text) -> bool {
+/// Whether a text with variables can be written without quotes. The variables' values do not matter: they are expanded later.
+pub(crate) fn can_be_unquoted(text: &Text) -> bool {
     let mut words = String::new();
     for piece in &text.0 {
         match piece {
@@ -248,7 +248,7 @@ pub(crate) fn can_stand_plain(text: &Text) -> bool {
     is_plain(&words)
 }
 
-/// No sign that YAML gives a meaning to, wherever it occurs.
+/// Whether it has no character that is special in YAML.
 fn is_plain(text: &str) -> bool {
     let fine = |c: char| c.is_alphanumeric() || "_./:-+@%=?&~()!;$".contains(c);
     let first = text.chars().next();
@@ -314,9 +314,9 @@ mod tests {
     }
 
     #[test]
-    fn variables_stand_without_quotes_and_outside_of_brackets() {
+    fn variables_are_written_unquoted_and_outside_of_brackets() {
         let url = Text::from("http://").join(Text::variable("HOST".into())).join(Text::from(":80/x"));
-        assert!(can_stand_plain(&url) && !can_stand_plain(&Text::from("a: ").join(Text::variable("B".into()))));
+        assert!(can_be_unquoted(&url) && !can_be_unquoted(&Text::from("a: ").join(Text::variable("B".into()))));
         let mut map = Map::default();
         map.at(&["send", "loki"]).put("url", Yaml::Text(url.clone()));
         map.note("send", "two\nlines");

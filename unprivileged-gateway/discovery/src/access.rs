@@ -1,10 +1,10 @@
-//! What is shown to a target, and how the target is checked.
+//! Credentials for a target, and verification of its certificate.
 
 use config::{Secret, SecretSource};
 use net::oauth2::OAuth2;
 use std::path::PathBuf;
 
-/// Credentials and certificates towards one job's targets. The default shows nothing and trusts the system's authorities.
+/// Credentials and certificates for one job's targets. The default sends no credentials and trusts the system's authorities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
     pub credential: Credential,
@@ -30,7 +30,7 @@ pub enum Credential {
     OAuth2(Box<OAuth2>),
 }
 
-/// How a target's certificate is checked, and ours.
+/// How a target's certificate is verified, and the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
     pub ca: Option<Pem>,
@@ -38,9 +38,9 @@ pub struct Tls {
     pub key: Option<Pem>,
     /// Name to expect in the certificate, where it differs from the host dialled.
     pub server_name: Option<String>,
-    /// Takes any certificate.
+    /// Accepts any certificate.
     pub insecure: bool,
-    /// `TLS12` or `TLS13`; older ones are not spoken.
+    /// `TLS12` or `TLS13`; older ones are not supported.
     pub min_version: Option<String>,
     pub max_version: Option<String>,
 }

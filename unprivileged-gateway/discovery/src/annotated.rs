@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// Label `job` of these targets: what Alloy gives them where its component bears this name.
 pub const JOB: &str = "prometheus.scrape.annotated_pods";
 
-/// Annotated pods, and what is remembered of them from one round to the next.
+/// Targets of annotated pods, cached from one round to the next.
 #[derive(Debug)]
 pub struct AnnotatedPods {
     settings: Arc<Settings>,
@@ -64,7 +64,7 @@ fn is_one_of(pod: &Pod, apps: &[String]) -> bool {
     names.into_iter().flatten().any(|name| apps.contains(name))
 }
 
-/// Settings for targets that named themselves.
+/// Settings for targets that come from annotations.
 pub(super) fn restricted_settings(settings: Settings) -> Settings {
     Settings { access: Arc::new(Access::default()), follow_redirects: false, only_addresses: true, ..settings }
 }
@@ -76,7 +76,7 @@ pub(super) fn copies(from: &[&str], to: &[&str]) -> Rules {
         target_label: (*to).to_owned(),
         ..Rule::default()
     };
-    // Names of our own; a test reads the result.
+    // The names are constants; a test checks the result.
     Rules::new(&from.iter().zip(to).map(copy).collect::<Vec<_>>()).unwrap_or_default()
 }
 
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_are_not_annotated_have_ended_or_are_excluded_are_left_alone() {
+    fn unannotated_terminated_and_excluded_pods_are_not_scraped() {
         assert!(targets(&[], |_| {}).is_empty());
         assert!(targets(&[("prometheus.io/scrape", "yes")], |_| {}).is_empty());
         assert!(targets(&[ON], |pod| pod.phase = "Failed".to_owned()).is_empty());

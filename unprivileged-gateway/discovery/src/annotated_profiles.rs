@@ -64,13 +64,13 @@ impl Profile {
         }
     }
 
-    /// Whether the target measures for as long as `seconds=` specifies, and answers then.
+    /// Whether the target measures for `seconds=` before it responds.
     pub const fn is_timed(self) -> bool {
         matches!(self, Profile::Cpu | Profile::Fgprof)
     }
 }
 
-/// Pods that offer profiles, and what is remembered of them from one round to the next.
+/// Targets of pods that offer profiles, cached from one round to the next.
 #[derive(Debug)]
 pub struct ProfiledPods {
     settings: Arc<Settings>,
@@ -87,7 +87,7 @@ struct Type {
 }
 
 impl ProfiledPods {
-    /// A timed type measures for a second less than the interval; its answer takes that much longer than `settings.timeout`.
+    /// A timed type measures for a second less than the interval; its response takes that much longer than `settings.timeout`.
     pub fn new(settings: Settings, types: &[Profile]) -> ProfiledPods {
         let settings = restricted_settings(settings);
         let one = |profile: &Profile| {
@@ -142,7 +142,7 @@ fn annotation_value<'a>(pod: &'a Pod, profile: Profile, field: &str) -> Option<&
     of(profile).or_else(|| of(Profile::Cpu))
 }
 
-/// None unless the pod offers this type, runs, and names the port or has but one.
+/// None unless the pod offers this type, runs, and names the port or has only one.
 fn profile_ports(pod: &Arc<Pod>, profile: Profile) -> Option<ProfilePort> {
     let absent = matches!(pod.phase.as_str(), "Pending" | "Succeeded" | "Failed" | "Completed") || pod.ips.is_empty();
     if absent || annotation_value(pod, profile, "scrape") != Some("true") {
@@ -197,7 +197,7 @@ impl Source for ProfilePort {
     }
 }
 
-/// The largest profile that is taken as it comes over the wire. Unit: bytes.
+/// The largest profile that is accepted, as sent over the wire. Unit: bytes.
 pub const BODY_BYTES_MAX: u64 = 32 << 20;
 
 /// How profiles are requested.

@@ -11,7 +11,7 @@ use model::labels::Labels;
 use model::relabel::RuleError;
 use std::sync::Arc;
 
-/// Every key is there: who is shown what decides no target.
+/// Resolves every key: credentials do not affect which targets exist.
 struct AnySecret;
 
 impl Secrets for AnySecret {
@@ -25,7 +25,7 @@ impl Secrets for AnySecret {
 }
 
 /// The jobs of `scrape` with the targets that they would have. `found`: labels from before relabelling, `__address__` and `__meta_...` among them.
-/// `cluster`: a picture of it, or an empty one.
+/// `cluster`: a snapshot of its objects, or an empty one.
 ///
 /// Errors: a rule that `gateway check` refuses too.
 pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs, RuleError> {
@@ -75,7 +75,7 @@ mod tests {
     use config::read_section;
 
     #[test]
-    fn each_source_takes_what_it_would_have_found() {
+    fn each_provider_selects_the_targets_it_would_have_discovered() {
         let text = "scrape:\n  static:\n    a:\n      targets: [ 'a:1', 'dns+db:5432', 'dnssrv+_web' ]\n      relabel: [ { source_labels: [ __address__ ], regex: 'a:.*', target_label: own, replacement: x } ]\n\
             \x20 files: { f: { paths: [ '/t/*.yaml' ] } }\n  annotated_pods: {}\n";
         let scrape =

@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// How often the files are looked at.
+/// How often the files are polled.
 pub const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Largest file that is read; ten thousand targets need about one. Unit: bytes.
+/// Largest file that is read; ten thousand targets need about 1 MiB. Unit: bytes.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// Most files that one pattern may name.
 const FILES_MAX: usize = 10_000;
@@ -59,11 +59,11 @@ impl FileSdProvider {
         jobs.iter().map(polled).collect::<Result<_, _>>().map(FileSdProvider)
     }
 
-    /// Pins up the jobs, and again whenever a file has changed.
+    /// Publishes the jobs, and again whenever a file has changed.
     pub async fn run(mut self, registry: JobRegistry, mut stop: watch::Receiver<bool>) {
         let mut before = Jobs::new();
         loop {
-            // Files may be on a disk that does not answer.
+            // Reading may block on an unresponsive disk.
             let looked = tokio::task::spawn_blocking(move || {
                 let jobs = self.look();
                 (self, jobs)
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_file_keeps_its_last_targets_and_is_named_and_a_gone_one_has_none() {
+    fn broken_file_is_reported_and_keeps_its_targets_and_deleted_file_has_none() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("a file");
         write("a.yaml", "- targets: [ 'a:1' ]\n  labels: { job: own, __meta_x: y }\n");

@@ -17,7 +17,7 @@ pub struct Job {
     pub settings: Arc<Settings>,
     /// After relabelling; no two have the same key.
     pub targets: Vec<Arc<Target>>,
-    /// Targets that a rule dropped, for the page; at most [`Settings::keep_dropped`] of them.
+    /// Targets that a rule dropped, for the web UI; at most [`Settings::keep_dropped`] of them.
     pub dropped: Vec<Dropped>,
     /// How many were dropped in all.
     pub dropped_total: usize,
@@ -42,7 +42,7 @@ impl Job {
 }
 
 impl Job {
-    /// True if nothing in this job is new: the same settings, the same targets, the same words.
+    /// True if nothing in this job is new: the same settings, targets and messages.
     pub fn is(&self, other: &Job) -> bool {
         let same_settings =
             Arc::ptr_eq(&self.settings, &other.settings) || self.problem.is_some() && self.targets.is_empty();
@@ -57,15 +57,14 @@ impl Job {
 
 /// A scrape target. [`crate::relabel`] makes them.
 ///
-/// An `Arc` that is not the one of before may still hold an equal target: something changed that only [`Target::discovered`] shows.
+/// A new `Arc` may still hold an equal target: something changed that only [`Target::discovered`] shows.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// What every series of it carries; no name begins with `__`.
     pub labels: Labels,
     /// Before relabelling; takes no part in comparisons.
     pub discovered: DiscoveredTarget,
-    /// `http` or `https`.
-    /// What made `labels` of `discovered`.
+    /// The rules that turned `discovered` into `labels`.
     pub rules: Rules,
     pub https: bool,
     /// `host:port`; the port is always there.
@@ -117,7 +116,7 @@ pub enum Protocol {
     Text0,
 }
 
-/// How the targets of a job are scraped, and what becomes of the answer.
+/// How the targets of a job are scraped, and how the response is processed.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Of targets that have none of their own: see [`Target::interval`].
@@ -135,11 +134,11 @@ pub struct Settings {
     pub honor_timestamps: bool,
     pub track_timestamps_staleness: bool,
     pub follow_redirects: bool,
-    /// Names are not looked up: for targets that pods name themselves, of which only the pod's own address may be dialled.
+    /// Names are not resolved: for targets from pod annotations, where only the pod's own address may be dialled.
     pub only_addresses: bool,
     pub limits: Limits,
     pub metric_relabel: Arc<Rules>,
-    /// What is shown to the target, and how it is checked. None ever for targets that an annotation named.
+    /// Credentials and TLS settings. Always empty for targets from annotations.
     pub access: Arc<Access>,
     /// Shared out over the cluster; otherwise every node scrapes every target.
     pub clustered: bool,
@@ -170,7 +169,7 @@ impl Default for Settings {
     }
 }
 
-/// Beyond these a whole scrape fails; 0: no limit but the program's own.
+/// Beyond these a whole scrape fails; 0: only the built-in limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// Samples after metric relabelling.
@@ -190,10 +189,10 @@ pub struct Limits {
 
 /// Decides which node scrapes a target; implemented by the cluster. Alone, a node owns everything.
 pub trait TargetOwnership: Send + Sync + 'static {
-    /// Is this target ours now? `key`: [`Target::key`].
+    /// Whether this node owns the target now. `key`: [`Target::key`].
     fn owns(&self, key: u64) -> bool;
 
-    /// Rises whenever an answer of [`TargetOwnership::owns`] may have changed. A receiver whose sender is gone: never again.
+    /// Rises whenever a result of [`TargetOwnership::owns`] may have changed. If the sender is gone, ownership never changes again.
     fn changes(&self) -> watch::Receiver<u64> {
         watch::channel(0).1
     }

@@ -46,8 +46,8 @@ impl JobTemplate {
         })
     }
 
-    /// The job with these targets: each is its labels from before relabelling, `__address__` among them. They win over the job's.
-    /// `problem`: what could not be found, for users.
+    /// The job with these targets, each given by its labels before relabelling, including `__address__`. They override the job's labels. `problem`:
+    /// what could not be found, for users.
     pub(super) fn build_job(&mut self, mut found: Vec<Labels>, problem: Option<String>) -> Arc<Job> {
         found.sort_unstable();
         if let Some((before, job)) = &self.last

@@ -15,21 +15,21 @@ use std::sync::Arc;
 
 const PREFIX: &str = "__meta_kubernetes_";
 
-/// Which objects a target is made of: where they are in memory. Valid only while they are referenced.
+/// The addresses of the objects that a target is made of. Valid only while they are referenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Identity([usize; 4], EndpointIndex);
 
-/// A source of which an equal identity promises an equal description.
+/// A source for which equal identities imply equal labels.
 pub(super) trait Identified: Source + 'static {
     fn identity(&self) -> Identity;
 }
 
-/// Outcomes of relabelling, kept from one round to the next for whatever is made of the same objects still.
+/// Outcomes of relabelling, kept from one round to the next for targets whose objects are unchanged.
 #[derive(Debug, Default)]
 pub(super) struct RelabelCache(HashMap<Identity, Outcome>);
 
 impl RelabelCache {
-    /// Relabels what is new, and gathers everything. Outcomes hold their objects, so no other can take an object's place in memory.
+    /// Relabels new targets and collects all. Outcomes hold their objects, so no other object can reuse their addresses.
     pub(super) fn round<S: Identified>(
         &mut self,
         found: impl IntoIterator<Item = S>,
@@ -79,7 +79,7 @@ impl PodPort {
         Some(PodPort { pod: pod.clone(), node: None, container, port: Some(port) })
     }
 
-    /// The pod without a port: in its only container, or in none that could be named.
+    /// The pod without a port: in its only container, or in none if it has several.
     pub(super) fn without_port(pod: &Arc<Pod>) -> PodPort {
         let mut containers = pod.containers.iter().enumerate().filter(|(_, container)| !container.init);
         let only = containers.next().filter(|_| containers.next().is_none());
@@ -136,7 +136,7 @@ pub(super) struct ServiceEndpointTarget {
     pub(super) place: EndpointIndex,
 }
 
-/// Where in its piece of endpoints, or in its pod, a target is; all are indices.
+/// Where a target is in its endpoint slice or in its pod; all are indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum EndpointIndex {
     Endpoint {

@@ -1,4 +1,4 @@
-//! What there is to scrape: targets from the configuration, from files, from DNS and from Kubernetes.
+//! Discovers scrape targets from the configuration, files, DNS and Kubernetes.
 //!
 //! Each provider publishes its [`Job`]s of [`Target`]s on the [`JobRegistry`], replacing its previous ones. Scrape loops compare jobs by
 //! identity, so an unchanged job costs nothing. [`relabel`] is the last step of every provider.
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 /// All jobs by their id.
 pub type Jobs = BTreeMap<Arc<str>, Arc<Job>>;
 
-/// The notice board. Cheap to clone; all clones are the same board.
+/// The current jobs of all providers. Cheap to clone; all clones are the same registry.
 #[derive(Clone, Debug)]
 pub struct JobRegistry {
     /// By provider.
@@ -43,7 +43,7 @@ impl Default for JobRegistry {
 }
 
 impl JobRegistry {
-    /// Replaces everything that `provider` had pinned up. Jobs that did not change should be the same `Arc` as before.
+    /// Replaces all jobs that `provider` has published. Jobs that did not change should be the same `Arc` as before.
     pub fn replace_jobs(&self, provider: &'static str, jobs: Jobs) {
         self.by_provider.send_modify(|target_files| {
             target_files.insert(provider, Arc::new(jobs));
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_provider_replaces_its_own_sheet_and_no_other() {
+    async fn provider_replaces_only_its_own_jobs() {
         let registry = JobRegistry::default();
         let mut changes = registry.changes();
         let jobs = |ids: &[&str]| -> Jobs {
@@ -78,7 +78,7 @@ mod tests {
         };
         registry.replace_jobs("static", jobs(&["static/a", "static/b"]));
         registry.replace_jobs("files", jobs(&["files/c"]));
-        changes.changed().await.expect("the board lives");
+        changes.changed().await.expect("the registry is not dropped");
         registry.replace_jobs("static", jobs(&["static/b"]));
         let ids: Vec<String> = registry.jobs().keys().map(|id| id.to_string()).collect();
         assert_eq!(ids, ["files/c", "static/b"]);

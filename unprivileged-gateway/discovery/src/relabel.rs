@@ -44,7 +44,7 @@ impl TargetDefaults {
     }
 }
 
-/// Where a target was found. Labels from before relabelling are many and long, and are written only when a rule or a person reads them.
+/// Where a target was found. Labels from before relabelling are many and long, and are written only when a rule or a user reads them.
 pub trait Source: Debug + Send + Sync {
     /// Sets `__address__`, `__meta_...` and whatever else the provider knows.
     fn describe(&self, labels: &mut LabelsBuilder);
@@ -99,13 +99,13 @@ impl DiscoveredTarget {
     }
 }
 
-/// What became of a target at the rules. Holds what it was made of, in every case.
+/// The result of relabelling a target. Every variant holds the discovered target.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     Target(Arc<Target>),
     /// A rule dropped it.
     Dropped(DiscoveredTarget),
-    /// It cannot be scraped; the sentence gives the reason and names it.
+    /// It cannot be scraped; the message names it and gives the reason.
     Unusable(DiscoveredTarget, Arc<str>),
 }
 
@@ -289,7 +289,7 @@ fn escape(text: &str, plain: &[u8], out: &mut String) {
     for byte in text.bytes() {
         match byte {
             _ if byte.is_ascii_alphanumeric() || plain.contains(&byte) => out.push(char::from(byte)),
-            // As forms are written, in a query only.
+            // Form encoding, in a query only.
             b' ' if !plain.contains(&b'/') => out.push('+'),
             _ => drop(write!(out, "%{byte:02X}")),
         }
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_may_change_everything_that_is_requested() {
+    fn rules_may_change_every_part_of_the_request() {
         let address = [(ADDRESS, "a:1")];
         assert_eq!(url(&address, &[]), "http://a:1/metrics?match%5B%5D=a+b&match%5B%5D=c");
         let rules = [(SCHEME, "https"), (PATH, "x y/é"), (ADDRESS, "b:2"), ("__param_z", "1")];
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_made_of_what_is_requested_and_carried_and_of_nothing_else() {
+    fn key_depends_only_on_url_and_final_labels() {
         let key = |labels: &[(&str, &str)]| match made(labels, &[]) {
             Outcome::Target(target) => target.key,
             other => panic!("{other:?}"),
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn identical_targets_are_one_and_bad_ones_do_not_touch_the_others() {
+    fn identical_targets_are_merged_and_invalid_ones_do_not_affect_others() {
         let found = ["a:1", "a:1", "b:1", "c:x", "d:x"].map(|address| Labels::new([(ADDRESS, address)]));
         let drop = Rule {
             source_labels: vec![ADDRESS.to_owned()],

@@ -1,4 +1,4 @@
-//! Targets that the configuration lists: addresses, and names that stand for several.
+//! Targets that the configuration lists: addresses, and DNS names that resolve to several.
 //!
 //! Names are resolved every 30 s. While DNS fails, the last addresses stay.
 
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 /// How often names are looked up; Prometheus' `refresh_interval`.
 const REFRESH: Duration = Duration::from_secs(30);
-/// How long one name may take.
+/// Timeout for resolving one name.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `dns+NAME:PORT`
@@ -41,7 +41,7 @@ impl StaticProvider {
         Ok(StaticProvider { jobs: jobs.iter().map(order).collect::<Result<_, _>>()?, names, known: HashMap::new() })
     }
 
-    /// Pins up the jobs, and again whenever a name stands for something else. Ends where no name needs looking up.
+    /// Publishes the jobs, and again whenever a name resolves differently. Returns if there is no name to resolve.
     pub async fn run(mut self, registry: JobRegistry, mut stop: watch::Receiver<bool>) {
         let alive = self.jobs.iter().flat_map(|(_, targets)| targets).any(|target| is_name(target));
         loop {
@@ -81,7 +81,7 @@ impl StaticProvider {
     }
 }
 
-/// What a listed target stands for, given targets that were found elsewhere: itself, or whatever came of the same name.
+/// Resolves a listed target without DNS: to itself, or to those of `found` that were discovered under the same name.
 pub(super) fn known(target: &str, found: &[Labels]) -> Vec<Labels> {
     if !is_name(target) {
         return vec![Labels::new([("__address__", target)])];

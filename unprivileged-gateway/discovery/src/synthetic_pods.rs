@@ -46,7 +46,7 @@ fn drawn(labels: &Labels, namespace: &str, name: &str) -> Pod {
     }
 }
 
-/// Names that are looked for as Kubernetes has them.
+/// Restores the Kubernetes spelling of the names that discovery looks up.
 fn original(name: &str) -> String {
     match name.strip_prefix("prometheus_io_param_") {
         Some(param) => format!("prometheus.io/param_{param}"),

@@ -1,4 +1,4 @@
-//! An arbitrary stream of the edge protocol: refused, or read as something that is written the same way again.
+//! An arbitrary stream of the edge protocol is either refused or survives a round trip through the codec.
 
 use super::bundle::BundleReader;
 use super::wire::bytes::{BODY_BYTES_MAX, HEAD_BYTES, MessageHeader};

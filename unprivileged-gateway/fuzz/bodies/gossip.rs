@@ -1,8 +1,8 @@
 //! A cluster member that receives arbitrary messages.
 //!
-//! The input is a conversation: pieces of a kind (1 byte), a length (2 bytes) and as many bytes. Kinds of `docs/wire.md` are put into an envelope
-//! that fits, so that what is behind the seal is reached; all other pieces go out as they are. Whatever is reported: the member neither panics nor
-//! loses count, and holds no more than its limits.
+//! The input is a sequence of messages: kind (1 byte), length (2 bytes), body. Kinds of `docs/wire.md` get a valid envelope, so that the code after
+//! the seal check is reached; all others are sent unchanged. Whatever it receives, the member does not panic, counts no fault, and stays within its
+//! limits.
 
 use cluster::{Effect, MemberInfo, MemberState, Node, Settings};
 use std::net::SocketAddr;
@@ -12,12 +12,12 @@ use xxhash_rust::{xxh3::xxh3_128, xxh64::xxh64};
 const CLUSTER: &str = "fuzz";
 const MEMBERS_MAX: usize = 10;
 const NOW: Duration = Duration::from_secs(100);
-/// Sessions of the member and of who talks to it.
+/// Sessions of the member and of its peer.
 const ME: u64 = 0x0123_4567_89ab_cdef;
 const OTHER: u64 = 0xfedc_ba98_7654_3210;
-/// Far behind all that was reported while the two met.
+/// Well above all message numbers used during the join.
 const FIRST_NUMBER: u64 = 500;
-/// First kind of an answer.
+/// The first response kind.
 const CHALLENGE: u8 = 32;
 
 pub(crate) fn packets(data: &[u8]) {
@@ -43,7 +43,7 @@ pub(crate) fn streams(data: &[u8]) {
     });
 }
 
-/// Pieces of a conversation, as the two above read them.
+/// One message of the input, as `packets` and `streams` read it.
 pub(crate) fn piece(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u16).to_le_bytes(), body].concat()
 }
@@ -81,7 +81,7 @@ fn talk(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
             other.exchanged(NOW, to, answer.as_deref().map_err(String::clone));
         }
     }
-    assert_eq!(member.node.members().len(), 2, "they have met");
+    assert_eq!(member.node.members().len(), 2, "the peer has joined");
     while let Some(([kind, low, high], rest)) = data.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
         let (body, rest) = rest.split_at(length);
@@ -97,7 +97,7 @@ fn talk(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
 }
 
 impl Member {
-    /// What it wants done; of the questions the last two are remembered, the others are not answered.
+    /// Drains the node's effects; the last two requests stay pending, older ones fail.
     fn receive(&mut self) {
         while let Some(todo) = self.node.poll() {
             let Effect::Exchange { to, request } = todo else { continue };
@@ -110,7 +110,7 @@ impl Member {
         }
     }
 
-    /// As the page draws it, without a cluster key. Only for kinds that exist.
+    /// The envelope of `docs/wire.md`, without a cluster key. Only for kinds that exist.
     fn envelope(&mut self, kind: u8, request: u64, body: &[u8]) -> Vec<u8> {
         if !matches!(kind, 1 | 2 | 16..=18 | 32..=34) {
             return body.to_vec();

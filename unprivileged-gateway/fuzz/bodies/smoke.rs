@@ -1,7 +1,6 @@
-//! Runs the bodies in `make test`: good inputs, a few bytes of them changed, the same in every run.
+//! Runs the fuzz bodies in `make test` on valid inputs with a few bytes changed, the same in every run.
 //!
-//! A parrot that mishears. It finds less than the real thing, which looks where the code goes; it keeps the bodies from rotting, and finds
-//! what is shallow.
+//! It finds less than coverage-guided fuzzing, but keeps the bodies compiling and finds shallow bugs.
 
 const ROUNDS: u64 = 4_000;
 

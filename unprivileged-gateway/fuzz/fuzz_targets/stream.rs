@@ -1,4 +1,4 @@
-//! Gossip over streams: requests, and answers to the member's own.
+//! Gossip over streams: requests, and responses to the member's own.
 #![no_main]
 
 #[path = "../bodies/gossip.rs"]

@@ -1,4 +1,4 @@
-//! What a stage of `process` costs a log request, beside what the listener does with every request anyway: the check and the copy into the log.
+//! The cost of a `process` stage per log request, compared with what the listener does anyway: validation and the copy into the WAL.
 //!
 //!     cargo run --release -p model --example process_bench [ROUNDS]
 //!

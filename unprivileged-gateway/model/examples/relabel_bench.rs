@@ -1,4 +1,4 @@
-//! What relabelling costs a series or a target, beside a twin that compiles every expression and owns every string.
+//! The cost of relabelling a series or a target, compared with a baseline that compiles every expression and owns every string.
 //!
 //!     cargo run --release -p model --example relabel_bench [ROUNDS]
 //!
@@ -83,7 +83,7 @@ fn targets() -> Vec<Labels> {
     (0..SETS).map(one).collect()
 }
 
-/// The straight way: a map of strings, a compiled expression a rule, `captures` for every match.
+/// The baseline: a map of strings, one compiled expression per rule, `captures` for every match.
 fn twin(rules: &[(Rule, Regex)], labels: &Labels) -> Option<BTreeMap<String, String>> {
     let mut map: BTreeMap<String, String> =
         labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();

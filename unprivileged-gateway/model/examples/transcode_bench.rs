@@ -1,4 +1,4 @@
-//! What a record costs on its way from OTLP bytes to a Loki push, beside a twin that decodes, owns and encodes.
+//! The cost per record from OTLP bytes to a Loki push, compared with a baseline that decodes, owns and encodes.
 //!
 //!     cargo run --release -p model --example transcode_bench [ROUNDS]
 //!
@@ -25,7 +25,7 @@ use std::time::Instant;
 
 const RECORDS: usize = 1_000;
 const RESOURCES: usize = 4;
-/// Requests a round; a push is made of all of them, as the gateway would.
+/// Requests per round; one push is made of all of them, as the gateway would.
 const REQUESTS: usize = 8;
 
 fn main() {

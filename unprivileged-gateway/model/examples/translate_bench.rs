@@ -1,9 +1,9 @@
-//! What a data point costs on its way from OTLP bytes to remote-write bytes, beside a twin that decodes, owns and encodes.
+//! The cost per data point from OTLP bytes to remote-write bytes, compared with a baseline that decodes, owns and encodes.
 //!
 //!     cargo run --release -p model --example translate_bench [ROUNDS]
 //!
 //! Payload: what an instrumented web service sends: 40 counters and 20 histograms with 15 bounds, each with 25 points of three attributes.
-//! Our side also keeps what it needs to recognise repeats and to sum up deltas; the twin does not. The lanes take turns in every round.
+//! Our side also keeps the state to recognise repeats and to sum up deltas; the baseline does not. The lanes take turns in every round.
 
 #[path = "../tests/translate/official.rs"]
 #[allow(dead_code, reason = "shared with the tests")]

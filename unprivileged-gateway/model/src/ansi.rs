@@ -1,4 +1,4 @@
-//! Leaves the escape sequences of terminals out of text that is searched or checked. Destinations get lines with them.
+//! Strips terminal escape sequences from text that is searched or checked. Lines sent to destinations keep them.
 
 use std::borrow::Cow;
 
@@ -22,7 +22,7 @@ pub fn strip(text: &[u8]) -> Cow<'_, [u8]> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn sequences_go_and_all_text_stays() {
+    fn escape_sequences_are_removed_and_text_is_kept() {
         for (text, plain) in
             [("\x1b[35m\x1b[1mGET /\x1b(B\x1b[m ä", "GET / ä"), ("a\x1b[38;5;1mb\x1b[", "ab["), ("\x1b[ä\x1b", "[ä")]
         {

@@ -1,4 +1,4 @@
-//! What the gateway adds to the resources of a request: the names of the pod behind each.
+//! The pod attributes that the gateway adds to the resources of a request.
 //!
 //! They are encoded as `KeyValue`s at receipt and stored in a [`ResourceAttributes`] next to the request. On delivery [`splice`] inserts them,
 //! without parsing any record. The sender's own attributes are never overwritten.
@@ -8,7 +8,7 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// What a table may hold: two thousand pods in one request. Of resources beyond that nothing is known. Unit: bytes.
+/// Size limit of a table: two thousand pods in one request. Further resources get no attributes. Unit: bytes.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
 /// Appends an attribute with a text.
@@ -48,11 +48,11 @@ fn field_len(content: usize) -> usize {
 #[serde(default)]
 pub struct ResourceAttributes {
     sets: Vec<Set>,
-    /// Ascending: from this resource on (counted from 0) it is this set (counted from 1; 0: nothing is known).
+    /// Ascending runs: first resource (counted from 0), and its set (counted from 1; 0: none).
     runs: Vec<(u32, u32)>,
 }
 
-/// Attributes end to end.
+/// Concatenated attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Set(Vec<u8>);
 
@@ -61,7 +61,7 @@ impl ResourceAttributes {
         self.sets.is_empty()
     }
 
-    /// What is to be added to a resource, counted from 0 in the order of the request; see [`pairs`].
+    /// The attributes to add to a resource, counted from 0 in the order of the request; see [`pairs`].
     pub fn of(&self, resource: usize) -> &[u8] {
         let behind = self.runs.partition_point(|run| run.0 as usize <= resource);
         let number = behind.checked_sub(1).and_then(|at| self.runs.get(at)).map_or(0, |run| run.1 as usize);
@@ -73,7 +73,7 @@ impl ResourceAttributes {
         self.sets.iter().map(|set| &set.0[..])
     }
 
-    /// What it takes as MessagePack at most. Unit: bytes.
+    /// Upper bound of its MessagePack size. Unit: bytes.
     pub(crate) fn written_max(&self) -> usize {
         // Two keys and three heads; a head for each byte string; each run an array of two numbers.
         32 + self.sets.iter().map(|set| 5 + set.0.len()).sum::<usize>() + 11 * self.runs.len()
@@ -90,7 +90,7 @@ pub struct ResourceAttributesBuilder {
 }
 
 impl ResourceAttributesBuilder {
-    /// Adds a set and gives its number; 0 if there is no room for it.
+    /// Adds a set and returns its number; 0 if the table is full.
     pub fn add(&mut self, attributes: Vec<u8>) -> u32 {
         if attributes.is_empty() || self.bytes + attributes.len() > TABLE_BYTES_MAX {
             return 0;
@@ -139,17 +139,17 @@ impl<'de> Deserialize<'de> for Set {
     }
 }
 
-/// Where in a request to continue. Opaque; `Place::default()` is its beginning.
+/// Where in a request to continue. Opaque; the default is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint {
     at: usize,
     resource: usize,
 }
 
-/// Copies an `Export{Logs,Trace,Metrics}ServiceRequest` from a place on, each resource with what `table` knows of it.
+/// Copies an `Export{Logs,Trace,Metrics}ServiceRequest` from a resume point on, adding each resource's attributes from `table`.
 ///
-/// Stops in front of the resource with which `out` would hold more than `max` bytes, and returns where to continue; one resource is always taken.
-/// What is written is a whole request. Errors: bytes that [`crate::otlp::check`] refuses; `out` is then good for nothing.
+/// Stops before the resource with which `out` would exceed `max` bytes, and returns where to continue; one resource is always taken.
+/// The output is a whole request. Errors: bytes that [`crate::otlp::check`] refuses; `out` is then unusable.
 pub fn splice(
     request: &[u8],
     table: &ResourceAttributes,
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_says_what_is_known_of_each_resource() {
+    fn table_returns_the_attributes_of_each_resource() {
         let mut writer = ResourceAttributesBuilder::default();
         let (a, b) = (writer.add(b"a".to_vec()), writer.add(b"b".to_vec()));
         assert_eq!(writer.add(Vec::new()), 0);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_knows_nothing_of_the_rest() {
+    fn full_table_has_no_attributes_for_further_resources() {
         let mut writer = ResourceAttributesBuilder::default();
         let (a, b) = (writer.add(vec![1; TABLE_BYTES_MAX / 2]), writer.add(vec![2; TABLE_BYTES_MAX / 4]));
         assert_eq!(writer.add(vec![3; TABLE_BYTES_MAX / 2]), 0);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_is_read() {
+    fn attributes_round_trip() {
         let long = "é".repeat(200);
         let mut out = Vec::new();
         let all = [("k8s.pod.name", "cart"), ("", ""), ("x", &long)];

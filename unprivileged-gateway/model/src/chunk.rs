@@ -26,7 +26,7 @@ const SUBDOMAIN_BYTES_MAX: usize = 253;
 pub struct PodLogPath {
     pub namespace: String,
     pub pod: String,
-    /// Of the API object; of a static pod, the hash of its manifest.
+    /// The API object's uid; for a static pod, the hash of its manifest.
     pub uid: String,
     pub container: String,
     /// How often the container had been restarted.
@@ -64,7 +64,7 @@ fn is_subdomain(name: &str) -> bool {
     name.len() <= SUBDOMAIN_BYTES_MAX && name.split('.').all(is_part)
 }
 
-/// A label of any length: of a pod's name only the whole is bounded.
+/// A label of any length: only a pod's whole name is bounded.
 fn is_part(part: &str) -> bool {
     !part.is_empty()
         && !part.starts_with('-')
@@ -77,7 +77,7 @@ fn is_uid(uid: &str) -> bool {
     (32..=36).contains(&uid.len()) && uid.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-')
 }
 
-/// A file, as far as its lines need to know.
+/// The metadata of a log file that its lines need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFileInfo {
     pub root: String,
@@ -129,12 +129,12 @@ impl LogFileInfo {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// What a person calls the thing that wrote this: app, else container, else nothing.
+    /// The service that wrote this file: app, else container, else none.
     pub fn service(&self) -> Option<&str> {
         self.known(&APP).or_else(|| self.pod.as_ref().map(|pod| pod.container.as_str()))
     }
 
-    /// What its lines of one output are distinguished by beyond the file: a container's successive files are one thing.
+    /// The key under which its lines are joined: a container's successive files share one.
     pub fn key(&self, file: &FileRef) -> String {
         let base = self.pod.as_ref().and_then(|_| {
             let (folder, name) = file.path.rsplit_once('/')?;
@@ -147,17 +147,17 @@ impl LogFileInfo {
     }
 }
 
-/// Names under which the gateway may have learned what the API calls a pod whose folder has another name.
+/// Enrichment keys for the API's name of a pod whose folder has another name.
 pub const POD_NAME: &str = "k8s.pod.name";
 pub const POD_UID: &str = "k8s.pod.uid";
-/// Names under which the gateway may have learned of an application, a host and a runtime at receipt.
+/// Enrichment keys for the application, the host and the runtime.
 const APP: [&str; 2] = ["app", "k8s.pod.label.app.kubernetes.io/name"];
 const HOST: [&str; 2] = ["host.name", "hostname"];
 const RUNTIME: [&str; 1] = ["container_runtime"];
 
 pub type Pairs = Vec<(String, String)>;
 
-/// Which labels lines of files get; together with the records it decides every byte.
+/// Which labels lines of files get; together with the records it determines the output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileLabels {
     /// Of `namespace`, `pod`, `container`, `app`, `job`, `stream`; empty means all of them.
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_api_knows_a_static_pod_better_than_its_folder() {
+    fn api_name_of_a_static_pod_overrides_its_folder_name() {
         let known = [("k8s.pod.uid", UID), ("k8s.pod.name", "etcd-n1")].map(|(n, v)| (n.to_owned(), v.to_owned()));
         let source =
             LogFileInfo::new(&file(PODS, "kube-system_etcd_0123456789abcdef0123456789abcdef/etcd/0.log"), &known);

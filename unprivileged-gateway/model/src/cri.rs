@@ -2,8 +2,8 @@
 //!
 //! [`crate::chunk::join`] joins partial records.
 //!
-//! The rules are those of Alloy's `stage.cri`: the time is any word, a tag may be missing, and what does not fit the form is
-//! no record but a line like any other. Limitation: a program whose plain line happens to read `x stdout y` is taken for one.
+//! The rules are those of Alloy's `stage.cri`: the time is any word, a tag may be missing, and a line that does not fit the form is a plain line.
+//! Limitation: a plain line that happens to read `x stdout y` is taken for a record.
 
 /// Where the program wrote a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,7 +24,7 @@ impl Stream {
 /// One line of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Unix nanoseconds; none if the first word is no time.
+    /// Unix nanoseconds; none if the first word is not a time.
     pub at: Option<u64>,
     pub stream: Stream,
     /// More of the same line follows in the next record of this stream.
@@ -32,7 +32,7 @@ pub struct Record<'a> {
     pub content: &'a [u8],
 }
 
-/// Reads a line without its line feed. None: it is no record. Never panics, whatever the bytes.
+/// Reads a line without its line feed. None: it is not a record. Never panics, whatever the bytes.
 pub fn parse(line: &[u8]) -> Option<Record<'_>> {
     let (time, rest) = word(line)?;
     let (stream, rest) = match rest {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_a_line_like_any_other() {
+    fn malformed_record_is_a_plain_line() {
         for line in [&b""[..], b" ", b"x", b"x y z", b"2016-10-06T00:17:09Z stdin F x", b" stdout F x", b"{\"a\": 1}"] {
             assert_eq!(parse(line), None, "{line:?}");
         }
@@ -182,12 +182,12 @@ mod tests {
         }
 
         #[test]
-        fn what_is_written_is_read(
+        fn records_round_trip(
             seconds in 0_u64..4_000_000_000, nanoseconds in 0_u64..1_000_000_000,
             partial in any::<bool>(), content in prop::collection::vec(any::<u8>(), 0..40),
         ) {
             let (day, of_day) = (seconds / 86_400, seconds % 86_400);
-            // Counted forward day by day, as a calendar on a wall would do it.
+            // The reference counts forward day by day.
             let (mut year, mut month, mut left) = (1970, 1, day);
             let length = |year: u64, month: u64| match month {
                 2 if year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)) => 29,

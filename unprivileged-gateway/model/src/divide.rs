@@ -18,7 +18,7 @@ const LOGS_OR_SPANS: [&[u32]; 3] = [&[1], &[2], &[2]];
 /// Gauge, sum, histogram, exponential histogram and summary have their points in field 1.
 const POINTS: [&[u32]; 5] = [&[1], &[2], &[2], &[5, 7, 9, 10, 11], &[1]];
 
-/// Two requests that hold the records of this one, the first ones first. None: it holds one record, or is no such request.
+/// Two requests that hold the records of this one, in order. None: it holds one record, or is not such a request.
 pub fn halves(kind: RequestKind, request: &[u8]) -> Option<[Half; 2]> {
     let items = otlp::check(kind, request).ok()?.items;
     if items < 2 {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn divided_down_to_single_records_nothing_is_lost_or_twice() {
+    fn dividing_down_to_single_records_loses_and_duplicates_nothing() {
         let whole = logs(&[&[1, 2, 3], &[4], &[5, 6, 7, 8, 9]]);
         let (mut open, mut single) = (vec![whole.encode_to_vec()], Vec::new());
         while let Some(body) = open.pop() {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_divided_is_left_whole() {
+    fn indivisible_request_is_left_whole() {
         assert_eq!(halves(RequestKind::Logs, &logs(&[&[1]]).encode_to_vec()), None);
         assert_eq!(halves(RequestKind::Logs, b"no request"), None);
         assert_eq!(halves(RequestKind::Traces, b""), None);

@@ -51,7 +51,7 @@ impl Kind {
     }
 }
 
-/// What was known when the bytes came in.
+/// What was known when the bytes were received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IntakeMetadata {
@@ -59,9 +59,9 @@ pub struct IntakeMetadata {
     pub received_at: u64,
     /// Address of the sender. At most [`PEER_BYTES_MAX`] bytes of it are kept.
     pub peer: String,
-    /// Known of everything in the frame; of an OTLP request, weaker than its resources' attributes.
+    /// Applies to the whole frame; in an OTLP request, resource attributes override it.
     pub enrichment: Vec<(String, String)>,
-    /// Known of each resource of an OTLP request, without its own attributes.
+    /// The added attributes of each resource of an OTLP request, without its own.
     #[serde(skip_serializing_if = "ResourceAttributes::is_empty")]
     pub resources: ResourceAttributes,
     /// For bytes of a log file: which file, and where in it.
@@ -70,8 +70,8 @@ pub struct IntakeMetadata {
 }
 
 impl IntakeMetadata {
-    /// What was known at receipt of a resource of an OTLP request, counted from 0, as names and values: the weakest first, and all of it weaker than
-    /// the resource's own attributes.
+    /// The enrichment of a resource of an OTLP request, counted from 0, as names and values: lowest precedence first, and all of it lower than the
+    /// resource's own attributes.
     pub fn known_of(&self, resource: usize) -> impl Iterator<Item = (&str, &str)> {
         let frame = self.enrichment.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         frame.chain(attributes::pairs(self.resources.of(resource)))
@@ -84,9 +84,9 @@ impl IntakeMetadata {
 pub struct FileRef {
     /// `pods`, or the name of the file source in the configuration.
     pub root: String,
-    /// Beneath that root; bytes that are no UTF-8 are written as `\\xNN`. At most [`PATH_BYTES_MAX`] bytes of it are kept.
+    /// Relative to that root; invalid UTF-8 is written as `\\xNN`. At most [`PATH_BYTES_MAX`] bytes of it are kept.
     pub path: String,
-    /// Which file, whatever it is called by now.
+    /// The file's identity, which survives renames.
     pub id: [u8; 16],
     /// Rises when the file is truncated or rewritten in place.
     pub generation: u32,
@@ -94,7 +94,7 @@ pub struct FileRef {
     pub offset: u64,
     /// The reason why nothing follows this piece, which may be empty: `deleted`, `rotated`, `truncated`.
     pub end: Option<String>,
-    /// Bytes of the file that this piece stands for, where decoding or the operator's rules made it shorter or longer than that.
+    /// Bytes of the file that this piece covers, where decoding or the operator's rules changed its length.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub len: Option<u64>,
     /// Labels that the operator's rules set on all lines of the chunk. They override all others; an empty value removes a label. At most
@@ -138,12 +138,12 @@ pub fn header(kind: Kind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let peer = floor_char(&intake_meta.peer, PEER_BYTES_MAX);
     let file = intake_meta.file.as_ref().map(WrittenFile::new);
     let file_bytes = file.as_ref().map_or(0, |f| FILE_OVERHEAD_BYTES + f.path.len() + f.labels_bytes);
-    let mut room = INTAKE_META_BYTES_MAX - MAP_OVERHEAD_BYTES - peer.len() - file_bytes;
+    let mut space = INTAKE_META_BYTES_MAX - MAP_OVERHEAD_BYTES - peer.len() - file_bytes;
     let mut used = FIXED_BYTES + MAP_OVERHEAD_BYTES + peer.len() + file_bytes;
     let fits = intake_meta.enrichment.iter().take_while(|(name, value)| {
         let bytes = PAIR_OVERHEAD_BYTES.saturating_add(name.len()).saturating_add(value.len());
-        let left = room.checked_sub(bytes);
-        room = left.unwrap_or(room);
+        let left = space.checked_sub(bytes);
+        space = left.unwrap_or(space);
         used += if left.is_some() { bytes } else { 0 };
         left.is_some()
     });
@@ -162,7 +162,7 @@ pub fn header(kind: Kind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let len = out.len() - fixed;
     debug_assert!(
         len <= if wide { INTAKE_META_WIDE_BYTES_MAX } else { INTAKE_META_BYTES_MAX },
-        "the room was counted above"
+        "the space was counted above"
     );
     match wide {
         true => out[FIXED_BYTES..fixed].copy_from_slice(&(len as u32).to_le_bytes()),
@@ -261,7 +261,7 @@ pub fn decode(payload: &[u8]) -> Result<(Kind, IntakeMetadata, &[u8]), Malformed
     Ok((kind, known, raw))
 }
 
-/// Names under which the intake metadata keeps what the body cannot carry itself.
+/// Enrichment keys for what the body cannot carry itself.
 pub const QUERY: &str = "query";
 
 pub const CONTENT_TYPE: &str = "content_type";
@@ -317,7 +317,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(1024))]
 
         #[test]
-        fn what_is_wrapped_is_opened(
+        fn envelope_round_trips(
             intake_meta in intake_metas(),
             raw in prop::collection::vec(any::<u8>(), 0..100),
             kind in prop::sample::select(Kind::ALL.to_vec()),
@@ -329,7 +329,7 @@ mod tests {
         }
 
         #[test]
-        fn opening_anything_never_panics(
+        fn decoding_arbitrary_bytes_never_panics(
             mut bytes in prop::collection::vec(any::<u8>(), 0..300),
             honest in any::<bool>(),
         ) {
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_does_not_eat_the_stack() {
+    fn deep_nesting_does_not_overflow_the_stack() {
         let mut payload = vec![1, VERSION, 0xff, 0xff];
         payload.extend_from_slice(b"\x81\xa1x"); // a map with one unknown key, whose value nests without end
         payload.resize(FIXED_BYTES + INTAKE_META_BYTES_MAX, 0x91);
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_first_version_wrote_is_read() {
+    fn envelope_of_the_first_version_is_read() {
         let mut payload = b"\x02\x01\x33\x00\x83\xabreceived_at\x07\xa4peer\xa1p\xaaenrichment\x91\x92".to_vec();
         payload.extend_from_slice(b"\xa9host.name\xa1hraw");
         payload[2] = (payload.len() - FIXED_BYTES - 3) as u8;
@@ -393,7 +393,7 @@ mod tests {
         assert_eq!(
             header(Kind::OtlpTraces, &intake_meta),
             payload[..payload.len() - 3],
-            "without names of pods it is written so still"
+            "without pod attributes the encoding is unchanged"
         );
     }
 

@@ -1,7 +1,7 @@
 //! Trace and span ids of other lengths than OTLP's 16 and 8 bytes.
 //!
-//! Backends refuse a whole request for one of them. An id that can be recognised is written in OTLP's form: ids of 64 bits, ids as hexadecimal text,
-//! and such text that a JSON library took for base64. Others are left out, and a span that is left without its id goes with it.
+//! Backends reject a whole request for one of them. An id that can be recognised is written in OTLP's form: ids of 64 bits, ids as hexadecimal text,
+//! and such text that a JSON library took for base64. Others are left out, and so is a span that then lacks its id.
 
 /// An id of `length` bytes. Empty: it is not set, or not recognisable.
 pub(crate) fn id(given: &[u8], length: usize) -> Vec<u8> {
@@ -9,7 +9,7 @@ pub(crate) fn id(given: &[u8], length: usize) -> Vec<u8> {
         return given.to_vec();
     }
     if given.len() < length {
-        // A shorter number: trace ids of 64 bits are written so in 128.
+        // A shorter number is padded with zeros, as 64-bit trace ids are in 128 bits.
         return [&vec![0; length - given.len()], given].concat();
     }
     let text = if given.len() == length * 3 / 2 { crate::base64::encode(given).into_bytes() } else { given.to_vec() };
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_known_in_its_other_forms() {
+    fn id_is_recognised_in_its_other_forms() {
         assert_eq!(id(&ID, 16), ID);
         assert_eq!(id(HEX, 16), ID);
         assert_eq!(id(b"0AF76519-16CD-43DD-8448-EB211C80319C", 16), ID);
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn good_spans_stay_and_those_without_an_id_are_left_out_and_counted() {
         let (good, own) = (span(&ID, &ID[..8]), &ID[..8]);
-        let odd = [
+        let invalid = [
             span(&ID[..8], own),
             span(&[7; 20], own),
             span(&ID, &ID),
@@ -84,13 +84,13 @@ mod tests {
         ];
         let clean = traces(vec![good.clone()]);
         assert!(!otlp::check(RequestKind::Traces, &clean).expect("a request").odd_ids);
-        for span in &odd {
+        for span in &invalid {
             assert!(
                 otlp::check(RequestKind::Traces, &traces(vec![good.clone(), span.clone()])).expect("a request").odd_ids,
                 "{span:?}"
             );
         }
-        let all = traces([&[good.clone()][..], &odd].concat());
+        let all = traces([&[good.clone()][..], &invalid].concat());
         let repaired = repaired(RequestKind::Traces, &all).expect("a request");
         let eight = span(&[&[0; 8], &ID[..8]].concat(), own);
         assert_eq!((repaired.left_out, repaired.body), (5, traces(vec![good, eight])));

@@ -1,7 +1,7 @@
 //! A label set: sorted names with their values, in one piece of memory.
 //!
-//! [`Labels`] is immutable: one text and one list of ends. Relabelling works on an [`LabelsBuilder`]. Names are unique, no value is empty (an
-//! empty label is no label), order is by name, byte by byte, as receivers of remote write demand. Lookup is linear.
+//! [`Labels`] is immutable: one text and one list of ends. Relabelling works on a [`LabelsBuilder`]. Names are unique, no value is empty (an empty
+//! label is no label), order is by name, byte by byte, as receivers of remote write demand. Lookup is linear.
 
 mod text;
 
@@ -13,11 +13,11 @@ use xxhash_rust::xxh64::Xxh64;
 /// The label that holds a series' name.
 pub const NAME: &str = "__name__";
 
-/// A sorted label set. Cheap to hold, dear to change: see [`LabelsBuilder`].
+/// A sorted label set. Cheap to hold, expensive to change: see [`LabelsBuilder`].
 #[derive(Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Labels {
     text: Box<str>,
-    /// Where each name and each value ends in `text`, in turns.
+    /// Where each name and each value ends in `text`, alternating.
     ends: Box<[u32]>,
 }
 
@@ -65,7 +65,7 @@ impl Labels {
         hash.digest()
     }
 
-    /// The open ring with the same keys.
+    /// A builder with the same labels.
     pub fn edit(&self) -> LabelsBuilder {
         let mut from = 0;
         let mut stretch = |to: u32| {
@@ -78,7 +78,7 @@ impl Labels {
     }
 }
 
-/// Garbage that may remain in an editor's text before it is swept out. Unit: bytes.
+/// Unused bytes that a builder's text may hold before it is compacted.
 const GARBAGE_BYTES_MAX: usize = 4096;
 
 /// A label set that is being changed: sorted, unique names, no empty values.
@@ -92,7 +92,7 @@ pub struct LabelsBuilder {
     garbage: usize,
 }
 
-/// A name and a value as stretches of [`LabelsBuilder::text`].
+/// A name and a value as ranges of [`LabelsBuilder::text`].
 #[derive(Clone, Copy)]
 struct Pair {
     name: TextRange,
@@ -147,7 +147,7 @@ impl LabelsBuilder {
         self.set(name, "");
     }
 
-    /// Keeps labels whose name `keeps`.
+    /// Keeps the labels whose name `keeps` accepts.
     pub fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
         let (text, garbage) = (&self.text, &mut self.garbage);
         self.pairs.retain(|pair| {
@@ -182,7 +182,7 @@ impl LabelsBuilder {
         self.text.len() - self.garbage
     }
 
-    /// The closed ring.
+    /// The immutable label set.
     pub fn finish(&self) -> Labels {
         let mut text = String::with_capacity(self.text.len() - self.garbage);
         let mut ends = Vec::with_capacity(self.pairs.len() * 2);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_editor_that_is_written_again_and_again_does_not_grow() {
+    fn repeatedly_overwritten_builder_does_not_grow() {
         let mut editor = Labels::new([("a", "1"), ("b", "2")]).edit();
         for round in 0..100_000 {
             editor.set("b", &format!("{round}"));
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_that_of_every_node_and_version() {
+    fn hash_is_stable_across_nodes_and_versions() {
         let labels = Labels::new([("job", "node"), ("__address__", "10.0.0.1:9100"), ("__meta_x", "y")]);
         let mut bytes = Vec::new();
         for text in ["__address__", "10.0.0.1:9100", "job", "node"] {

@@ -1,5 +1,5 @@
 #![forbid(unsafe_code)]
-//! Pure codecs: bytes in, bytes out. No socket, no clock, no disk, no task.
+//! Pure codecs for telemetry, without sockets, clocks, disks or tasks.
 //!
 //! Codecs walk their input and write the next form directly (ADR 8); tests compare them with generated decoders.
 //!
@@ -32,10 +32,10 @@ mod snappy;
 pub mod translate;
 pub mod wire;
 
-/// Why foreign bytes could not be read. Nothing was changed and nothing was kept: the sender still holds them.
+/// Why untrusted bytes could not be read. Nothing was changed and nothing was kept: the sender still holds them.
 ///
-/// Shape: the kind of thing that was being read, what is wrong with it, and the byte (counted from the start of what was
-/// handed in) where reading stopped. Likely culprit: the sender, or damage that a checksum above should have caught.
+/// It holds the part that was being read, what is wrong with it, and the offset in the input where reading stopped. The likely cause is the sender,
+/// or damage that a checksum should have caught earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{part}: {what} (at byte {at})")]
 pub struct Malformed {

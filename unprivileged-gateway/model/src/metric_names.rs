@@ -2,11 +2,11 @@
 //!
 //! Invalid characters become underscores, and the unit is appended unless the name has it. The rules are those of the OpenTelemetry
 //! collector's Prometheus exporters with suffixes on, so that dashboards find the names they know. Limitation: two names that differ
-//! only in odd characters become one.
+//! only in invalid characters become one.
 
 use std::borrow::Cow;
 
-/// What decides the suffix beside the unit.
+/// What decides the suffix, in addition to the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// A cumulative sum that only grows: `_total`.
@@ -52,14 +52,14 @@ const UNITS: [(&str, &str); 32] = [
     ("", ""),
 ];
 
-/// The unit behind a slash.
+/// The unit after a slash.
 const PER: [(&str, &str); 7] =
     [("s", "second"), ("m", "minute"), ("h", "hour"), ("d", "day"), ("w", "week"), ("mo", "month"), ("y", "year")];
 
 /// The name of a metric; never empty.
 pub fn metric(name: &str, unit: &str, shape: Shape) -> String {
     let mut out = String::with_capacity(name.len() + unit.len() + 16);
-    // What closes the name is there once, wherever else it was before.
+    // The suffix occurs once, at the end, wherever it was before.
     let last = match shape {
         Shape::Counter => "total",
         Shape::Gauge if unit == "1" => "ratio",
@@ -101,7 +101,7 @@ fn tokens_of(text: &str) -> impl Iterator<Item = &str> {
 /// A unit's word with underscores between its parts; empty for none.
 fn unit_word<'a>(unit: &'a str, known: &[(&str, &'static str)]) -> Cow<'a, str> {
     let unit = unit.trim();
-    // `{request}` is a remark, not a unit.
+    // `{request}` is an annotation, not a unit.
     if unit.contains(['{', '}']) {
         return Cow::Borrowed("");
     }
@@ -124,7 +124,7 @@ pub fn label(name: &str) -> String {
 /// Appends what [`label`] gives for a name that is UTF-8.
 pub fn put_label(out: &mut Vec<u8>, name: &[u8]) {
     let from = out.len();
-    // One underscore a character: bytes that continue with one are passed over.
+    // One underscore per character: continuation bytes are skipped.
     let starts = name.iter().filter(|byte| **byte & 0xc0 != 0x80);
     out.extend(starts.map(|byte| if byte.is_ascii_alphanumeric() { *byte } else { b'_' }));
     let prefix: &[u8] = match out[from..] {
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_that_dashboards_know() {
+    fn names_match_the_prometheus_exporter() {
         let table = [
             ("http.server.request.duration", "s", Shape::Other, "http_server_request_duration_seconds"),
             ("http.server.requests", "{request}", Shape::Counter, "http_server_requests_total"),

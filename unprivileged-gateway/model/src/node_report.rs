@@ -22,6 +22,6 @@ pub struct NodeReport {
     pub lost_records: u64,
     /// Empty: none.
     pub last_error: String,
-    /// An age and no time, since the clocks of nodes differ.
+    /// An age rather than a time, since the clocks of nodes differ.
     pub error_age_ms: u64,
 }

@@ -16,7 +16,7 @@ pub use repair::{Repair, repaired};
 use crate::Malformed;
 use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError, is_text};
 
-/// Which request the bytes are reported to be.
+/// The declared kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
     Logs,
@@ -80,7 +80,7 @@ impl Walk {
         while !b.is_empty() {
             match self.field(&mut b, shape, levels) {
                 Ok((_, 0)) => {}
-                // A oneof keeps the variant that came last: what another variant had counted is gone.
+                // A oneof keeps the last variant: the count of an earlier one is discarded.
                 Ok((number, n)) if shape.oneof && number != chosen => (chosen, items) = (number, n),
                 Ok((_, n)) => items = items.saturating_add(n),
                 Err(fault) => {
@@ -397,7 +397,7 @@ static QUANTILE: MessageSchema = shape("ValueAtQuantile", &[(1, F64), (2, F64)])
 static EXEMPLAR: MessageSchema =
     shape("Exemplar", &[(2, F64), (3, F64), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
 
-/// A log record in which every singular field is there once, merged as protobuf specifies. Slow; for what no encoder writes.
+/// A log record in which every singular field occurs once, merged as protobuf specifies. Slow; no known encoder needs it.
 pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &LOG_RECORD, NESTING_MAX)
 }
@@ -422,7 +422,7 @@ pub(crate) fn merged_value(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &ANY_VALUE, NESTING_MAX)
 }
 
-/// Copies a message and merges what appears twice: encodings of one message appended end to end are that message merged.
+/// Copies a message and merges repeated singular fields: concatenated encodings of one message are that message merged.
 ///
 /// Of a oneof only what came last stays, together with the run of the same variant before it.
 fn merged(bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<Vec<u8>, WireError> {

@@ -3,11 +3,11 @@
 //! The format is `perftools.profiles.Profile` (github.com/google/pprof, `proto/profile.proto`). [`build()`] interns names, functions,
 //! locations and mappings, and begins a new profile at Pyroscope's size limit. [`read()`] borrows from its input.
 //!
-//! What the form has no field for is stored where readers look anyway: the kind of a frame in its mapping (`[kernel]`, `[python]`), the process and
-//! how its stack ended in numeric labels (`pid`, `end`), and the processes' names in comments (`process 4242 python3`). A *text* label would be
-//! neater, but Pyroscope makes a series of each value.
+//! Data without a pprof field is stored where readers look anyway: the kind of a frame in its mapping (`[kernel]`, `[python]`), the process and how
+//! its stack ended in numeric labels (`pid`, `end`), and the processes' names in comments (`process 4242 python3`). A *text* label would be neater,
+//! but Pyroscope makes a series of each value.
 //!
-//! Limitation: the reader understands what the writer writes. Inlined lines beyond the first and further value types are passed over.
+//! Limitation: the reader supports only what the writer writes. Inlined lines beyond the first and further value types are skipped.
 
 mod build;
 mod cumulative;
@@ -67,7 +67,7 @@ const END: &str = "end";
 /// How a comment begins that names a process; its number, a blank and its name follow.
 const PROCESS: &str = "process ";
 
-/// Samples a second to the period between two, as every reader expects it: a whole number of nanoseconds, cut.
+/// The sampling period of a rate, as every reader expects it: whole nanoseconds, rounded down.
 /// 97 Hz gives 10,309,278. None: no rate.
 pub fn period_ns(hz: u32) -> Option<u64> {
     1_000_000_000u64.checked_div(hz.into())

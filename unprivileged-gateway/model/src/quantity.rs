@@ -45,7 +45,7 @@ pub enum NotAQuantity {
     NoUnit,
     /// Not of the form number-unit at all, or an unknown unit.
     Malformed,
-    /// More than 64 bits hold.
+    /// Does not fit into 64 bits.
     TooLarge,
 }
 
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_reads_back_as_the_same_value() {
+    fn printed_quantities_round_trip() {
         for bytes in [0, 1, 999, 1000, 1024, 64 << 20, 8 << 30, 5_000_000, u64::MAX] {
             assert_eq!(parse_size(&print_size(bytes)), Ok(bytes));
         }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_needs_both_halves() {
+    fn address_needs_host_and_port() {
         assert_eq!(parse_address("localhost:4317"), "127.0.0.1:4317".parse().ok());
         assert!(parse_address("[::1]:4317").is_some());
         for text in ["4317", ":4317", "127.0.0.1", "host:4317", "127.0.0.1:99999"] {

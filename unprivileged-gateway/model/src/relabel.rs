@@ -3,7 +3,7 @@
 //! [`Rules::new`] checks and compiles the rules once; [`Rules::apply`] runs them on one label set. The result of a rule whose source
 //! labels are all absent is precomputed.
 //!
-//! Results are Prometheus 3's; `tests/relabel.yaml` holds what a real one answered. Where ours differ, and why:
+//! Results are Prometheus 3's; `tests/relabel/cases.json` holds those of a real one. Where ours differ, and why:
 //!
 //! - Where `labelmap` turns two names into one, the last by name wins, not the last that was written.
 //! - A `labelmap` whose result is an empty name does nothing.
@@ -23,7 +23,7 @@ pub use pattern::{Budget, Pattern, Search};
 use crate::labels::{Labels, LabelsBuilder};
 use template::Template;
 
-/// Largest set that a rule may leave behind: names and values in bytes, and their number.
+/// Largest set that a rule may produce: names and values in bytes, and their number.
 const SET_BYTES_MAX: usize = 4 << 20;
 const LABELS_MAX: usize = 4096;
 
@@ -130,11 +130,11 @@ struct CompiledRule {
     modulus: u64,
     target: Template,
     replacement: Template,
-    /// Whether `replace` requests more than the whole match.
+    /// Whether `replace` needs more than the whole match.
     wants_groups: bool,
 }
 
-/// Memory that one set's way leaves for the next station.
+/// Buffers that are reused from rule to rule.
 #[derive(Default)]
 struct Scratch {
     joined: String,
@@ -143,7 +143,7 @@ struct Scratch {
 }
 
 impl Rules {
-    /// The first rule that cannot be used is the error.
+    /// Errors: the first rule that cannot be used.
     pub fn new(rules: &[Rule]) -> Result<Rules, RuleError> {
         let mut budget = Budget::default();
         let compile = |(at, rule)| CompiledRule::new(rule, &mut budget).map_err(|why| RuleError { at, why });
@@ -158,13 +158,13 @@ impl Rules {
         self.0.len()
     }
 
-    /// Sends one set through. False: it is dropped, and what is left of it means nothing.
+    /// Applies all rules to one set. False: it is dropped, and `labels` is unspecified.
     pub fn apply(&self, labels: &mut LabelsBuilder) -> bool {
         let mut scratch = Scratch::default();
         self.0.iter().all(|stage| stage.apply(labels, &mut scratch))
     }
 
-    /// Sends one set through a single rule; true if there is no such rule.
+    /// Applies a single rule to one set; true if there is no such rule.
     pub fn apply_one(&self, at: usize, labels: &mut LabelsBuilder) -> bool {
         self.0.get(at).is_none_or(|stage| stage.apply(labels, &mut Scratch::default()))
     }
@@ -319,9 +319,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever rules are taken, a set comes out that is sorted, without empty values, and the same each time.
+        /// With any rules, the result is sorted, has no empty values, and is deterministic.
         #[test]
-        fn any_rules_leave_a_sound_set(rules in prop::collection::vec(rule(), 1..4), values in prop::collection::vec("[abé0-9;]{0,3}", 3)) {
+        fn any_rules_give_a_valid_label_set(rules in prop::collection::vec(rule(), 1..4), values in prop::collection::vec("[abé0-9;]{0,3}", 3)) {
             let sound: Vec<Rule> = rules.into_iter().filter(|rule| Rules::new(std::slice::from_ref(rule)).is_ok()).collect();
             let rules = Rules::new(&sound).expect("each is sound by itself");
             let labels = Labels::new(["a", "b", "c"].into_iter().zip(values.iter().map(String::as_str)));

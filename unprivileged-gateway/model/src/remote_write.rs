@@ -28,7 +28,7 @@ const PART_BYTES: usize = 2 << 20;
 /// `Histogram.schema` of custom buckets, which remote write 1.0 cannot carry; zigzag of -53.
 const CUSTOM_BUCKETS: u64 = 105;
 
-/// Rule under which histograms with custom buckets are dropped; Alloy's word.
+/// Rule under which histograms with custom buckets are dropped; Alloy's name for it.
 pub const CUSTOM_BUCKETS_DROPPED: &str = "nhcb_in_rw1_not_supported";
 /// Rule under which native histograms are dropped when the destination does not want them.
 pub const HISTOGRAMS_OFF: &str = "native_histograms_off";
@@ -45,7 +45,7 @@ pub enum Protocol {
     Two,
 }
 
-/// What a destination wants.
+/// The settings of one destination.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub protocol: Protocol,
@@ -69,7 +69,7 @@ pub struct ItemCounts {
 }
 
 impl ItemCounts {
-    /// What the log counts: samples and histograms.
+    /// The count of records: samples and histograms.
     pub fn items(self) -> u32 {
         self.samples + self.histograms
     }
@@ -84,7 +84,7 @@ impl std::ops::AddAssign for ItemCounts {
     }
 }
 
-/// A piece of a record, ready to travel.
+/// A piece of a record, ready to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
     /// Snappy elements, without the length that a message begins with.
@@ -93,11 +93,11 @@ pub struct Part {
     pub tally: ItemCounts,
     /// A hash of each series, where the record was cut so that none occurs twice in a part.
     pub series: Vec<u64>,
-    /// Why a receiver may refuse its series; such a part belongs into a request of its own.
+    /// Why a receiver may reject its series; such a part belongs in a request of its own.
     pub doubt: Option<Doubt>,
 }
 
-/// What speaks against the series of a part.
+/// Why the series of a part may be rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
     /// Their samples are older than those sent before.
@@ -131,9 +131,9 @@ pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
 pub struct SplitOptions<'a> {
     /// No series occurs twice in a part.
     pub once: bool,
-    /// Whether a series belongs into a part apart from the others, by its [`identity`] as the receiver knows it.
+    /// Whether a series belongs in a separate part, by its [`identity`] as the receiver knows it.
     pub apart: Option<&'a dyn Fn(u64) -> bool>,
-    /// Late samples, which all belong there. What their families are was reported in the record before.
+    /// The record holds late samples, which all go into separate parts. Their families were described in the previous record.
     pub late: bool,
 }
 
@@ -154,7 +154,7 @@ impl SplitRecord {
     }
 }
 
-/// What the first series of a `prometheus.WriteRequest` is known by: a hash of its labels as they are encoded. None: it holds no series.
+/// The identity of the first series of a `prometheus.WriteRequest`: a hash of its encoded labels. None: it holds no series.
 pub fn identity(request: &[u8]) -> Option<u64> {
     let series = Fields(request).flatten().find_map(|field| match field {
         (1, Value::Bytes(series)) => Some(series),
@@ -180,7 +180,7 @@ pub struct Encoder {
     open: Open,
     symbols: v2::Symbols,
     families: families::Families,
-    /// Series of the record at hand that go apart, as they are in it.
+    /// Series of the current record that go into separate parts, unchanged.
     apart: Vec<u8>,
 }
 
@@ -201,7 +201,7 @@ struct Open {
     known: HashSet<u64>,
 }
 
-/// What a look at a series showed.
+/// The result of scanning a series.
 #[derive(Default)]
 struct SeriesSummary {
     /// Without what is left out.
@@ -238,7 +238,7 @@ impl Encoder {
         self.families.take()
     }
 
-    /// Cuts a `prometheus.WriteRequest`. Errors: it is none; nothing of it may be sent then.
+    /// Splits a `prometheus.WriteRequest`. Errors: it is malformed; nothing of it may be sent then.
     pub fn split(&mut self, record: &[u8], how: SplitOptions<'_>) -> Result<SplitRecord, Malformed> {
         let mut cuts = SplitRecord::default();
         if self.options.protocol == Protocol::Two && !how.late {
@@ -425,7 +425,7 @@ fn look(options: &Options, series: &[u8]) -> Result<SeriesSummary, WireError> {
     Ok(summary)
 }
 
-/// Whether a histogram can go; if not, the rule that keeps it back.
+/// Whether a histogram can be sent; if not, the rule that drops it.
 fn fits(options: &Options, histogram: &[u8]) -> Result<Result<(), &'static str>, WireError> {
     if !options.native_histograms {
         return Ok(Err(HISTOGRAMS_OFF));

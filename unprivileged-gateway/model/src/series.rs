@@ -28,7 +28,7 @@ pub const NAME: &str = "__name__";
 /// The value that means "this series has ended": a NaN with these bits. In a native histogram it is in the sum.
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
-/// What a family of series is; the numbers are those of `prometheus.MetricMetadata.MetricType`.
+/// The type of a metric family; the numbers are those of `prometheus.MetricMetadata.MetricType`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Type {
@@ -95,7 +95,7 @@ impl SeriesWriter {
         SeriesWriter { out: Vec::new(), target, samples: 0, cut: 0 }
     }
 
-    /// What the series of a family are; `help` is a sentence for users.
+    /// Writes the metadata of a family; `help` is a sentence for users.
     pub fn family(&mut self, name: &str, kind: Type, help: &str) {
         if self.out.len() + name.len() + help.len() > REQUEST_BYTES_MAX {
             return;
@@ -165,7 +165,7 @@ impl SeriesWriter {
     }
 }
 
-/// One `prometheus.MetricMetadata`: what the series of a family are.
+/// One `prometheus.MetricMetadata`.
 pub fn put_family(out: &mut Vec<u8>, name: &str, kind: Type, help: &str, unit: &str) {
     let at = wire::open(out, 3);
     out.extend([1 << 3 | wire::VARINT, kind as u8]);
@@ -198,7 +198,7 @@ pub fn put_sample(out: &mut Vec<u8>, at_ms: i64, value: f64) {
     wire::put_varint(out, at_ms as u64);
 }
 
-/// The same with the time at which counting began, as remote write 2.0 has it; receivers of 1.0 step over the field.
+/// The same with a created timestamp, as in remote write 2.0; receivers of 1.0 skip the field.
 pub fn put_counted(out: &mut Vec<u8>, at_ms: i64, value: f64, began_ms: i64) {
     let at = wire::open(out, 2);
     out.push(1 << 3 | wire::FIXED64);

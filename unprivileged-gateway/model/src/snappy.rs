@@ -1,7 +1,7 @@
-//! Snappy in pieces that are appended side by side.
+//! Snappy compression in pieces that can be concatenated.
 //!
-//! Bricks instead of a cast wall: snappy cuts its input into blocks of 64 KiB and no block reaches back into another. So what was
-//! compressed apart becomes one message by putting one length before it, and nothing is compressed twice.
+//! Snappy cuts its input into blocks of 64 KiB, and no block refers back to another. So separately compressed pieces become one message by putting
+//! one length before them, and nothing is compressed twice.
 
 use crate::wire::varint_len;
 
@@ -54,7 +54,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn blocks_laid_side_by_side_are_one_message(
+        fn concatenated_blocks_are_one_message(
             parts in prop::collection::vec((any::<u8>(), 0usize..200_000, any::<bool>()), 0..5)
         ) {
             let (mut snappy, mut raw, mut body) = (Snappy::default(), Vec::new(), Vec::new());

@@ -183,7 +183,7 @@ pub enum Value<'a> {
     Fixed64(u64),
     Fixed32(u32),
     Bytes(&'a [u8]),
-    /// Deprecated since 2008 and unknown to OTLP; stepped over.
+    /// Deprecated since 2008 and unknown to OTLP; skipped.
     Group,
 }
 
@@ -319,7 +319,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_put_is_read_back(v in any::<u64>()) {
+        fn fields_round_trip(v in any::<u64>()) {
             let mut out = Vec::new();
             put_varint(&mut out, v);
             prop_assert_eq!(out.len(), varint_len(v));
@@ -327,7 +327,7 @@ mod tests {
         }
 
         #[test]
-        fn a_walk_over_anything_ends(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn iteration_over_arbitrary_bytes_terminates(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             prop_assert!(Fields(&bytes).count() <= bytes.len());
         }
     }

@@ -1,4 +1,4 @@
-//! What the gateway ties to resources, against prost's decoder and a slow reference.
+//! The attributes that the gateway adds to resources, against prost's decoder and a slow reference.
 
 mod common;
 
@@ -35,7 +35,7 @@ fn add(resource: &mut Option<Resource>, extra: &[u8]) {
     }
 }
 
-/// A request with what the table knows, in a form that can be compared. None: prost refuses it.
+/// A request with the table's attributes, in a form that can be compared. None: prost refuses it.
 fn expected(kind: RequestKind, bytes: &[u8], table: &ResourceAttributes) -> Option<String> {
     Some(match kind {
         RequestKind::Logs => {

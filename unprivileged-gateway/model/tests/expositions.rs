@@ -1,4 +1,4 @@
-//! The verdict on small good and bad bodies is Prometheus', and no body whatever does harm.
+//! Small valid and invalid bodies get the same verdict as in Prometheus, and no body causes a panic.
 
 use model::labels::Labels;
 use model::scrape::{Format, REPORT, ScrapeOptions, ScrapeTime, TargetCache};
@@ -26,7 +26,7 @@ fn scrape(
         let own: Vec<String> = own.map(|(name, value)| format!("{name}={}", serde_json::json!(value))).collect();
         if !REPORT.contains(&series.name()) {
             let name = format!("{}{{{}}}", series.name(), own.join(","));
-            // Prometheus shows no samples of long ago.
+            // Prometheus does not show old samples.
             rows.extend(series.samples.iter().filter(|(at, _)| *at == at_ms).map(|(_, value)| (name.clone(), *value)));
         }
     }
@@ -124,7 +124,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2048))]
 
     #[test]
-    fn no_bytes_do_harm(bytes in prop::collection::vec(any::<u8>(), 0..300), again in any::<bool>()) {
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), again in any::<bool>()) {
         for format in [Format::Text, Format::OpenMetrics, Format::Protobuf] {
             let mut memory = TargetCache::new(3);
             let first = scrape(&mut memory, &bytes, format, AT_MS);
@@ -135,7 +135,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_nearly_text_is_judged_alike_by_the_long_way_and_the_short(text in nearly(), more in nearly()) {
+    fn nearly_valid_text_gets_the_same_verdict_on_fast_and_slow_path(text in nearly(), more in nearly()) {
         for format in [Format::Text, Format::OpenMetrics] {
             let mut memory = TargetCache::new(5);
             let _ = scrape(&mut memory, more.as_bytes(), format, AT_MS);
@@ -167,7 +167,7 @@ proptest! {
         for at in [AT_MS, AT_MS + 1] {
             let (scraped, read) = scrape(&mut memory, text.as_bytes(), Format::Text, at).unwrap();
             prop_assert_eq!(scraped as usize, rows.len());
-            // Text, because a number that is none is equal to nothing.
+            // Compared as text, because NaN equals nothing.
             prop_assert_eq!(format!("{:?}", read), format!("{:?}", expected));
         }
     }

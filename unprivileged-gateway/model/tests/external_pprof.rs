@@ -1,4 +1,4 @@
-//! Profiles of others: differences and parts of them, against the official message and a naive count by names.
+//! Differences and parts of other programs' profiles, against the official message and a naive count by names.
 
 #[path = "common/official_pprof.rs"]
 mod official;
@@ -64,7 +64,7 @@ fn heap(samples: &[Drawn], shift: u64) -> Vec<u8> {
     profile.encode_to_vec()
 }
 
-/// Values by names; checks on the way what every reader of the form relies on.
+/// Values by names; also checks the invariants that every pprof reader relies on.
 fn by_names(parts: &[Vec<u8>]) -> BTreeMap<(Vec<String>, i64), [i64; 4]> {
     let mut found = BTreeMap::new();
     for part in parts {
@@ -116,7 +116,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn the_difference_is_what_came_since_and_the_rest_is_as_it_is(
+    fn cumulative_types_become_differences_and_others_are_unchanged(
         first in drawn(), more in drawn(), bytes in 700..9_000usize, samples in 1..50usize,
     ) {
         let mut before = PreviousProfile::default();
@@ -125,7 +125,7 @@ proptest! {
         let begun = before.difference(&ExternalProfile::open(&raw).unwrap(), &SUMMED, NONE).unwrap();
         let mut still: Vec<Drawn> = first.clone();
         still.iter_mut().for_each(|(.., values)| (values[0], values[1]) = (0, 0));
-        prop_assert_eq!(by_names(&begun), naive(&still), "the first one says nothing of what is summed up");
+        prop_assert_eq!(by_names(&begun), naive(&still), "the first profile has no cumulative values");
 
         // Allocations grow; what is in use is what `more` specifies.
         let mut second = still.clone();
@@ -155,7 +155,7 @@ proptest! {
 }
 
 #[test]
-fn a_process_that_began_again_is_not_compared_with_its_former_life() {
+fn restarted_process_is_not_compared_with_its_previous_totals() {
     let stack = |count| vec![(vec![1, 2], 8, [count, count * 8, 1, 8])];
     let mut before = PreviousProfile::default();
     let mut seen = |count| {
@@ -168,7 +168,7 @@ fn a_process_that_began_again_is_not_compared_with_its_former_life() {
 }
 
 #[test]
-fn what_lacks_the_types_that_are_requested_is_refused_and_forgets_nothing() {
+fn profile_without_the_requested_types_is_refused_and_keeps_the_state() {
     let raw = heap(&[(vec![1], 1, [1; 4])], 0);
     let profile = ExternalProfile::open(&raw).expect("a profile");
     assert!(PreviousProfile::default().difference(&profile, &["contentions", "delay"], NONE).is_err());

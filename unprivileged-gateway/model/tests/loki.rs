@@ -67,7 +67,7 @@ proptest! {
 
     /// Whole requests, and damaged ones that prost still decodes: fields twice, out of order, unknown, in groups.
     #[test]
-    fn what_is_pushed_is_what_the_interface_says(seed in any::<u64>()) {
+    fn pushes_match_the_reference(seed in any::<u64>()) {
         let d = &mut Prng(seed);
         let options = options(d);
         let mut encoder = Encoder::new(options.clone());
@@ -146,7 +146,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_encoder_panic_and_every_push_is_one(seed in any::<u64>()) {
+    fn arbitrary_bytes_never_panic_and_every_push_is_valid(seed in any::<u64>()) {
         let d = &mut Prng(seed);
         let options = Options { line: d.pick(&[Line::Body, Line::AlloyJson]), ..options(d) };
         let mut encoder = Encoder::new(options);
@@ -205,7 +205,7 @@ mod tables {
     }
 
     #[test]
-    fn a_severity_costs_only_what_it_says() {
+    fn severity_omits_redundant_pairs() {
         type Case = (i32, &'static str, &'static [(&'static str, &'static str)]);
         let table: [Case; 14] = [
             (0, "", &[]),
@@ -282,7 +282,7 @@ mod tables {
     }
 
     #[test]
-    fn a_long_line_is_cut_between_characters_and_reports_it() {
+    fn long_line_is_cut_between_characters_and_marked() {
         let record = |body: &str| LogRecord { body: string(body), ..Default::default() };
         let limits = Limits { line_bytes: 20, ..Default::default() };
         let options = Options { limits, ..Default::default() };
@@ -304,7 +304,7 @@ mod tables {
     }
 
     #[test]
-    fn metadata_over_a_limit_is_cut_and_the_line_continues() {
+    fn metadata_over_a_limit_is_cut_and_the_line_is_sent() {
         let many = |n: usize| (0..n).map(|i| kv(&format!("k{i}"), "v")).collect::<Vec<_>>();
         let record = |attributes| LogRecord { attributes, body: string("line"), ..Default::default() };
         let records = vec![
@@ -338,7 +338,7 @@ mod tables {
     }
 
     #[test]
-    fn labels_over_a_limit_make_every_record_of_the_resource_an_offender() {
+    fn labels_over_a_limit_reject_every_record_of_the_resource() {
         let resource = vec![kv("service.name", &"n".repeat(2_049))];
         let bytes = request(resource, Default::default(), vec![LogRecord::default(); 3]);
         let (added, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);

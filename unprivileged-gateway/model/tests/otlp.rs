@@ -84,7 +84,7 @@ proptest! {
 }
 
 #[test]
-fn the_damage_is_worth_its_name() {
+fn damaged_corpus_has_accepted_and_refused_requests() {
     // A corpus in which everything is refused, or nothing, would prove little.
     let (mut accepted, mut refused) = (0, 0);
     for seed in 0..2_000 {
@@ -124,12 +124,16 @@ fn nesting_ends_where_prost_ends_it() {
     let nested = |inside_out: &[u8], levels| {
         ours(RequestKind::Logs, &wrap(vec![], &[&inside_out.repeat(levels)[..], &OUT_OF_BODY].concat()))
     };
-    assert_eq!((nested(&[2, 1, 6], 32), nested(&[2, 1, 6], 33)), (Some(1), None), "32 maps, as the interface says");
+    assert_eq!(
+        (nested(&[2, 1, 6], 32), nested(&[2, 1, 6], 33)),
+        (Some(1), None),
+        "32 maps, as the interface specifies"
+    );
     assert_eq!((nested(&[1, 5], 48), nested(&[1, 5], 49)), (Some(1), None), "48 lists");
 }
 
 #[test]
-fn of_a_metric_that_says_two_kinds_only_the_last_counts() {
+fn metric_with_two_kinds_counts_only_the_last() {
     let points = |number: u8, n: usize| wrap([0x0a, 0x00].repeat(n), &[number]);
     let kinds = [5, 7, 9, 10, 11, 5];
     for (i, first) in kinds.into_iter().enumerate() {

@@ -79,7 +79,7 @@ fn checked(piece: &EncodedProfile) -> (official::Profile, BTreeMap<(i64, Vec<Str
 }
 
 #[test]
-fn one_window_is_one_pprof_that_says_what_pyroscope_expects() {
+fn one_window_is_one_pprof_in_the_form_that_pyroscope_expects() {
     let (mappings, locations) = (mappings(), locations());
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     let stacks = [
@@ -111,7 +111,7 @@ fn one_window_is_one_pprof_that_says_what_pyroscope_expects() {
 }
 
 #[test]
-fn what_exceeds_a_limit_begins_another_profile_and_no_sample_is_lost_or_doubled() {
+fn exceeding_a_limit_begins_another_profile_without_loss_or_duplicates() {
     let (mappings, locations) = (mappings(), locations());
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     let stacks = || (0..1000u32).map(|pid| Stack { pid, count: 1, end: 0, locations: &[2, 1, 0] });
@@ -126,7 +126,7 @@ fn what_exceeds_a_limit_begins_another_profile_and_no_sample_is_lost_or_doubled(
 }
 
 #[test]
-fn nothing_makes_no_profile_and_an_index_that_points_nowhere_is_refused() {
+fn no_stacks_give_no_profile_and_invalid_index_is_refused() {
     let (mappings, locations) = (mappings(), locations());
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     assert_eq!(build(&shape(), tables, [], Limits::default()).unwrap(), []);
@@ -225,13 +225,13 @@ fn go_tool_pprof_reads_it() {
     let pieces = build(&shape(), tables, stacks, Limits::default()).unwrap();
     let file = std::env::temp_dir().join(format!("bulkhead-pprof-{}.pb", std::process::id()));
     std::fs::write(&file, &pieces[0].pprof).unwrap();
-    let visit = |args: &[&str]| {
+    let run = |args: &[&str]| {
         let out = Command::new("go").args(["tool", "pprof"]).args(args).arg(&file).output().unwrap();
         let (text, reported) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
         assert!(out.status.success(), "{text}{reported}");
         text.into_owned()
     };
-    let (raw, top) = (visit(&["-raw"]), visit(&["-top"]));
+    let (raw, top) = (run(&["-raw"]), run(&["-top"]));
     std::fs::remove_file(&file).unwrap();
     for part in ["PeriodType: cpu nanoseconds", "Period: 10309278", "[kernel]", "pid:[42]", "abcd1234", "work"] {
         assert!(raw.contains(part), "{part} is missing in:\n{raw}");

@@ -155,7 +155,7 @@ fn a_histogram_is_kept_in_both_forms_or_in_one() {
 }
 
 #[test]
-fn fractions_and_gauges_are_distinguished() {
+fn float_and_gauge_histograms_are_distinguished() {
     let float = Histogram {
         sample_count: 0,
         sample_count_float: 2.5,
@@ -197,8 +197,8 @@ fn a_histogram_becomes_coarser_until_it_fits() {
 }
 
 #[test]
-fn what_prometheus_refuses_fails_the_scrape() {
-    let odd = [
+fn body_that_prometheus_refuses_fails_the_scrape() {
+    let invalid = [
         (with_histogram(Histogram { sample_count: 7, ..histogram() }), "do not add up"),
         (with_histogram(Histogram { positive_delta: vec![1], ..histogram() }), "do not fit"),
         (body(&[family("", 1, Metric::default())]), "no name"),
@@ -206,7 +206,7 @@ fn what_prometheus_refuses_fails_the_scrape() {
         (body(&[family("m", 1, Metric { label: vec![pair("a", "1"), pair("a", "2")], ..Metric::default() })]), "twice"),
         (vec![200, 1, 10], "longer than what is left"),
     ];
-    for (bytes, why) in odd {
+    for (bytes, why) in invalid {
         let failure = scrape(&mut TargetCache::new(1), &ScrapeOptions::default(), &bytes, AT_MS).unwrap_err();
         assert!(failure.contains(why), "{failure}");
     }
@@ -216,7 +216,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2048))]
 
     #[test]
-    fn damage_does_no_harm(at in any::<prop::sample::Index>(), to in any::<u8>(), cut in any::<prop::sample::Index>()) {
+    fn damaged_bodies_never_panic(at in any::<prop::sample::Index>(), to in any::<u8>(), cut in any::<prop::sample::Index>()) {
         let mut bytes = with_histogram(histogram());
         let length = bytes.len();
         bytes[at.index(length)] = to;

@@ -8,7 +8,7 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// As a configuration would read it; the error stands for an unknown action.
+/// As a configuration would read it; an error means an unknown action.
 fn rule(written: &Value) -> Result<Rule, String> {
     let mut rule = Rule::default();
     for (key, value) in written.as_object().into_iter().flatten() {
@@ -52,7 +52,7 @@ fn every_answer_is_that_of_a_real_prometheus_or_a_listed_difference() {
         let (ours, theirs) = (answer(case), (theirs(case), case.get("ours").map(theirs)));
         let expected = theirs.1.clone().unwrap_or(theirs.0.clone());
         if ours.clone().map_err(|_| ()) != expected {
-            wrong.push(format!("{}: we say {ours:?}, expected was {expected:?}", case["name"]));
+            wrong.push(format!("{}: got {ours:?}, expected {expected:?}", case["name"]));
         }
         assert!(theirs.1 != Some(theirs.0), "{} is no difference any more", case["name"]);
         assert_eq!(case.get("ours").is_some(), case["why"].is_string(), "{}", case["name"]);

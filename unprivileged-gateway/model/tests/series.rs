@@ -1,4 +1,4 @@
-//! Remote write as prost sees it, and damage that must not be followed.
+//! Remote write against prost's decoder, with valid and with damaged requests.
 
 #[path = "common/remote_write.rs"]
 mod remote_write;
@@ -104,7 +104,7 @@ fn labels_are_sorted_and_the_target_wins_over_the_series() {
 }
 
 #[test]
-fn what_does_not_fit_is_left_out_and_counted() {
+fn samples_over_a_limit_are_left_out_and_counted() {
     let mut writer = SeriesWriter::new(&[("job", "j")]);
     writer.sample("a", &[("x", "1"), ("x", "2")], 0.0, 0);
     writer.sample("a", &[("x", &"y".repeat(20 << 10))], 0.0, 0);
@@ -170,7 +170,7 @@ proptest! {
         let zero_threshold = 0.001;
         let histogram = series::Histogram {
             at_ms, count, sum, schema, zero_threshold, zero_count, negative, positive, reset, custom_values,
-            // Of remote write 2.0: receivers of 1.0 step over it.
+            // A field of remote write 2.0: receivers of 1.0 skip it.
             began_ms,
         };
         let mut raw = Vec::new();

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 /// How long a deleted pod is still found: its last spans, and log files that are read late.
 const KEPT: Duration = Duration::from_secs(600);
-/// How long a start waits for the first list of pods: a gateway is ready within this time, list or not.
+/// How long startup waits for the first list of pods: a gateway is ready within this time, with or without it.
 const FIRST_LIST: Duration = Duration::from_secs(2);
 /// Deleted pods that are still found, at most; the oldest go first.
 const KEPT_MAX: usize = 4_096;
@@ -29,12 +29,12 @@ pub struct PodIndex(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    /// Something was put in, ever.
+    /// Whether any pod was ever inserted.
     any: AtomicBool,
     /// The first list is on its way; see [`PodIndex::expect`].
     expected: AtomicBool,
     expected_until: OnceLock<tokio::time::Instant>,
-    /// Changes arrive: it is worth waiting for a pod.
+    /// The watch works, so it is worth waiting for a pod.
     watched: AtomicBool,
     index: RwLock<Index>,
     changes: watch::Sender<()>,
@@ -51,7 +51,7 @@ impl PodIndex {
         self.change(|index, now| index.remove(uid, now));
     }
 
-    /// A watch begins. Until its first list is in, but for [`FIRST_LIST`] at most, what comes in waits to be named.
+    /// A watch begins. Until its first list arrives, for at most [`FIRST_LIST`], incoming records wait for enrichment.
     pub fn expect(&self) {
         self.0.expected_until.get_or_init(|| tokio::time::Instant::now() + FIRST_LIST);
         self.0.expected.store(true, Relaxed);
@@ -77,7 +77,7 @@ impl PodIndex {
         }
     }
 
-    /// These are all pods there are: after a start, and whenever the watch had to begin again.
+    /// Replaces all pods: after a start, and whenever the watch had to restart.
     pub fn replace_all(&self, pods: Vec<Arc<Pod>>) {
         self.0.watched.store(true, Relaxed);
         self.change(|index, now| index.replace_all(pods, now));
@@ -85,7 +85,7 @@ impl PodIndex {
         self.0.changes.send_replace(());
     }
 
-    /// The watch works, or it does not: then no caller waits for a pod that is not here yet.
+    /// Records whether the watch works. While it does not, no caller waits for a missing pod.
     pub fn watched(&self, works: bool) {
         self.0.watched.store(works, Relaxed);
         if !works {
@@ -128,7 +128,7 @@ impl PodIndex {
         self.find(&Key::Name(namespace, name))
     }
 
-    /// What runs containers on a node (`containerd`), as any container of it reported.
+    /// The container runtime of a node (`containerd`), as any of its containers reported.
     pub fn runtime_of(&self, node: &str) -> Option<Arc<str>> {
         self.read().runtimes.get(node).cloned()
     }
@@ -158,7 +158,7 @@ pub fn bare(id: &str) -> &str {
     id.rsplit_once("://").map_or(id, |(_, id)| id)
 }
 
-/// What a pod is found by.
+/// A lookup key of a pod.
 #[derive(Clone, Copy, Hash)]
 enum Key<'a> {
     Ip(IpAddr),
@@ -193,30 +193,30 @@ fn has_terminated(pod: &Pod) -> bool {
 
 struct PodEntry {
     pod: Arc<Pod>,
-    /// Since when it is deleted.
+    /// When it was deleted.
     gone: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Index {
     seed: RandomState,
-    rooms: Vec<Option<PodEntry>>,
+    entries: Vec<Option<PodEntry>>,
     free: Vec<u32>,
     by_key: HashMap<u64, u32>,
-    /// Deleted pods in the order of their deletion; one that came back is still in here, and passed over.
+    /// Deleted pods in the order of their deletion; one that came back stays listed and is skipped.
     gone: VecDeque<(Instant, u32)>,
     runtimes: HashMap<Arc<str>, Arc<str>>,
 }
 
 impl Index {
-    fn room(&self, at: u32) -> Option<&PodEntry> {
-        self.rooms.get(at as usize)?.as_ref()
+    fn entry(&self, at: u32) -> Option<&PodEntry> {
+        self.entries.get(at as usize)?.as_ref()
     }
 
     fn find(&self, key: &Key<'_>) -> Option<Arc<Pod>> {
-        let room = self.room(*self.by_key.get(&self.seed.hash_one(key))?)?;
-        let is_here = room.gone.is_none_or(|since| since.elapsed() < KEPT);
-        (is_here && key.is_of(&room.pod)).then(|| room.pod.clone())
+        let entry = self.entry(*self.by_key.get(&self.seed.hash_one(key))?)?;
+        let is_here = entry.gone.is_none_or(|since| since.elapsed() < KEPT);
+        (is_here && key.is_of(&entry.pod)).then(|| entry.pod.clone())
     }
 
     fn put(&mut self, pod: Arc<Pod>, now: Instant) {
@@ -224,25 +224,25 @@ impl Index {
         self.note_runtime(&pod);
         let known = self.by_key.get(&self.seed.hash_one(Key::Uid(&pod.meta.uid))).copied();
         let known =
-            known.and_then(|at| Some((at, self.room(at)?))).filter(|(_, room)| room.pod.meta.uid == pod.meta.uid);
+            known.and_then(|at| Some((at, self.entry(at)?))).filter(|(_, entry)| entry.pod.meta.uid == pod.meta.uid);
         let (at, before) = match known {
-            Some((_, room)) if room.gone.is_none() && room.pod == pod => return,
-            Some((at, room)) => (at, Some(room.pod.clone())),
-            None => (self.free.pop().unwrap_or(self.rooms.len() as u32), None),
+            Some((_, entry)) if entry.gone.is_none() && entry.pod == pod => return,
+            Some((at, entry)) => (at, Some(entry.pod.clone())),
+            None => (self.free.pop().unwrap_or(self.entries.len() as u32), None),
         };
-        let room = Some(PodEntry { pod: pod.clone(), gone: None });
-        match self.rooms.get_mut(at as usize) {
-            Some(place) => *place = room,
-            None => self.rooms.push(room),
+        let entry = Some(PodEntry { pod: pod.clone(), gone: None });
+        match self.entries.get_mut(at as usize) {
+            Some(place) => *place = entry,
+            None => self.entries.push(entry),
         }
         if let Some(before) = &before {
-            self.give_back(at, before, |key| !key.is_of(&pod));
+            self.remove_keys(at, before, |key| !key.is_of(&pod));
         }
         for key in keys(&pod) {
             let hash = self.seed.hash_one(key);
-            let holder = self.by_key.get(&hash).and_then(|&holder| self.room(holder));
+            let holder = self.by_key.get(&hash).and_then(|&holder| self.entry(holder));
             let may = holder.is_none_or(|holder| {
-                // The pod that got an address last has it: a change in another field does not win it back.
+                // The pod that got an address last owns it: a change in another field does not reclaim it.
                 let is_new = before.as_ref().is_none_or(|before| !key.is_of(before));
                 holder.gone.is_some() || has_terminated(&holder.pod) || is_new && !has_terminated(&pod)
             });
@@ -255,11 +255,11 @@ impl Index {
     fn remove(&mut self, uid: &str, now: Instant) {
         self.expire(now);
         let Some(&at) = self.by_key.get(&self.seed.hash_one(Key::Uid(uid))) else { return };
-        if let Some(Some(room)) = self.rooms.get_mut(at as usize)
-            && room.pod.meta.uid == uid
-            && room.gone.is_none()
+        if let Some(Some(entry)) = self.entries.get_mut(at as usize)
+            && entry.pod.meta.uid == uid
+            && entry.gone.is_none()
         {
-            room.gone = Some(now);
+            entry.gone = Some(now);
             self.gone.push_back((now, at));
         }
     }
@@ -267,11 +267,11 @@ impl Index {
     fn replace_all(&mut self, mut pods: Vec<Arc<Pod>>, now: Instant) {
         self.runtimes.clear(); // nodes come and go as well
         let uids: HashSet<&str> = pods.iter().map(|pod| pod.meta.uid.as_str()).collect();
-        let living = self.rooms.iter().flatten().filter(|room| room.gone.is_none());
+        let living = self.entries.iter().flatten().filter(|entry| entry.gone.is_none());
         let missing: Vec<Arc<Pod>> =
-            living.filter(|room| !uids.contains(room.pod.meta.uid.as_str())).map(|room| room.pod.clone()).collect();
+            living.filter(|entry| !uids.contains(entry.pod.meta.uid.as_str())).map(|entry| entry.pod.clone()).collect();
         missing.iter().for_each(|pod| self.remove(&pod.meta.uid, now));
-        // Of two that show the same address the younger one has it.
+        // Of two pods with the same address, the younger one owns it.
         pods.sort_by(|a, b| (!has_terminated(a), &a.started).cmp(&(!has_terminated(b), &b.started)));
         pods.into_iter().for_each(|pod| self.put(pod, now));
     }
@@ -282,16 +282,16 @@ impl Index {
             && (self.gone.len() > KEPT_MAX || now.saturating_duration_since(since) >= KEPT)
         {
             self.gone.pop_front();
-            let Some(place) = self.rooms.get_mut(at as usize) else { continue };
-            if let Some(room) = place.take_if(|room| room.gone == Some(since)) {
-                self.give_back(at, &room.pod, |_| true);
+            let Some(place) = self.entries.get_mut(at as usize) else { continue };
+            if let Some(entry) = place.take_if(|entry| entry.gone == Some(since)) {
+                self.remove_keys(at, &entry.pod, |_| true);
                 self.free.push(at);
             }
         }
     }
 
-    /// Takes those keys of a pod off the board that still hang under its room.
-    fn give_back(&mut self, at: u32, pod: &Pod, which: impl Fn(&Key<'_>) -> bool) {
+    /// Removes the keys of a pod that `which` selects and that still point to its slot `at`.
+    fn remove_keys(&mut self, at: u32, pod: &Pod, which: impl Fn(&Key<'_>) -> bool) {
         for key in keys(pod).filter(which) {
             let hash = self.seed.hash_one(key);
             if self.by_key.get(&hash) == Some(&at) {

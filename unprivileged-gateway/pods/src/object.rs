@@ -1,6 +1,6 @@
 //! Kubernetes objects, reduced to the fields that decide a target, a label or an attribute.
 //!
-//! Ten thousand pods are then a few tens of MiB, and a change in anything else is no change.
+//! Ten thousand pods then take a few tens of MiB, and changes of other fields are ignored.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -75,7 +75,7 @@ pub struct Service {
     pub meta: Meta,
 }
 
-/// A piece of a service's endpoints; an `Endpoints` object becomes one of these.
+/// A slice of a service's endpoints; an `Endpoints` object becomes one of these.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoints {
     pub meta: Meta,
@@ -85,7 +85,7 @@ pub struct Endpoints {
     pub endpoints: Vec<Endpoint>,
 }
 
-/// A port that every endpoint of the piece has.
+/// A port that every endpoint of the slice has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EndpointPort {
     pub name: String,
@@ -104,7 +104,7 @@ pub struct Endpoint {
     pub target: Option<(String, Key)>,
 }
 
-/// A namespace or a node: its labels and annotations are all that counts.
+/// A namespace or a node: only its labels and annotations are needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelledObject {
     pub meta: Meta,

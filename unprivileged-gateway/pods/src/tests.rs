@@ -12,7 +12,7 @@ fn at(index: &Index, ip: &str) -> Option<String> {
 }
 
 #[test]
-fn a_pod_is_found_by_everything_that_names_it() {
+fn pod_is_found_by_each_of_its_keys() {
     let pods = PodIndex::default();
     assert!(!pods.is_fed() && !pods.is_watched() && pods.by_uid("a").is_none());
     pods.replace_all(vec![Arc::new(pod("a", "10.0.0.1"))]);
@@ -48,22 +48,22 @@ fn a_static_pod_is_found_by_the_hash_in_its_logs_path() {
 }
 
 #[test]
-fn a_deleted_pod_is_found_for_a_while_and_its_address_goes_to_the_next_at_once() {
+fn deleted_pod_is_found_for_a_while_and_its_address_is_reassigned_immediately() {
     let (mut index, now) = (Index::default(), Instant::now());
     index.put(Arc::new(pod("a", "10.0.0.1")), now);
     index.remove("a", now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("a"), "its last spans come after its end");
     index.put(Arc::new(pod("b", "10.0.0.1")), now + LATER);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"));
-    assert_eq!(who(index.find(&Key::Uid("a"))).as_deref(), Some("a"), "the rest of its keys is its own");
+    assert_eq!(who(index.find(&Key::Uid("a"))).as_deref(), Some("a"), "it keeps its other keys");
     index.put(Arc::new(pod("c", "10.0.0.3")), now + KEPT);
     assert_eq!(who(index.find(&Key::Uid("a"))), None);
-    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"), "the old one takes nothing with it");
-    assert_eq!(index.rooms.len(), 2, "the room is let again");
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"), "evicting the old pod keeps the new one's address");
+    assert_eq!(index.entries.len(), 2, "the slot is reused");
 }
 
 #[test]
-fn an_address_is_whose_it_became_last_whatever_else_changes() {
+fn address_belongs_to_the_pod_that_got_it_last() {
     let (mut index, now) = (Index::default(), Instant::now());
     index.put(Arc::new(pod("old", "10.0.0.1")), now);
     index.put(Arc::new(pod("new", "10.0.0.1")), now);
@@ -74,7 +74,7 @@ fn an_address_is_whose_it_became_last_whatever_else_changes() {
     index.put(Arc::new(pod("old", "10.0.0.1")), now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"));
     index.put(Arc::new(Pod { phase: "Failed".into(), ..pod("late", "10.0.0.1") }), now);
-    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"), "one that is over takes nothing from one that runs");
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"), "a terminated pod does not displace a running one");
     index.put(Arc::new(pod("old", "10.0.0.9")), now);
     assert_eq!(at(&index, "10.0.0.1"), None, "it has moved");
 }
@@ -89,20 +89,20 @@ fn a_new_list_removes_pods_that_are_not_on_it() {
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"));
     index.replace_all(vec![Arc::new(pod("b", "10.0.0.2"))], now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"), "deleted, and still findable");
-    assert_eq!(index.rooms.iter().flatten().filter(|room| room.gone.is_none()).count(), 1);
+    assert_eq!(index.entries.iter().flatten().filter(|entry| entry.gone.is_none()).count(), 1);
     index.put(Arc::new(started("young", "2026-01-01T00:00:02Z")), now);
     index.expire(now + KEPT);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"), "it came back, so its deletion is forgotten");
 }
 
 #[test]
-fn a_cluster_that_makes_pods_without_end_does_not_grow_the_index() {
+fn pod_churn_does_not_grow_the_index() {
     let (mut index, now) = (Index::default(), Instant::now());
     for n in 0..3 * KEPT_MAX {
         let uid = n.to_string();
         index.put(Arc::new(pod(&uid, &format!("10.0.{}.{}", n / 256, n % 256))), now);
         index.remove(&uid, now);
     }
-    assert!(index.rooms.len() <= KEPT_MAX + 2, "{}", index.rooms.len());
+    assert!(index.entries.len() <= KEPT_MAX + 2, "{}", index.entries.len());
     assert!(index.by_key.len() <= 4 * (KEPT_MAX + 2), "{}", index.by_key.len());
 }

@@ -1,4 +1,4 @@
-//! Metrics that this gateway fetches: from the targets that discovery found, from its host, and its own.
+//! Scrapes discovered targets, the host and the gateway itself.
 //!
 //! [`scrape_loop`] scrapes the [`target_set`] by the [`schedule`] through one [`client`]; [`metrics`] and [`profiles`] append the
 //! results. [`local_scrape`] reads the [`host`] and the gateway itself. [`Parts`] is what it needs, [`Targets`] what it shows.

@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use xxhash_rust::xxh3::Xxh3;
 
-/// What Prometheus takes for "this series has ended": a NaN with these bits.
+/// Prometheus' staleness marker: a NaN with these bits.
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
-/// Something whose numbers are read at an interval.
+/// A source of metrics within the process.
 pub trait LocalTarget: Send + Sync + 'static {
     /// The label `job`.
     fn job(&self) -> &'static str;
@@ -29,7 +29,7 @@ pub trait LocalTarget: Send + Sync + 'static {
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String>;
 }
 
-/// One target, its place in the log and what was seen of it last.
+/// One local target, and where its scrapes are appended.
 pub(super) struct LocalScrape<I> {
     pub target: Arc<dyn LocalTarget>,
     /// The label `instance`.
@@ -90,7 +90,7 @@ impl<I: Intake> LocalScrape<I> {
                 let rule = format!("scrape_{}", refusal.reason);
                 self.telemetry.dropped(Signal::Metrics, &rule, u64::from(items));
                 tracing::warn!(job = self.target.job(), "a scrape of {items} samples is dropped: {refusal}");
-                // What was not written has neither begun nor ended.
+                // The record was not appended, so no series began or ended.
                 return PreviousScrape { raw: Vec::new(), hashes: HashSet::new() };
             }
         }
@@ -114,7 +114,7 @@ fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_n
     let read = target.read(&mut writer, at_ms);
     if let Err(why) = &read {
         tracing::warn!(job = target.job(), "nothing could be read: {why}");
-        // A scrape is whole or it is none.
+        // A scrape succeeds or fails as a whole.
         writer = new();
     }
     let (samples, cut) = (writer.samples(), writer.cut());
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_scrape_is_at_once_and_series_that_go_are_ended() {
+    async fn first_scrape_is_immediate_and_vanished_series_are_marked_stale() {
         let script = vec![vec![("a", 1.0), ("b", 2.0)], vec![("a", 3.0)], vec![("a", 4.0), ("c", 5.0)]];
         let (kept, telemetry) = rounds(script, false, 4).await;
         let kept = kept.lock().unwrap();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_target_that_gives_nothing_is_down_and_all_its_series_end() {
+    async fn failing_target_is_down_and_all_its_series_are_marked_stale() {
         let (kept, _) = rounds(vec![vec![("a", 1.0)], vec![]], false, 3).await;
         let kept = kept.lock().unwrap();
         assert_eq!(shown(&kept[1].1)[..2], ["m{a} stale", "up{} 0"]);
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_scrape_that_the_log_refuses_is_dropped_with_the_reason() {
+    async fn scrape_that_the_wal_refuses_is_dropped_with_the_reason() {
         let (kept, telemetry) = rounds(vec![vec![("a", 1.0)]], true, 3).await;
         assert!(kept.lock().unwrap().is_empty());
         let dropped = telemetry.dropped_by_rule(Signal::Metrics, &telemetry::StatusSnapshot::default());

@@ -17,10 +17,10 @@ use store::intake::{IncomingFrame, Intake, Refusal};
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
-/// Bodies up to this size are read where they arrive: about a millisecond. Unit: bytes.
+/// Bodies up to this size are parsed on the async task: about a millisecond. Unit: bytes.
 const INLINE_BYTES: usize = 128 << 10;
 
-/// Fetches metrics into the log.
+/// Scrapes metrics into the WAL.
 pub struct MetricsScraper<I> {
     pub client: Client,
     pub intake: I,
@@ -29,7 +29,7 @@ pub struct MetricsScraper<I> {
     pub keep_created_timestamps: Arc<AtomicBool>,
 }
 
-/// Remembered of a target from one scrape to the next.
+/// A target's state from one scrape to the next.
 pub struct ScrapeState {
     line: TargetConnection,
     series: TargetCache,
@@ -41,7 +41,7 @@ impl Default for ScrapeState {
     }
 }
 
-/// No series yet. The seed keeps targets from making up series that look alike to us.
+/// An empty cache. The seed keeps targets from crafting hash collisions.
 fn blank() -> TargetCache {
     static SEED: LazyLock<u64> = LazyLock::new(|| fastrand::u64(..));
     TargetCache::new(*SEED)
@@ -56,38 +56,38 @@ struct ScrapeRecord {
 impl<I: Intake> TargetTask for MetricsScraper<I> {
     type Memory = ScrapeState;
 
-    async fn fetch(&self, visit: &ScheduledScrape, notes: &mut ScrapeState) -> Result<(), ScrapeFailure> {
-        let (target, settings) = (&visit.watched.target, &visit.watched.settings);
+    async fn fetch(&self, scrape: &ScheduledScrape, state: &mut ScrapeState) -> Result<(), ScrapeFailure> {
+        let (target, settings) = (&scrape.watched.target, &scrape.watched.settings);
         let counters = self.telemetry.scrapes();
-        if let Some(since) = visit.since {
+        if let Some(since) = scrape.since {
             counters.interval(target.interval, since);
         }
         let begun = Instant::now();
-        let answer = match &visit.watched.forbidden {
+        let answer = match &scrape.watched.forbidden {
             Some(why) => Err(FetchError::new("target_limit", &**why)),
             None => {
                 let accept = negotiate::accept(settings);
-                self.client.get(target, settings, &accept, &mut notes.line).await
+                self.client.get(target, settings, &accept, &mut state.line).await
             }
         };
-        let stamp = ScrapeTime { at_ms: visit.at_ms, duration: *visit.took.get_or_init(|| begun.elapsed()) };
+        let stamp = ScrapeTime { at_ms: scrape.at_ms, duration: *scrape.took.get_or_init(|| begun.elapsed()) };
         let how = how(settings, self.keep_created_timestamps.load(Ordering::Relaxed));
         let read = match answer {
-            Ok(answer) => read(&how, target, answer, settings, stamp, &mut notes.series).await,
+            Ok(answer) => read(&how, target, answer, settings, stamp, &mut state.series).await,
             Err(fault) => Err(fault),
         };
         let (page, error) = match read {
             Ok(page) => (page, None),
             Err(fault) => {
                 let mut body = Vec::new();
-                let sums = notes.series.failed(&how, &target.labels, stamp, &mut body);
+                let sums = state.series.failed(&how, &target.labels, stamp, &mut body);
                 (ScrapeRecord { body, sums }, Some(fault))
             }
         };
         counters.scraped(&page.sums, begun.elapsed(), error.as_ref().map(|fault| fault.reason));
-        let written = self.write(visit, page).await;
+        let written = self.write(scrape, page).await;
         if written.is_err() {
-            notes.series.roll_back();
+            state.series.roll_back();
         }
         match error {
             Some(fault) => Err(fault.into()),
@@ -95,29 +95,29 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
         }
     }
 
-    async fn target_removed(&self, visit: &ScheduledScrape, mut notes: ScrapeState) {
+    async fn target_removed(&self, scrape: &ScheduledScrape, mut state: ScrapeState) {
         let mut body = Vec::new();
-        let sums = notes.series.end_series(
-            &how(&visit.watched.settings, false),
-            &visit.watched.target.labels,
-            visit.at_ms,
+        let sums = state.series.end_series(
+            &how(&scrape.watched.settings, false),
+            &scrape.watched.target.labels,
+            scrape.at_ms,
             &mut body,
         );
-        // What the log refuses is counted; there is no sender to report it to.
-        let _ = self.write(visit, ScrapeRecord { body, sums }).await;
+        // A refusal by the WAL is counted; there is no sender to report it to.
+        let _ = self.write(scrape, ScrapeRecord { body, sums }).await;
     }
 }
 
 impl<I: Intake> MetricsScraper<I> {
-    /// Into the log, and waits for the sync. Errors: the log refused it, and it is lost.
-    async fn write(&self, visit: &ScheduledScrape, page: ScrapeRecord) -> Result<(), String> {
+    /// Appends to the WAL and waits for the sync. Errors: the WAL refused the record, and it is lost.
+    async fn write(&self, scrape: &ScheduledScrape, page: ScrapeRecord) -> Result<(), String> {
         if page.sums.items == 0 {
             return Ok(());
         }
         let (body, mut left) = (Bytes::from(page.body), page.sums.items);
         for frame in frames(&body, left) {
             let parts = frame.parts.into_iter().map(|part| body.slice(part)).collect();
-            if let Err(refusal) = self.append(visit, parts, frame.items).await {
+            if let Err(refusal) = self.append(scrape, parts, frame.items).await {
                 self.telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), left.into());
                 return Err(format!("{left} samples are dropped: {refusal}"));
             }
@@ -126,15 +126,15 @@ impl<I: Intake> MetricsScraper<I> {
         Ok(())
     }
 
-    async fn append(&self, visit: &ScheduledScrape, body: Vec<Bytes>, items: u32) -> Result<(), Refusal> {
+    async fn append(&self, scrape: &ScheduledScrape, body: Vec<Bytes>, items: u32) -> Result<(), Refusal> {
         let length = body.iter().map(|part| part.len() as u64).sum();
         let offered = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::Series,
             items,
             intake_meta: IntakeMetadata {
-                received_at: u64::try_from(visit.at_ms).unwrap_or(0) * 1_000_000,
-                peer: visit.watched.target.url(),
+                received_at: u64::try_from(scrape.at_ms).unwrap_or(0) * 1_000_000,
+                peer: scrape.watched.target.url(),
                 ..IntakeMetadata::default()
             },
             body,

@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// Largest distance between a tick and the real start that is not worth a stamp of its own: equal distances between samples pack
-/// better at every receiver. Never more than a thousandth of the interval. Unit: milliseconds.
+/// A scrape that starts this close to its tick gets the tick as its timestamp: evenly spaced samples compress better at every receiver. Never more
+/// than a thousandth of the interval. Unit: milliseconds.
 const TOLERANCE_MS: i64 = 10;
 
 fn millis(interval: Duration) -> i64 {
@@ -21,7 +21,7 @@ pub fn next_slot(key: u64, interval: Duration, from_ms: i64) -> i64 {
     from_ms.saturating_add(offset.wrapping_sub(from_ms).rem_euclid(interval))
 }
 
-/// The time that samples carry: the tick, if the question began close enough to it.
+/// The timestamp of the samples: the tick, if the scrape began close enough to it.
 pub fn sample_timestamp(tick_ms: i64, begun_ms: i64, interval: Duration) -> i64 {
     let near = TOLERANCE_MS.min(millis(interval) / 1000);
     if (begun_ms - tick_ms).abs() <= near { tick_ms } else { begun_ms }
@@ -30,14 +30,14 @@ pub fn sample_timestamp(tick_ms: i64, begun_ms: i64, interval: Duration) -> i64 
 /// Least time after a tick at which a scrape may still begin. Unit: milliseconds.
 const LATE_MS: i64 = 500;
 
-/// Is it better to leave this tick out? A gateway without processor time scrapes as many targets as it can at their moments, instead of all of them
-/// at any moment. A tenth of the interval is late; half of it, for a target that was left out last time: so no target is always the one.
+/// Whether to skip this tick. A gateway short of CPU scrapes as many targets as it can on time, instead of all of them late. The limit is a tenth of
+/// the interval, or half of it for a target that was skipped last time, so that no target is always skipped.
 pub fn too_late(tick_ms: i64, begun_ms: i64, interval: Duration, left_out: bool) -> bool {
     let share = if left_out { 2 } else { 10 };
     begun_ms - tick_ms > (millis(interval) / share).max(LATE_MS)
 }
 
-/// Who is next. An entry cannot be taken out: the loop checks whether it still counts.
+/// Entries by due time. An entry cannot be removed: the loop checks whether it is still valid.
 #[derive(Debug)]
 pub struct DueQueue<T>(BinaryHeap<Reverse<(i64, T)>>);
 
@@ -57,12 +57,12 @@ impl<T: Ord> DueQueue<T> {
         self.0.peek().map(|Reverse((at_ms, _))| *at_ms)
     }
 
-    /// The next entry, left where it is.
+    /// The next entry, without removing it.
     pub fn next(&self) -> Option<(i64, &T)> {
         self.0.peek().map(|Reverse((at_ms, what))| (*at_ms, what))
     }
 
-    /// Takes down the next entry, if its time has come.
+    /// Removes the next entry, if it is due.
     pub fn due(&mut self, now_ms: i64) -> Option<(i64, T)> {
         self.next_ms().filter(|at_ms| *at_ms <= now_ms)?;
         self.0.pop().map(|Reverse(entry)| entry)
@@ -117,9 +117,9 @@ mod tests {
 
     #[test]
     fn the_earliest_entry_comes_first_and_none_before_its_time() {
-        let mut calendar = DueQueue::default();
-        [(30, 'c'), (10, 'a'), (20, 'b')].into_iter().for_each(|(at, what)| calendar.put(at, what));
-        assert_eq!((calendar.next_ms(), calendar.due(9)), (Some(10), None));
-        assert_eq!([20, 20, 20].map(|now| calendar.due(now)), [Some((10, 'a')), Some((20, 'b')), None]);
+        let mut queue = DueQueue::default();
+        [(30, 'c'), (10, 'a'), (20, 'b')].into_iter().for_each(|(at, what)| queue.put(at, what));
+        assert_eq!((queue.next_ms(), queue.due(9)), (Some(10), None));
+        assert_eq!([20, 20, 20].map(|now| queue.due(now)), [Some((10, 'a')), Some((20, 'b')), None]);
     }
 }

@@ -19,18 +19,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longest time between two looks at the wall clock, which may be set at any moment.
+/// Longest time between two readings of the wall clock, which may be set at any moment.
 const LOOK: Duration = Duration::from_secs(5);
 /// How long running scrapes may take at shutdown: no other member covers their ticks.
-const LAST_VISITS: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why a scrape failed.
 #[derive(Debug)]
 pub enum ScrapeFailure {
-    /// The target gave no usable answer: what happened, for users.
+    /// The target gave no usable response: what happened, for users.
     Target(String),
     /// The timeout passed while this gateway had no connection or memory for it. The target counts as down.
     Busy(String),
-    /// This gateway did not get round to it, which proves nothing about the target: a reason from a small fixed set, and a text.
+    /// This gateway failed, which proves nothing about the target: a reason from a small fixed set, and a text.
     Ours(&'static str, String),
 }
 
@@ -49,30 +49,30 @@ const SET_BACK_MS: i64 = 1000;
 /// Unix milliseconds; a test has its own clock.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// What is done at a target.
+/// The work for one target.
 pub trait TargetTask: Send + Sync + 'static {
-    /// Remembered of each target from one scrape to the next.
+    /// Each target's state from one scrape to the next.
     type Memory: Default + Send + 'static;
 
     /// Scrapes once, within the job's timeout.
     fn fetch(
         &self,
-        visit: &ScheduledScrape,
+        scrape: &ScheduledScrape,
         memory: &mut Self::Memory,
     ) -> impl Future<Output = Result<(), ScrapeFailure>> + Send;
 
-    /// The target is gone permanently; `visit.at_ms` is when it would have been scraped next.
-    fn target_removed(&self, visit: &ScheduledScrape, memory: Self::Memory) -> impl Future<Output = ()> + Send;
+    /// The target is gone permanently; `scrape.at_ms` is when it would have been scraped next.
+    fn target_removed(&self, scrape: &ScheduledScrape, memory: Self::Memory) -> impl Future<Output = ()> + Send;
 }
 
 /// One scrape of one target.
 pub struct ScheduledScrape {
     pub watched: Arc<ActiveTarget>,
-    /// The time that what is found carries. Unit: Unix milliseconds.
+    /// The timestamp of the results. Unit: Unix milliseconds.
     pub at_ms: i64,
     /// Since the last scrape began; none: this is the first.
     pub since: Option<Duration>,
-    /// How long the target took, where the scrape continues after its answer.
+    /// How long the target took to respond, if the scrape has more work after that.
     pub took: OnceLock<Duration>,
 }
 
@@ -109,7 +109,7 @@ impl LoopStatus {
         self.0.watched.load_full()
     }
 
-    /// What has happened to the lists of targets.
+    /// Counts of changes to the lists of targets.
     pub fn tally(&self) -> DiscoveryCounts {
         *lock(&self.0.tally)
     }
@@ -130,7 +130,7 @@ impl LoopStatus {
         Box::new(move |now| loop_status.is_lagging(now))
     }
 
-    /// True if the loop is two intervals behind its own plan, and no less than [`LOOK`]: it stands still, or this machine does.
+    /// True if the loop is two intervals, and at least [`LOOK`], behind its schedule: the loop or the machine has stalled.
     pub fn is_lagging(&self, now: Instant) -> bool {
         let late = |plan: LoopSchedule| now.saturating_duration_since(plan.at) >= LOOK.max(2 * plan.interval);
         lock(&self.0.plan).is_some_and(late)
@@ -147,7 +147,7 @@ impl LoopStatus {
     }
 }
 
-/// The dispatcher.
+/// Starts each scrape when it is due.
 pub struct ScrapeLoop<E> {
     pub registry: JobRegistry,
     pub owner: Arc<dyn TargetOwnership>,
@@ -157,12 +157,12 @@ pub struct ScrapeLoop<E> {
 }
 
 impl<E: TargetTask> ScrapeLoop<E> {
-    /// Until `stop` is true and the scrapes under way are over, or take too long. Nothing is ended, the next process continues.
+    /// Runs until `stop` is true and running scrapes finish or time out. No series is marked stale: the next process continues them.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut registry = self.registry.changes();
         let mut owners = self.owner.changes();
         let mut target_set = TargetSet::new();
-        let mut visits = JoinSet::new();
+        let mut scrapes = JoinSet::new();
         let mut last_ms = (self.clock)();
         self.read(&mut target_set, true, last_ms);
         loop {
@@ -173,9 +173,9 @@ impl<E: TargetTask> ScrapeLoop<E> {
             }
             last_ms = now_ms;
             while let Some(due) = target_set.due(now_ms) {
-                self.send(&mut visits, due);
+                self.send(&mut scrapes, due);
             }
-            while visits.try_join_next().is_some() {}
+            while scrapes.try_join_next().is_some() {}
             let (next_ms, interval) = target_set.next().unwrap_or((i64::MAX, LOOK));
             let wait = Duration::from_millis(u64::try_from(next_ms.saturating_sub(now_ms)).unwrap_or(0)).min(LOOK);
             *lock(&self.loop_status.0.plan) = Some(LoopSchedule { at: Instant::now() + wait, interval });
@@ -189,7 +189,7 @@ impl<E: TargetTask> ScrapeLoop<E> {
                 () = sleep(wait) => {}
             }
         }
-        let _ = timeout(LAST_VISITS, async { while visits.join_next().await.is_some() {} }).await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, async { while scrapes.join_next().await.is_some() {} }).await;
     }
 
     fn read(&self, target_set: &mut TargetSet<E::Memory>, owners_changed: bool, now_ms: i64) {
@@ -200,11 +200,11 @@ impl<E: TargetTask> ScrapeLoop<E> {
         lock(&self.loop_status.0.sync_lengths).note(begun.elapsed());
     }
 
-    fn send(&self, visits: &mut JoinSet<()>, due: DueAction<E::Memory>) {
+    fn send(&self, scrapes: &mut JoinSet<()>, due: DueAction<E::Memory>) {
         let (task, clock, loop_status) = (self.task.clone(), self.clock.clone(), self.loop_status.clone());
         match due {
             DueAction::Request { watched, state, tick_ms } => {
-                visits.spawn(async move {
+                scrapes.spawn(async move {
                     let Some(mut out) = BorrowedState::take(state) else { return };
                     let (begun_ms, last) = (clock(), watched.last());
                     if too_late(tick_ms, begun_ms, watched.target.interval, last.skipped.is_some()) {
@@ -215,14 +215,14 @@ impl<E: TargetTask> ScrapeLoop<E> {
                         .begun_ms
                         .and_then(|before| u64::try_from(begun_ms - before).ok())
                         .map(Duration::from_millis);
-                    let visit = ScheduledScrape {
+                    let scrape = ScheduledScrape {
                         at_ms: sample_timestamp(tick_ms, begun_ms, watched.target.interval),
                         watched,
                         since,
                         took: OnceLock::new(),
                     };
                     let begun = Instant::now();
-                    let error = match task.fetch(&visit, &mut out.memory).await {
+                    let error = match task.fetch(&scrape, &mut out.memory).await {
                         Ok(()) => None,
                         Err(ScrapeFailure::Target(text)) => Some(text.into()),
                         Err(ScrapeFailure::Busy(text)) => {
@@ -230,13 +230,13 @@ impl<E: TargetTask> ScrapeLoop<E> {
                             Some(text.into())
                         }
                         Err(ScrapeFailure::Ours(reason, text)) => {
-                            visit.watched.set_skipped(&text);
+                            scrape.watched.set_skipped(&text);
                             return loop_status.miss(reason);
                         }
                     };
-                    let took = visit.took.get().copied().unwrap_or_else(|| begun.elapsed());
+                    let took = scrape.took.get().copied().unwrap_or_else(|| begun.elapsed());
                     let down_since_ms = error.is_some().then(|| last.down_since_ms.unwrap_or(begun_ms));
-                    visit.watched.set_last(LastScrape {
+                    scrape.watched.set_last(LastScrape {
                         begun_ms: Some(begun_ms),
                         took,
                         error,
@@ -247,7 +247,7 @@ impl<E: TargetTask> ScrapeLoop<E> {
             }
             DueAction::Busy => loop_status.miss("running"),
             DueAction::End { watched, memory, at_ms } => {
-                visits.spawn(async move {
+                scrapes.spawn(async move {
                     task.target_removed(&ScheduledScrape { watched, at_ms, since: None, took: OnceLock::new() }, memory)
                         .await
                 });
@@ -256,7 +256,7 @@ impl<E: TargetTask> ScrapeLoop<E> {
     }
 }
 
-/// A state that is out, and comes back whatever happens.
+/// A target's state during a scrape; returned on drop, even after a panic.
 struct BorrowedState<M: Default> {
     memory: M,
     home: SavedState<M>,
@@ -272,7 +272,7 @@ impl<M: Default> BorrowedState<M> {
 impl<M: Default> Drop for BorrowedState<M> {
     fn drop(&mut self) {
         let memory = std::mem::take(&mut self.memory);
-        // What a panic left half written is not to be trusted: the next scrape begins again.
+        // A panic may have left the state inconsistent: the next scrape starts with a fresh one.
         *lock(&self.home) = Some(if std::thread::panicking() { M::default() } else { memory });
     }
 }

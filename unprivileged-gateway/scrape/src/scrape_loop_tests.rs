@@ -1,4 +1,4 @@
-//! The loop under a clock that is only simulated: hours pass in milliseconds, and nothing depends on how busy this machine is.
+//! The scrape loop under a simulated clock: hours pass in milliseconds, and nothing depends on how busy this machine is.
 
 use super::*;
 use discovery::relabel::{self, TargetDefaults};
@@ -15,14 +15,14 @@ struct FakeTargets {
     events: EventLog,
     /// Instances whose scrapes last this long.
     slow: BTreeMap<String, Duration>,
-    /// Instances whose scrapes end by a bug.
+    /// Instances whose scrapes panic.
     bad: Vec<String>,
 }
 
 impl FakeTargets {
-    fn write(&self, visit: &ScheduledScrape, event: String) {
-        let instance = visit.watched.target.labels.get("instance").to_owned();
-        self.events.lock().unwrap().push((visit.at_ms, instance, event));
+    fn write(&self, scrape: &ScheduledScrape, event: String) {
+        let instance = scrape.watched.target.labels.get("instance").to_owned();
+        self.events.lock().unwrap().push((scrape.at_ms, instance, event));
     }
 }
 
@@ -30,11 +30,11 @@ impl TargetTask for FakeTargets {
     /// How often it was scraped.
     type Memory = u32;
 
-    async fn fetch(&self, visit: &ScheduledScrape, memory: &mut u32) -> Result<(), ScrapeFailure> {
+    async fn fetch(&self, scrape: &ScheduledScrape, memory: &mut u32) -> Result<(), ScrapeFailure> {
         *memory += 1;
-        let path = &visit.watched.target.path;
-        self.write(visit, format!("{path} {memory}"));
-        let instance = visit.watched.target.labels.get("instance");
+        let path = &scrape.watched.target.path;
+        self.write(scrape, format!("{path} {memory}"));
+        let instance = scrape.watched.target.labels.get("instance");
         if let Some(slow) = self.slow.get(instance) {
             sleep(*slow).await;
         }
@@ -42,8 +42,8 @@ impl TargetTask for FakeTargets {
         Err(ScrapeFailure::Target("down".to_owned()))
     }
 
-    async fn target_removed(&self, visit: &ScheduledScrape, memory: u32) {
-        self.write(visit, format!("ends after {memory}"));
+    async fn target_removed(&self, scrape: &ScheduledScrape, memory: u32) {
+        self.write(scrape, format!("ends after {memory}"));
     }
 }
 
@@ -51,7 +51,7 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// When the simulated clock begins.
 const START_MS: i64 = 1_700_000_000_000;
 
-/// `id` with targets; `path` is no label of a series.
+/// A job `id` with targets; `path` is not a label of its series.
 fn job(id: &str, path: &str, addresses: &[&str]) -> Arc<Job> {
     job_with(id, path, addresses, Settings { interval: INTERVAL, ..Settings::default() })
 }
@@ -86,7 +86,7 @@ impl LoopTest {
         LoopTest { registry, events, loop_status, stop, loop_: tokio::spawn(rounds.run(stopped)) }
     }
 
-    fn pin(&self, jobs: &[&Arc<Job>]) {
+    fn publish(&self, jobs: &[&Arc<Job>]) {
         self.registry.replace_jobs("test", jobs.iter().map(|job| (job.id.clone(), Arc::clone(job))).collect::<Jobs>());
     }
 
@@ -94,7 +94,7 @@ impl LoopTest {
         sleep(Duration::from_secs(seconds)).await;
     }
 
-    /// Events so far, and forgets them.
+    /// Takes the events so far.
     fn read(&self) -> Vec<(i64, String, String)> {
         std::mem::take(&mut *self.events.lock().unwrap())
     }
@@ -110,7 +110,7 @@ async fn every_target_is_scraped_at_its_own_tick_and_carries_its_time() {
     let addresses: Vec<String> = (0..500).map(|n| format!("10.0.{}.{}:1", n / 250, n % 250)).collect();
     let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
     let job = job("static/a", "/", &addresses);
-    loop_test.pin(&[&job]);
+    loop_test.publish(&[&job]);
     loop_test.pass(300).await;
     let events = loop_test.read();
     assert_eq!(events.len(), 5000, "500 targets, ten rounds");
@@ -130,11 +130,11 @@ async fn every_target_is_scraped_at_its_own_tick_and_carries_its_time() {
 async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_not() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let both = job("static/a", "/", &["a:1", "b:1"]);
-    loop_test.pin(&[&both]);
+    loop_test.publish(&[&both]);
     loop_test.pass(30).await;
     let last = loop_test.read();
     let at = |name: &str| last.iter().find(|(_, instance, _)| instance == name).unwrap().0;
-    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
+    loop_test.publish(&[&job("static/a", "/", &["a:1"])]);
     loop_test.pass(29).await;
     assert_eq!(loop_test.events(), ["a:1/ 2"], "not yet");
     loop_test.pass(60).await;
@@ -143,28 +143,28 @@ async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_n
     assert_eq!(
         ends,
         [&(at("b:1") + 30_000, "b:1".to_owned(), "ends after 1".to_owned())],
-        "with the time of its next stroke"
+        "with the time of its next tick"
     );
 
-    loop_test.pin(&[&both]);
+    loop_test.publish(&[&both]);
     loop_test.pass(30).await;
-    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
+    loop_test.publish(&[&job("static/a", "/", &["a:1"])]);
     loop_test.pass(30).await;
-    loop_test.pin(&[&both]);
+    loop_test.publish(&[&both]);
     loop_test.read();
     loop_test.pass(120).await;
-    assert!(loop_test.events().contains(&"b:1/ 2".to_owned()), "it went on where it was");
+    assert!(loop_test.events().contains(&"b:1/ 2".to_owned()), "it continues with its state");
     assert!(loop_test.events().iter().all(|event| !event.contains("ends")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_path_or_another_job_continues_with_what_was_remembered() {
+async fn target_keeps_its_state_across_a_change_of_path_or_job() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
-    loop_test.pin(&[&job("static/a", "/old", &["a:1"])]);
+    loop_test.publish(&[&job("static/a", "/old", &["a:1"])]);
     loop_test.pass(30).await;
-    loop_test.pin(&[&job("static/a", "/new", &["a:1"])]);
+    loop_test.publish(&[&job("static/a", "/new", &["a:1"])]);
     loop_test.pass(60).await;
-    loop_test.pin(&[&job("serviceMonitor/x/y/0", "/new", &["a:1"])]);
+    loop_test.publish(&[&job("serviceMonitor/x/y/0", "/new", &["a:1"])]);
     loop_test.pass(120).await;
     let events = loop_test.events();
     assert_eq!(events[..3], ["a:1/old 1", "a:1/new 2", "a:1/new 3"]);
@@ -176,25 +176,25 @@ async fn scrapes_of_a_target_never_overlap_and_a_panic_costs_one() {
     let slow = BTreeMap::from([("slow:1".to_owned(), Duration::from_secs(45))]);
     let endpoints = FakeTargets { slow, bad: vec!["bad:1".to_owned()], ..FakeTargets::default() };
     let loop_test = LoopTest::new(endpoints, Arc::new(SingleNode));
-    loop_test.pin(&[&job("static/a", "/", &["slow:1", "bad:1", "good:1"])]);
+    loop_test.publish(&[&job("static/a", "/", &["slow:1", "bad:1", "good:1"])]);
     loop_test.pass(180).await;
     let events = loop_test.events();
     let count = |name: &str| events.iter().filter(|event| event.starts_with(name)).count();
     assert_eq!((count("slow"), count("bad"), count("good")), (3, 6, 6), "{events:?}");
     assert_eq!(loop_test.loop_status.missed(), BTreeMap::from([("running", 3)]));
     assert!(events.contains(&"slow:1/ 3".to_owned()));
-    assert_eq!(events.iter().filter(|event| *event == "bad:1/ 1").count(), 6, "what a bug touched is reset");
+    assert_eq!(events.iter().filter(|event| *event == "bad:1/ 1").count(), 6, "a panic resets the state");
     let watched = loop_test.loop_status.watched();
     let good = watched.iter().find(|w| w.target.labels.get("instance") == "good:1").unwrap();
     assert_eq!(good.last().error.as_deref(), Some("down"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tick_for_which_this_machine_has_no_time_is_left_out_and_says_nothing_of_the_target() {
+async fn late_tick_is_skipped_without_marking_the_target_down() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let job = job("static/a", "/", &["a:1"]);
     let begun = Instant::now();
-    loop_test.pin(&[&job]);
+    loop_test.publish(&[&job]);
     loop_test.pass(1).await;
     // Jumps over the next tick: nothing looks at the clock before 4 s after it.
     let oversleep = async || {
@@ -208,11 +208,11 @@ async fn a_tick_for_which_this_machine_has_no_time_is_left_out_and_says_nothing_
     assert_eq!((last.begun_ms, last.error, last.skipped.is_some()), (None, None, true));
     assert_eq!((loop_test.events().len(), loop_test.loop_status.missed()), (0, BTreeMap::from([("late", 1)])));
     oversleep().await;
-    assert_eq!(loop_test.events(), ["a:1/ 1"], "left out once, it is asked although it is as late");
+    assert_eq!(loop_test.events(), ["a:1/ 1"], "skipped once, it is scraped although it is as late");
     assert_eq!(loop_test.loop_status.watched()[0].last().skipped, None);
 }
 
-/// Owns what is in it.
+/// Owns the listed keys.
 struct FixedOwner(watch::Sender<u64>, Mutex<Vec<u64>>);
 
 impl TargetOwnership for FixedOwner {
@@ -225,12 +225,12 @@ impl TargetOwnership for FixedOwner {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_target_that_moves_to_another_node_is_left_without_an_end() {
+async fn target_that_moves_to_another_node_gets_no_staleness_markers() {
     let job = job("static/a", "/", &["a:1", "b:1"]);
     let keys: Vec<u64> = job.targets.iter().map(|target| target.key).collect();
     let ring = Arc::new(FixedOwner(watch::channel(0).0, Mutex::new(keys.clone())));
     let loop_test = LoopTest::new(FakeTargets::default(), ring.clone());
-    loop_test.pin(&[&job]);
+    loop_test.publish(&[&job]);
     loop_test.pass(30).await;
     assert_eq!(loop_test.events().len(), 2);
     ring.1.lock().unwrap().remove(0);
@@ -244,25 +244,25 @@ async fn a_target_that_moves_to_another_node_is_left_without_an_end() {
 
 /// The path is part of a target's key and not of its series' labels.
 #[tokio::test(start_paused = true)]
-async fn a_target_that_comes_again_under_another_nodes_key_is_left_without_an_end() {
+async fn target_whose_new_key_belongs_to_another_node_gets_no_staleness_markers() {
     let (before, after) = (job("static/a", "/old", &["a:1"]), job("static/a", "/new", &["a:1"]));
     let ring = Arc::new(FixedOwner(watch::channel(0).0, Mutex::new(vec![before.targets[0].key])));
     let loop_test = LoopTest::new(FakeTargets::default(), ring);
-    loop_test.pin(&[&before]);
+    loop_test.publish(&[&before]);
     loop_test.pass(30).await;
-    loop_test.pin(&[&after]);
+    loop_test.publish(&[&after]);
     loop_test.pass(300).await;
     assert_eq!(loop_test.events(), ["a:1/old 1"]);
     assert_eq!(loop_test.loop_status.tally().moved, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loop_that_stands_still_is_seen_to_be_behind() {
+async fn stalled_loop_is_reported_as_lagging() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
-    loop_test.pin(&[&job("static/a", "/", &["a:1", "b:1"])]);
+    loop_test.publish(&[&job("static/a", "/", &["a:1", "b:1"])]);
     loop_test.pass(300).await;
-    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
-    // An entry of the calendar may outlive its target: that is no reason to be late.
+    loop_test.publish(&[&job("static/a", "/", &["a:1"])]);
+    // A queue entry may outlive its target: that must not count as lag.
     for _ in 0..600 {
         sleep(Duration::from_millis(100)).await;
         assert!(!loop_test.loop_status.is_lagging(Instant::now()));
@@ -279,7 +279,7 @@ async fn too_many_targets_forbid_the_whole_job_and_no_other() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let limited =
         Settings { interval: INTERVAL, limits: Limits { targets: 1, ..Limits::default() }, ..Settings::default() };
-    loop_test.pin(&[&job_with("static/a", "/", &["a:1", "b:1"], limited), &job("static/b", "/", &["c:1"])]);
+    loop_test.publish(&[&job_with("static/a", "/", &["a:1", "b:1"], limited), &job("static/b", "/", &["c:1"])]);
     loop_test.pass(1).await;
     let forbidden: Vec<bool> =
         loop_test.loop_status.watched().iter().map(|watched| watched.forbidden.is_some()).collect();
@@ -287,9 +287,9 @@ async fn too_many_targets_forbid_the_whole_job_and_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_the_gateway_ends_no_series() {
+async fn shutdown_writes_no_staleness_markers() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
-    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
+    loop_test.publish(&[&job("static/a", "/", &["a:1"])]);
     loop_test.pass(30).await;
     loop_test.stop.send_replace(true);
     loop_test.loop_.await.unwrap();
@@ -298,11 +298,11 @@ async fn the_end_of_the_gateway_ends_no_series() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_visit_under_way_is_finished_before_the_end() {
+async fn running_scrape_is_finished_before_shutdown() {
     let slow =
         ["slow:1", "slower:1"].map(|name| name.to_owned()).into_iter().zip([900, 60_000].map(Duration::from_millis));
     let loop_test = LoopTest::new(FakeTargets { slow: slow.collect(), ..FakeTargets::default() }, Arc::new(SingleNode));
-    loop_test.pin(&[&job("static/a", "/", &["slow:1", "slower:1"])]);
+    loop_test.publish(&[&job("static/a", "/", &["slow:1", "slower:1"])]);
     for target in ["slow:1", "slower:1"] {
         while !loop_test.events.lock().unwrap().iter().any(|(_, instance, _)| instance == target) {
             sleep(Duration::from_millis(1)).await;
@@ -311,7 +311,7 @@ async fn a_visit_under_way_is_finished_before_the_end() {
     let begun = Instant::now();
     loop_test.stop.send_replace(true);
     loop_test.loop_.await.unwrap();
-    assert_eq!(begun.elapsed(), LAST_VISITS, "not for ever");
+    assert_eq!(begun.elapsed(), SHUTDOWN_TIMEOUT, "shutdown is bounded");
     let finished = |w: &Arc<ActiveTarget>| w.last().begun_ms.is_some();
     let watched = loop_test.loop_status.watched();
     let finished: Vec<&str> = watched.iter().filter(|w| finished(w)).map(|w| w.target.labels.get("instance")).collect();

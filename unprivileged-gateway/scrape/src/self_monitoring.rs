@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_of_the_print_is_a_series_with_its_number_type_and_help() {
+    fn every_exposition_line_is_a_series_with_its_value_type_and_help() {
         let telemetry = Telemetry::new();
         telemetry.accepted(Source::OtlpGrpc, Signal::Logs, 42, 4000);
         telemetry.dropped(Signal::Logs, "a \"rule\" with \\ and \n", 3);

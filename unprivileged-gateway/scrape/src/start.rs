@@ -1,4 +1,4 @@
-//! Setting scraping in motion: providers pin targets to the board, one loop takes them from there into the log.
+//! Starts scraping: providers publish targets in the registry, and one loop scrapes them into the WAL.
 
 use crate::client::Client;
 use crate::host::{self, Host};
@@ -21,12 +21,12 @@ use telemetry::{StatusSource, Telemetry, now_ns};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The registry that discovery writes to, and the status of the scrape loop. Cheap to clone; the page reads both.
+/// The registry that discovery writes to, and the status of the scrape loop. Cheap to clone; the web UI reads both.
 #[derive(Clone, Default)]
 pub struct Targets {
     pub registry: JobRegistry,
     pub loop_status: LoopStatus,
-    /// Some destination wants to know when counting began.
+    /// Some destination takes created timestamps.
     pub beginnings: Arc<AtomicBool>,
     /// Of the scrape loop.
     pub client: Arc<OnceLock<Client>>,
@@ -55,7 +55,7 @@ pub struct Parts<'a> {
     pub stopped: &'a watch::Receiver<bool>,
 }
 
-/// The loop over all targets on the board.
+/// The loop over all targets in the registry.
 pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Output = ()> + Send + use<> {
     let task = MetricsScraper {
         client: targets.client.get_or_init(|| Client::new(parts.budget.clone(), DnsResolver::system())).clone(),
@@ -76,19 +76,19 @@ pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Outp
     rounds.run(parts.stopped.clone())
 }
 
-/// Pins up the targets that the configuration lists. Errors: a rule that `gateway check` refuses too.
+/// Publishes the targets that the configuration lists. Errors: a rule that `gateway check` refuses too.
 pub fn listed(parts: &Parts<'_>, registry: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let listed = parts.config.scrape.as_ref().map(|scrape| scrape.listed.clone()).unwrap_or_default();
     Ok(StaticProvider::new(&listed, DnsResolver::system())?.run(registry.clone(), parts.stopped.clone()))
 }
 
-/// Pins up the targets that are in files. Errors: a rule that `gateway check` refuses too.
+/// Publishes the targets that are in files. Errors: a rule that `gateway check` refuses too.
 pub fn files(parts: &Parts<'_>, registry: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let files = parts.config.scrape.as_ref().map(|scrape| scrape.files.clone()).unwrap_or_default();
     Ok(FileSdProvider::new(&files)?.run(registry.clone(), parts.stopped.clone()))
 }
 
-/// The host's numbers and our own.
+/// Starts the scrapes of the host and of the gateway itself.
 pub fn start_local_scrapes(parts: &Parts<'_>, tasks: &mut JoinSet<()>) {
     let scrape = parts.config.scrape.clone().unwrap_or_default();
     let host: Arc<dyn LocalTarget> = Arc::new(Host::new(host::Root::default(), parts.telemetry.clone()));

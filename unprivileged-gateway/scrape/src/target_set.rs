@@ -23,17 +23,17 @@ pub struct ActiveTarget {
     last: Arc<Mutex<LastScrape>>,
 }
 
-/// What became of the last question.
+/// The result of the last scrape.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LastScrape {
     /// Unix milliseconds; none: it was not scraped yet.
     pub begun_ms: Option<i64>,
     pub took: Duration,
-    /// None: it answered.
+    /// None: it succeeded.
     pub error: Option<Arc<str>>,
     /// The first of the scrapes that have failed in a row.
     pub down_since_ms: Option<i64>,
-    /// Why this gateway did not get round to it since: nothing that would be reported of the target.
+    /// Why this gateway has skipped it since; not a fault of the target.
     pub skipped: Option<Arc<str>>,
 }
 
@@ -62,7 +62,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What is remembered of a target. None during a scrape.
+/// A target's state between scrapes. None during a scrape.
 pub(super) type SavedState<M> = Arc<Mutex<Option<M>>>;
 
 /// Something to do now.
@@ -85,9 +85,9 @@ pub(super) enum DueAction<M> {
 struct ScheduledTarget<M> {
     watched: Arc<ActiveTarget>,
     state: SavedState<M>,
-    /// Of the calendar's entry that counts; others are old.
+    /// The time of its valid queue entry; other entries are outdated.
     due_ms: i64,
-    /// Gone from the board: the time that the ends of its series will carry.
+    /// Set once it has left the registry: the timestamp of its staleness markers.
     removed_at: Option<i64>,
 }
 
@@ -100,9 +100,9 @@ struct JobTargets {
 pub(super) struct TargetSet<M> {
     by_id: HashMap<u64, ScheduledTarget<M>>,
     by_job: BTreeMap<Arc<str>, JobTargets>,
-    /// Posts that wait for a successor, by the labels of their series.
+    /// Removed targets that wait for a successor, by the labels of their series.
     leaving: HashMap<Labels, u64>,
-    calendar: DueQueue<u64>,
+    queue: DueQueue<u64>,
     next_id: u64,
     pub(super) tally: DiscoveryCounts,
 }
@@ -113,15 +113,15 @@ impl<M: Default> TargetSet<M> {
             by_id: HashMap::new(),
             by_job: BTreeMap::new(),
             leaving: HashMap::new(),
-            calendar: DueQueue::default(),
+            queue: DueQueue::default(),
             next_id: 0,
             tally: DiscoveryCounts::default(),
         }
     }
 
-    /// When to look at the calendar next, and the interval of the target that is due then; zero: of one that has gone.
+    /// When the next entry is due, and the interval of its target; zero if that target is gone.
     pub(super) fn next(&self) -> Option<(i64, Duration)> {
-        let (at_ms, id) = self.calendar.next()?;
+        let (at_ms, id) = self.queue.next()?;
         Some((at_ms, self.by_id.get(id).map_or(Duration::ZERO, |entry| entry.watched.target.interval)))
     }
 
@@ -140,7 +140,7 @@ impl<M: Default> TargetSet<M> {
         all
     }
 
-    /// Compares the board with the current targets. `owners_changed`: jobs that did not change are looked at too.
+    /// Compares the published jobs with the current targets. `owners_changed`: unchanged jobs are checked too.
     pub(super) fn read(&mut self, jobs: &Jobs, owner: &dyn TargetOwnership, owners_changed: bool, now_ms: i64) {
         let news: Vec<&Arc<Job>> = jobs
             .values()
@@ -157,7 +157,7 @@ impl<M: Default> TargetSet<M> {
             self.tally.failed += u64::from(new && job.problem.is_some());
         }
         let gone: Vec<Arc<str>> = self.by_job.keys().filter(|id| !jobs.contains_key(*id)).cloned().collect();
-        // First all who leave, then all who come: a target may go from one job to another.
+        // Removals before additions: a target may move from one job to another.
         for id in gone {
             let members = self.by_job.remove(&id).map(|job_targets| job_targets.members).unwrap_or_default();
             members.into_values().for_each(|entry| self.mark_removed(entry, now_ms));
@@ -195,11 +195,11 @@ impl<M: Default> TargetSet<M> {
         let end_ms = next_slot(entry.watched.target.key, interval, now_ms + 1);
         entry.removed_at = Some(end_ms);
         entry.due_ms = end_ms.saturating_add(i64::try_from(interval.as_millis() * 11 / 10).unwrap_or(i64::MAX));
-        self.calendar.put(entry.due_ms, id);
+        self.queue.put(entry.due_ms, id);
         self.leaving.insert(entry.watched.target.labels.clone(), id);
     }
 
-    /// Gives every target of the job that is ours a entry, with the state of its predecessor if there is one.
+    /// Gives every owned target of the job an entry, with the state of its predecessor if there is one.
     fn add_targets(&mut self, job: &Arc<Job>, ours: &dyn Fn(&Job, &Target) -> bool, now_ms: i64) {
         let mut members = self.by_job.remove(&job.id).map(|job_targets| job_targets.members).unwrap_or_default();
         let limit = job.settings.limits.targets;
@@ -251,7 +251,7 @@ impl<M: Default> TargetSet<M> {
                 }
                 before => {
                     let due_ms = next_slot(target.key, interval, now_ms + 1);
-                    self.calendar.put(due_ms, id);
+                    self.queue.put(due_ms, id);
                     let (state, last) = match before {
                         Some(entry) => (entry.state, entry.watched.last.clone()),
                         None => (Arc::new(Mutex::new(Some(M::default()))), Arc::default()),
@@ -265,28 +265,28 @@ impl<M: Default> TargetSet<M> {
         self.by_job.insert(job.id.clone(), JobTargets { job: job.clone(), members });
     }
 
-    /// Writes the calendar again: the clock on the wall was set.
+    /// Rebuilds the queue after the wall clock was set.
     pub(super) fn reset(&mut self, now_ms: i64) {
-        self.calendar.clear();
+        self.queue.clear();
         for (id, entry) in &mut self.by_id {
             entry.due_ms = match entry.removed_at {
                 None => next_slot(entry.watched.target.key, entry.watched.target.interval, now_ms + 1),
                 Some(_) => now_ms + i64::try_from(entry.watched.target.interval.as_millis()).unwrap_or(i64::MAX),
             };
-            self.calendar.put(entry.due_ms, *id);
+            self.queue.put(entry.due_ms, *id);
         }
     }
 
-    /// The next thing whose time has come.
+    /// The next action that is due.
     pub(super) fn due(&mut self, now_ms: i64) -> Option<DueAction<M>> {
-        while let Some((at_ms, id)) = self.calendar.due(now_ms) {
+        while let Some((at_ms, id)) = self.queue.due(now_ms) {
             let Some(entry) = self.by_id.get_mut(&id).filter(|entry| entry.due_ms == at_ms) else { continue };
             let interval = entry.watched.target.interval;
             if let Some(end_ms) = entry.removed_at {
                 let Some(memory) = lock(&entry.state).take() else {
                     // A running scrape still has the state.
                     entry.due_ms = now_ms + 1000;
-                    self.calendar.put(entry.due_ms, id);
+                    self.queue.put(entry.due_ms, id);
                     continue;
                 };
                 let watched = entry.watched.clone();
@@ -297,7 +297,7 @@ impl<M: Default> TargetSet<M> {
                 return Some(DueAction::End { watched, memory, at_ms: end_ms });
             }
             entry.due_ms = next_slot(entry.watched.target.key, interval, now_ms + 1);
-            self.calendar.put(entry.due_ms, id);
+            self.queue.put(entry.due_ms, id);
             if lock(&entry.state).is_none() {
                 return Some(DueAction::Busy);
             }

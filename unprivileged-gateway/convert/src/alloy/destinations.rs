@@ -1,4 +1,4 @@
-//! Destinations.
+//! Converts the components that become destinations.
 
 use super::graph::{Component, Graph};
 use super::{AlloyConversion, settings};
@@ -62,59 +62,59 @@ const ENDPOINTS_MAX: usize = 100;
 const KEYS: [&str; 8] =
     ["url", "endpoint", "protocol", "signals", "tenant", "line", "native_histograms", "external_labels"];
 
-pub(super) fn convert(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
-    let places = moving.places[at].clone();
+pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
+    let places = alloy.places[at].clone();
     let Some([_, kind, _]) = places.first() else { return };
-    if !moving.graph.is_fed(at) {
+    if !alloy.graph.is_fed(at) {
         return;
     }
-    moving.done.insert(at);
-    if kind == "otlp" && moving.graph.arriving(at).next().is_none() {
+    alloy.done.insert(at);
+    if kind == "otlp" && alloy.graph.arriving(at).next().is_none() {
         let fix = "once something else sends there, add it below `send.otlp`";
-        return moving.conversion.lost(part, part.at, "it got only what parts without a counterpart make", fix);
+        return alloy.conversion.lost(part, part.at, "it got only what parts without a counterpart make", fix);
     }
     let mut common = Map::default();
     match kind.as_str() {
         "otlp" => {}
-        "loki" => log_sources::external_labels(&mut moving.conversion, part, &mut common),
-        _ => moving.conversion.put_labels(part, "external_labels", &mut common, "external_labels"),
+        "loki" => log_sources::external_labels(&mut alloy.conversion, part, &mut common),
+        _ => alloy.conversion.put_labels(part, "external_labels", &mut common, "external_labels"),
     }
     let endpoints: Vec<SourceSection<'_>> = if kind == "otlp" { vec![part] } else { part.each("endpoint").collect() };
     for (place, endpoint) in places.iter().zip(endpoints) {
         let path = [place[0].as_str(), &place[1], &place[2]];
-        let mut out = match moving.conversion.out.at(&path[..2]).get(path[2]) {
+        let mut out = match alloy.conversion.out.at(&path[..2]).get(path[2]) {
             Some(Yaml::Map(begun)) => begun.clone(),
             _ => Map::default(),
         };
         if let Some(Yaml::Map(labels)) = common.get("external_labels") {
-            // Labels that a step set are closer to the record, and won before too.
+            // Labels that a step set are closer to the record, and took precedence in Alloy too.
             let mut all = labels.clone();
             all.add(out.at(&["external_labels"]));
             out.put("external_labels", all);
         }
         match kind.as_str() {
-            "otlp" => exporter(moving, at, &mut out),
-            "remote_write" => remote_write(&mut moving.conversion, endpoint, &mut out),
+            "otlp" => exporter(alloy, at, &mut out),
+            "remote_write" => remote_write(&mut alloy.conversion, endpoint, &mut out),
             _ => {
-                access::put_address(&mut moving.conversion, endpoint, "url", &mut out, "url");
-                moving.conversion.put_text(endpoint, "tenant_id", &mut out, "tenant");
-                access::put_destination(&mut moving.conversion, endpoint, &mut out);
+                access::put_address(&mut alloy.conversion, endpoint, "url", &mut out, "url");
+                alloy.conversion.put_text(endpoint, "tenant_id", &mut out, "tenant");
+                access::put_destination(&mut alloy.conversion, endpoint, &mut out);
             }
         }
         // It is the destination's name.
         endpoint.body.take("name");
-        moving.conversion.finish(endpoint, &SENDING);
+        alloy.conversion.finish(endpoint, &SENDING);
         out.order(&KEYS);
-        let all = moving.conversion.out.at(&path[..2]);
+        let all = alloy.conversion.out.at(&path[..2]);
         all.put(path[2], out);
         all.note(path[2], part.id);
-        moving.conversion.kept(part, &place.join("."));
+        alloy.conversion.kept(part, &place.join("."));
     }
-    moving.conversion.finish(part, &SENDING);
+    alloy.conversion.finish(part, &SENDING);
 }
 
-/// Alloy adds external labels behind the rules of `prometheus.relabel`; here they come first, and are written again if a rule may remove them.
+/// Alloy adds external labels after the rules of `prometheus.relabel`; here they come first, and are written again if a rule may remove them.
 fn restore_external_labels(out: &mut Map) {
     let (Some(Yaml::List(rules)), Some(Yaml::Map(labels))) = (out.get("write_relabel"), out.get("external_labels"))
     else {
@@ -157,7 +157,7 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     }
     for name in ["sigv4", "azuread", "google_iam"] {
         if let Some(block) = part.below(name) {
-            block.body.tick_all();
+            block.body.mark_all_read();
             conversion.lost(
                 part,
                 block.at,
@@ -168,18 +168,18 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     }
 }
 
-fn exporter(moving: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
-    let part = moving.part(at);
-    let signals = moving.graph.arriving(at).map(|signal| Yaml::word(signal.word())).collect();
+fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
+    let part = alloy.part(at);
+    let signals = alloy.graph.arriving(at).map(|signal| Yaml::word(signal.word())).collect();
     out.put("signals", Yaml::List(signals));
-    let conversion = &mut moving.conversion;
+    let conversion = &mut alloy.conversion;
     let Some(client) = part.below("client") else {
         return conversion.lost(part, part.at, "it has no `client`", "name the backend as `endpoint`");
     };
-    otlp::client(conversion, part, client, moving.graph.parts[at].kind.ends_with("otlphttp"), out);
+    otlp::client(conversion, part, client, alloy.graph.parts[at].kind.ends_with("otlphttp"), out);
     if let Some(auth) = client.body.take("auth") {
-        match moving.graph.named_in(&auth.value)[..] {
-            [found] => settings::handler(conversion, moving.graph, found, out),
+        match alloy.graph.named_in(&auth.value)[..] {
+            [found] => settings::handler(conversion, alloy.graph, found, out),
             _ => conversion.lost(
                 part,
                 auth.at,

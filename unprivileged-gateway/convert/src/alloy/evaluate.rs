@@ -7,7 +7,7 @@ use crate::value::{Node, Piece, Text, Value};
 /// Most bytes that `string.join` may put between its parts.
 const JOINED_BYTES_MAX: usize = 64 << 10;
 
-/// How strongly an operator binds; None: the sign is none.
+/// The precedence of an operator; None: it is not an operator.
 pub(super) fn strength(sign: &str) -> Option<u8> {
     Some(match sign {
         "||" => 1,
@@ -89,7 +89,7 @@ pub(super) fn call(name: &str, mut arguments: Vec<Node>) -> Value {
             Some(variable) if is_variable(variable) => Value::Text(Text::variable(variable.to_owned())),
             _ => unknown(),
         },
-        // They only change who may see the value.
+        // These only change whether the value is secret.
         "nonsensitive" | "convert.nonsensitive" if arguments.len() == 1 => {
             arguments.pop().map_or(Value::Null, |only| only.value)
         }

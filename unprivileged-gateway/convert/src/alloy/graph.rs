@@ -46,7 +46,7 @@ pub(super) struct Graph {
     before: Vec<BTreeSet<usize>>,
     /// Parts that each signal reaches from some source.
     reachable: [BTreeSet<usize>; 4],
-    /// Pipes that could not be followed: the part, where, and why.
+    /// Edges that could not be followed: the part, where, and why.
     pub(super) unclear: Vec<(usize, Position, String)>,
 }
 
@@ -93,7 +93,7 @@ impl Graph {
                         Some(to) => found.push((signal.unwrap_or_else(|| carried(&self.parts[to].kind)), to)),
                         None => unclear.push((from, at, format!("leads to `{}`, which is not there", path.join(".")))),
                     },
-                    Value::Opaque(why) => unclear.push((from, at, format!("leads where {why} says"))),
+                    Value::Opaque(why) => unclear.push((from, at, format!("has a destination that depends on {why}"))),
                     _ => unclear.push((from, at, "does not lead to a part".to_owned())),
                 }
             }
@@ -122,15 +122,15 @@ impl Graph {
         SourceSection { id: &component.id, at: component.at, body: &component.body }
     }
 
-    /// Parts that something begins at: they lead somewhere, and nothing leads to them.
+    /// The sources: parts with outgoing and without incoming edges.
     pub(super) fn sources(&self) -> impl Iterator<Item = usize> {
         let ends: BTreeSet<usize> = self.next.iter().flatten().map(|(_, to)| *to).collect();
-        // A step that nothing feeds makes nothing either.
+        // A step without input produces nothing.
         let makes = |at: &usize| !self.next[*at].is_empty() && !super::processors::is_step(&self.parts[*at].kind);
         (0..self.parts.len()).filter(move |at| makes(at) && !ends.contains(at))
     }
 
-    /// Parts that one signal (or any) reaches from these, themselves too.
+    /// Parts that one signal (or any) reaches from these, including themselves.
     pub(super) fn reached(&self, from: &[usize], signal: Option<Signal>) -> BTreeSet<usize> {
         let (mut found, mut open) = (from.iter().copied().collect::<BTreeSet<_>>(), from.to_vec());
         while let Some(at) = open.pop() {
@@ -143,7 +143,7 @@ impl Graph {
         found
     }
 
-    /// Whether nothing of a signal reaches an end without having passed this part. `from`: where it begins.
+    /// Whether every path of a signal from `from` to an end passes this part.
     pub(super) fn pass_all(
         &self,
         step: usize,
@@ -171,7 +171,7 @@ impl Graph {
         before.next().copied().filter(|_| before.next().is_none())
     }
 
-    /// Signals that come to a part.
+    /// Signals that reach a part.
     pub(super) fn arriving(&self, at: usize) -> impl Iterator<Item = Signal> {
         Signal::ALL.into_iter().zip(&self.reachable).filter(move |(_, wet)| wet.contains(&at)).map(|(signal, _)| signal)
     }
@@ -185,7 +185,7 @@ impl Graph {
         self.next[at].iter().all(|(_, next)| *next == to)
     }
 
-    /// Parts in an order in which none comes before one that leads to it.
+    /// The parts in topological order.
     pub(super) fn downstream(&self) -> Vec<usize> {
         let (mut seen, mut order) = (vec![false; self.parts.len()], Vec::new());
         for from in 0..self.parts.len() {
@@ -204,7 +204,7 @@ impl Graph {
     }
 }
 
-/// What flows into a part of this kind through `forward_to`.
+/// The signal that flows into a part of this kind through `forward_to`.
 fn carried(kind: &str) -> Signal {
     match kind {
         _ if kind.starts_with("loki.") || kind == "otelcol.receiver.loki" => Signal::Logs,

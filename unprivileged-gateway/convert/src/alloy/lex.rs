@@ -37,7 +37,7 @@ impl<'a> Lexer<'a> {
         Position { file: self.file, byte: self.byte }
     }
 
-    /// The next word and where it begins.
+    /// The next token and where it begins.
     pub(super) fn next(&mut self) -> Result<(Position, Word), SyntaxError> {
         self.skip()?;
         let (at, rest) = (self.here(), self.rest());
@@ -70,7 +70,7 @@ impl<'a> Lexer<'a> {
         Ok((at, word))
     }
 
-    /// Blanks and comments. A comment over several lines ends none of them; neither does Alloy's.
+    /// Skips blanks and comments. As in Alloy, a multi-line comment does not count as a line end.
     fn skip(&mut self) -> Result<(), SyntaxError> {
         loop {
             let rest = self.rest();
@@ -153,7 +153,7 @@ impl<'a> Lexer<'a> {
                     let radix = if digits == 3 { 8 } else { 16 };
                     let code = u32::from_str_radix(code, radix).ok().and_then(char::from_u32).ok_or_else(wrong)?;
                     text.push(code);
-                    // The digits are ASCII: `rest.get` gave them whole, and the parse took them.
+                    // The digits are ASCII: `rest.get` returned them whole, and they parsed.
                     let more = if digits == 3 { 2 } else { digits };
                     chars.by_ref().take(more).for_each(|_| ());
                 }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_ends_is_named_where_it_begins() {
+    fn unterminated_token_is_reported_at_its_start() {
         for (text, byte) in
             [("a \"b\n\"", 2), ("a `b", 2), ("/* a", 0), ("\"\\q\"", 1), ("3h", 0), ("a \u{20ac}", 2), ("\"\\u00", 1)]
         {

@@ -7,39 +7,39 @@ use crate::log_sources::{self, Found};
 use crate::otlp;
 use crate::value::Value;
 
-pub(super) fn otlp(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
-    let graph = moving.graph;
+pub(super) fn otlp(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
+    let graph = alloy.graph;
     let find = |auth: &Value| match auth {
         Value::Reference(path) => graph.resolve(path).map(|at| (graph.parts[at].kind.as_str(), graph.part(at))),
         _ => None,
     };
-    otlp::receiver(&mut moving.conversion, part, part, "0.0.0.0", &find);
-    moving.conversion.finish(part, &[("debug_metrics", "needs no setting")]);
+    otlp::receiver(&mut alloy.conversion, part, part, "0.0.0.0", &find);
+    alloy.conversion.finish(part, &[("debug_metrics", "needs no setting")]);
 }
 
-pub(super) fn files(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
-    let (feeds, unclear) = moving.tracker.feeds(part, "targets");
-    let conversion = &mut moving.conversion;
+pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
+    let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
+    let conversion = &mut alloy.conversion;
     for (place, why) in unclear {
         conversion.lost(part, place, format!("its files come from {why}"), "name them below `logs.files`");
     }
-    let stem = slug(&moving.graph.parts[at].label);
+    let stem = slug(&alloy.graph.parts[at].label);
     for feed in feeds {
         match feed.origin {
             Origin::Fixed => match log_sources::files(conversion, part, feed.part, &feed.rules, &stem) {
                 Found::Pods => log_sources::pods(conversion, part),
                 Found::Files(set) => {
-                    moving.jobs.entry(at).or_default().push(["logs", "files", &set].map(str::to_owned).to_vec());
+                    alloy.jobs.entry(at).or_default().push(["logs", "files", &set].map(str::to_owned).to_vec());
                 }
                 Found::Nothing => {}
             },
-            Origin::Part(found) if moving.graph.parts[found].kind == "discovery.kubernetes" => {
+            Origin::Part(found) if alloy.graph.parts[found].kind == "discovery.kubernetes" => {
                 log_sources::picked_pods(conversion, part, feed.part, &feed.rules);
             }
             Origin::Part(_) => {
-                feed.part.body.tick_all();
+                feed.part.body.mark_all_read();
                 conversion.lost(
                     part,
                     feed.part.at,
@@ -61,10 +61,10 @@ pub(super) fn files(moving: &mut AlloyConversion<'_>, at: usize) {
     conversion.finish(part, &irrelevant);
 }
 
-pub(super) fn api_logs(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
-    let (feeds, unclear) = moving.tracker.feeds(part, "targets");
-    let conversion = &mut moving.conversion;
+pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
+    let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
+    let conversion = &mut alloy.conversion;
     for (place, why) in unclear {
         conversion.lost(part, place, format!("its pods come from {why}"), "all pods of a node are read");
     }
@@ -73,21 +73,21 @@ pub(super) fn api_logs(moving: &mut AlloyConversion<'_>, at: usize) {
     }
     log_sources::pods(conversion, part);
     for name in ["clustering", "client"] {
-        part.below(name).iter().for_each(|inner| inner.body.tick_all());
+        part.below(name).iter().for_each(|inner| inner.body.mark_all_read());
     }
     conversion.finish(part, &[]);
     let fix = "run probe and gateway on every node; the right to `pods/log` is no longer needed";
     conversion.changed(part, "logs are read from the node's files, not through the API server", fix);
 }
 
-pub(super) fn journal(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
+pub(super) fn journal(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
     let mut rules = Vec::new();
     if let Some(Value::Reference(path)) = part.body.take("relabel_rules").map(|entry| &entry.value)
-        && let Some(found) = moving.graph.resolve(path)
+        && let Some(found) = alloy.graph.resolve(path)
     {
-        moving.tracker.used.insert(found);
-        rules = moving.graph.part(found).each("rule").collect();
+        alloy.tracker.used.insert(found);
+        rules = alloy.graph.part(found).each("rule").collect();
     }
-    log_sources::journal(&mut moving.conversion, part, &rules);
+    log_sources::journal(&mut alloy.conversion, part, &rules);
 }

@@ -29,7 +29,7 @@ use targets::Tracker;
 /// Most parts of one configuration; the largest that generators write have a few hundred.
 const PARTS_MAX: usize = 1_000;
 
-/// Everything that is known while the parts are carried over.
+/// The state while the parts are converted.
 struct AlloyConversion<'a> {
     conversion: Conversion,
     graph: &'a Graph,
@@ -42,11 +42,11 @@ struct AlloyConversion<'a> {
     fed_by_modules: BTreeSet<usize>,
     /// Labels of logs that get their value at the destination.
     fixed: BTreeSet<String>,
-    /// Steps that are carried out at the destination: nothing that follows them can be done before.
+    /// Steps that run at the destination: no later step can become a stage, which would run before them.
     late: Vec<usize>,
-    /// Parts that were spoken of.
+    /// Parts that were handled.
     done: BTreeSet<usize>,
-    /// The first part that shares its targets out.
+    /// The first part with clustered targets.
     clustered: Option<SourceSection<'a>>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
     if !mistakes.is_empty() {
         return Err(mistakes);
     }
-    let (mut parts, mut rooms) = (Vec::new(), Vec::new());
+    let (mut parts, mut globals) = (Vec::new(), Vec::new());
     for entry in entries {
         let is_component = entry.name.contains('.') && !entry.name.starts_with("import.");
         match entry.value {
@@ -79,21 +79,21 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
                 }
                 parts.push(Component { kind: entry.name, label: entry.label, id, at: entry.at, body });
             }
-            _ => rooms.push(entry),
+            _ => globals.push(entry),
         }
     }
-    for entry in &rooms {
+    for entry in &globals {
         settings::top(&mut conversion, entry);
     }
     let graph = Graph::new(parts);
-    let mut moving = AlloyConversion {
+    let mut alloy = AlloyConversion {
         conversion,
         graph: &graph,
         tracker: Tracker::new(&graph),
         jobs: BTreeMap::new(),
         places: destinations::places(&graph),
         fed_by_modules: graph.reached(
-            &rooms
+            &globals
                 .iter()
                 .filter(|entry| !entry.label.is_empty())
                 .flat_map(|entry| graph.named_in(&entry.value))
@@ -105,8 +105,8 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
         done: BTreeSet::new(),
         clustered: None,
     };
-    moving.run();
-    Ok(moving.conversion)
+    alloy.run();
+    Ok(alloy.conversion)
 }
 
 impl<'a> AlloyConversion<'a> {
@@ -137,7 +137,7 @@ impl<'a> AlloyConversion<'a> {
         self.graph.part(at)
     }
 
-    /// A source whose data reaches a destination that is known.
+    /// Converts a source whose data reaches a known destination.
     fn source(&mut self, at: usize) {
         let convert = match self.graph.parts[at].kind.as_str() {
             "otelcol.receiver.otlp" => log_inputs::otlp,
@@ -177,7 +177,7 @@ impl<'a> AlloyConversion<'a> {
         slug(&self.graph.parts[at].label)
     }
 
-    /// Reports where data went to fewer destinations than it will.
+    /// Reports data that will reach more destinations than before.
     fn routes(&mut self) {
         for signal in Signal::ALL {
             let sources = self.graph.sources().filter(|at| self.done.contains(at));
@@ -191,7 +191,7 @@ impl<'a> AlloyConversion<'a> {
                 }
             }
             for (at, ends) in ends {
-                // Series are not sent as OTLP, so they do not stray there.
+                // Series are not sent as OTLP, so they do not reach those destinations.
                 let scraped = signal == Signal::Metrics && self.graph.parts[at].kind.starts_with("prometheus.");
                 let strays = |end: &&usize| {
                     !(ends.contains(end) || scraped && self.graph.parts[**end].kind.starts_with("otelcol."))
@@ -213,7 +213,7 @@ impl<'a> AlloyConversion<'a> {
         }
     }
 
-    /// Parts that were not converted: not connected, or not known.
+    /// Reports parts that were not converted: not connected, or not known.
     fn rest(&mut self) {
         for at in 0..self.graph.parts.len() {
             let part = self.part(at);

@@ -24,7 +24,7 @@ pub(super) fn parse(text: &str, file: usize) -> Result<Body, SyntaxError> {
 
 struct Parser<'a> {
     lexer: Lexer<'a>,
-    /// The word that is looked at, and its place.
+    /// The current token, and its position.
     word: Word,
     at: Position,
     depth: usize,
@@ -34,7 +34,7 @@ struct Parser<'a> {
 type Parsed<T> = Result<T, SyntaxError>;
 
 impl Parser<'_> {
-    /// Gives the word that is looked at, and looks at the next one.
+    /// Returns the current token and reads the next one.
     fn advance(&mut self) -> Parsed<(Position, Word)> {
         let (at, word) = self.lexer.next()?;
         Ok((std::mem::replace(&mut self.at, at), std::mem::replace(&mut self.word, word)))
@@ -44,7 +44,7 @@ impl Parser<'_> {
         matches!(self.word, Word::Sign(found) if found == sign)
     }
 
-    /// Continues if this sign is here.
+    /// Consumes this sign if it is the current token.
     fn eat(&mut self, sign: &str) -> Parsed<bool> {
         let found = self.is(sign);
         if found {
@@ -226,7 +226,7 @@ impl Parser<'_> {
         Ok(Node { at, value })
     }
 
-    /// `.field`, `["key"]` and `(arguments)` behind a value.
+    /// `.field`, `["key"]` and `(arguments)` after a value.
     fn accesses(&mut self, at: Position, mut value: Value) -> Parsed<Node> {
         loop {
             if self.eat(".")? {
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_computed_is_computed() {
+    fn constant_expressions_are_evaluated() {
         let pairs = [
             ("1 + 2 * 3 ^ 2 - -1", Value::Number(20.0)),
             ("(1 + 2) * 3 % 4 == 1 && !false", Value::Bool(true)),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_and_references_stay_and_the_rest_says_what_it_needs() {
+    fn variables_and_references_are_kept_and_other_calls_are_opaque() {
         let variable = |name: &str, default: Option<&str>| Piece::Variable {
             name: name.into(),
             default: default.map(str::to_owned),
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_syntax_error_is_named_where_it_stands() {
+    fn syntax_error_is_reported_at_its_position() {
         let wrong = [
             ("a = \n}", 5),
             ("a = 1 b = 2", 6),

@@ -1,8 +1,8 @@
-//! What is between sources and destinations.
+//! Converts the steps between sources and destinations.
 //!
-//! A step is carried to a place where it means the same: to the destinations, if all they get has passed it; to the job, if nothing else does; or to
-//! `process`, which everything passes that comes in, with a condition if only a part of it took that way. Where no condition distinguishes the parts,
-//! the step has no place, and is reported.
+//! A step moves to where it has the same effect: to the destinations, if all their data passes it; to the job, if no other data does; or to
+//! `process`, which all records pass, with a condition if only some of them passed the step. If no condition distinguishes those, the step is
+//! reported as lost.
 
 use super::AlloyConversion;
 use super::graph::Signal;
@@ -18,9 +18,9 @@ const COPIES_MAX: usize = 10_000;
 
 /// Where a step's effect can be recorded.
 enum Place {
-    /// Every one of these gets nothing that has not passed the step.
+    /// All data of these destinations passes the step.
     Destinations(Vec<Vec<String>>),
-    /// Nothing but these jobs passes it.
+    /// Only these jobs pass it.
     Jobs(Vec<Vec<String>>),
     Nowhere,
 }
@@ -58,19 +58,19 @@ pub(crate) fn advice(kind: &str) -> &'static str {
     }
 }
 
-pub(super) fn convert(moving: &mut AlloyConversion<'_>) {
+pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
     let mut copies = 0;
-    for at in moving.graph.downstream() {
-        let kind = moving.graph.parts[at].kind.as_str();
-        if !is_step(kind) || !moving.graph.is_fed(at) {
+    for at in alloy.graph.downstream() {
+        let kind = alloy.graph.parts[at].kind.as_str();
+        if !is_step(kind) || !alloy.graph.is_fed(at) {
             continue;
         }
-        let part = moving.part(at);
-        let leads = !moving.ends(at, None).is_empty();
-        moving.done.insert(at);
+        let part = alloy.part(at);
+        let leads = !alloy.ends(at, None).is_empty();
+        alloy.done.insert(at);
         if !leads {
-            part.body.tick_all();
-            moving.conversion.report.add(
+            part.body.mark_all_read();
+            alloy.conversion.report.add(
                 crate::report::ItemStatus::Unconnected,
                 part.at,
                 part.id,
@@ -80,96 +80,96 @@ pub(super) fn convert(moving: &mut AlloyConversion<'_>) {
             continue;
         }
         match kind {
-            "prometheus.relabel" => relabelled(moving, at, &mut copies),
+            "prometheus.relabel" => relabelled(alloy, at, &mut copies),
             "loki.process" => {
                 // Sources of logs have jobs only for plain files.
                 let has_files =
-                    moving.jobs.keys().any(|source| moving.graph.reached(&[*source], Some(Signal::Logs)).contains(&at));
+                    alloy.jobs.keys().any(|source| alloy.graph.reached(&[*source], Some(Signal::Logs)).contains(&at));
                 crate::log_sources::not_unwrapped(
-                    &mut moving.conversion,
+                    &mut alloy.conversion,
                     part,
                     part.body.0.iter().filter(|_| has_files),
                 );
-                processed(moving, at);
+                processed(alloy, at);
             }
-            "loki.relabel" => stamped(moving, at),
-            "otelcol.exporter.loki" => as_loki(moving, at),
-            "otelcol.exporter.prometheus" => as_series(moving, at),
+            "loki.relabel" => stamped(alloy, at),
+            "otelcol.exporter.loki" => as_loki(alloy, at),
+            "otelcol.exporter.prometheus" => as_series(alloy, at),
             "otelcol.receiver.loki" | "otelcol.receiver.prometheus" => {
-                moving.conversion.not_needed(part, "needs no counterpart: its data is routed automatically")
+                alloy.conversion.not_needed(part, "needs no counterpart: its data is routed automatically")
             }
-            _ => processor(moving, at),
+            _ => processor(alloy, at),
         }
     }
 }
 
 /// Whether everything that a destination gets must pass this step.
-fn is_gate(moving: &AlloyConversion<'_>, step: usize, end: usize) -> bool {
-    let before = |at: &usize| moving.graph.only_before(*at);
-    // No way is longer than there are parts; one that is runs in a circle.
-    std::iter::successors(Some(end), before).take(moving.graph.parts.len()).any(|at| at == step)
+fn is_gate(alloy: &AlloyConversion<'_>, step: usize, end: usize) -> bool {
+    let before = |at: &usize| alloy.graph.only_before(*at);
+    // A path longer than the number of parts is a cycle.
+    std::iter::successors(Some(end), before).take(alloy.graph.parts.len()).any(|at| at == step)
 }
 
-fn place(moving: &AlloyConversion<'_>, at: usize) -> Place {
-    let ends = moving.ends(at, None);
-    if ends.iter().all(|end| is_gate(moving, at, *end) && !moving.fed_by_modules.contains(end)) {
-        let places = ends.iter().flat_map(|end| &moving.places[*end]);
+fn place(alloy: &AlloyConversion<'_>, at: usize) -> Place {
+    let ends = alloy.ends(at, None);
+    if ends.iter().all(|end| is_gate(alloy, at, *end) && !alloy.fed_by_modules.contains(end)) {
+        let places = ends.iter().flat_map(|end| &alloy.places[*end]);
         return Place::Destinations(places.map(|place| place.to_vec()).collect());
     }
-    let source = moving.graph.only_before(at).filter(|source| moving.graph.only_after(*source, at));
-    match source.and_then(|source| moving.jobs.get(&source)) {
+    let source = alloy.graph.only_before(at).filter(|source| alloy.graph.only_after(*source, at));
+    match source.and_then(|source| alloy.jobs.get(&source)) {
         Some(jobs) => Place::Jobs(jobs.clone()),
         None => Place::Nowhere,
     }
 }
 
-fn at<'m>(moving: &'m mut AlloyConversion<'_>, path: &[String]) -> &'m mut Map {
-    moving.conversion.out.at(&path.iter().map(String::as_str).collect::<Vec<_>>())
+fn at<'m>(alloy: &'m mut AlloyConversion<'_>, path: &[String]) -> &'m mut Map {
+    alloy.conversion.out.at(&path.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 pub(super) const PARTIAL: &str = "it changes only a part of what the destinations get";
 
-fn relabelled(moving: &mut AlloyConversion<'_>, step: usize, copies: &mut usize) {
-    let part = moving.part(step);
-    let rules: Vec<Yaml> = part.each("rule").filter_map(|rule| relabel::rule(&mut moving.conversion, rule)).collect();
-    moving.conversion.finish(part, &[("max_cache_size", "needs no setting")]);
-    let (key, ends) = match place(moving, step) {
+fn relabelled(alloy: &mut AlloyConversion<'_>, step: usize, copies: &mut usize) {
+    let part = alloy.part(step);
+    let rules: Vec<Yaml> = part.each("rule").filter_map(|rule| relabel::rule(&mut alloy.conversion, rule)).collect();
+    alloy.conversion.finish(part, &[("max_cache_size", "needs no setting")]);
+    let (key, ends) = match place(alloy, step) {
         Place::Destinations(ends) if ends.iter().all(|end| end[1] == "remote_write") => ("write_relabel", ends),
         Place::Jobs(jobs) if jobs.iter().all(|job| job[0] == "scrape") => ("metric_relabel", jobs),
         _ => {
-            // Names of series that come as OTLP are made at the destination only.
-            let of_series = |at: &usize| moving.graph.parts[*at].kind.starts_with("otelcol.");
-            let comes_here = |at: usize| moving.graph.reached(&[at], Some(Signal::Metrics)).contains(&step);
-            let mixed = moving.graph.sources().filter(of_series).any(comes_here);
-            let why = match scope(moving, step, Signal::Metrics) {
+            // OTLP metrics get their series names only at the destination.
+            let of_series = |at: &usize| alloy.graph.parts[*at].kind.starts_with("otelcol.");
+            let comes_here = |at: usize| alloy.graph.reached(&[at], Some(Signal::Metrics)).contains(&step);
+            let mixed = alloy.graph.sources().filter(of_series).any(comes_here);
+            let why = match scope(alloy, step, Signal::Metrics) {
                 _ if mixed => PARTIAL.to_owned(),
                 Ok(chosen) => {
-                    let stem = moving.name(step);
-                    put(&mut moving.conversion, part, &stem, "metrics", &chosen, &Action::Relabel(rules));
+                    let stem = alloy.name(step);
+                    put(&mut alloy.conversion, part, &stem, "metrics", &chosen, &Action::Relabel(rules));
                     return;
                 }
                 Err(why) => why,
             };
             let fix = "write its rules into `metricRelabelings` of the monitors or `metric_relabel` of the jobs they are meant for";
-            return moving.conversion.lost(part, part.at, why, fix);
+            return alloy.conversion.lost(part, part.at, why, fix);
         }
     };
     if key == "write_relabel" {
-        moving.late.push(step);
+        alloy.late.push(step);
     }
     *copies += rules.len() * ends.len();
     if *copies > COPIES_MAX {
-        return moving.conversion.lost(part, part.at, "there are too many rules", "write them by hand");
+        return alloy.conversion.lost(part, part.at, "there are too many rules", "write them by hand");
     }
     for end in &ends {
-        at(moving, end).extend(key, rules.clone());
-        moving.conversion.kept(part, &format!("{}.{key}", end.join(".")));
+        at(alloy, end).extend(key, rules.clone());
+        alloy.conversion.kept(part, &format!("{}.{key}", end.join(".")));
     }
 }
 
-/// Labels with a fixed value, at an end that takes them.
+/// Labels with a fixed value, at a destination that takes them.
 pub(super) fn fixed_labels(
-    moving: &mut AlloyConversion<'_>,
+    alloy: &mut AlloyConversion<'_>,
     step: usize,
     part: SourceSection<'_>,
     labels: Vec<(String, Text)>,
@@ -177,11 +177,11 @@ pub(super) fn fixed_labels(
     if labels.is_empty() {
         return;
     }
-    let (key, ends) = match place(moving, step) {
+    let (key, ends) = match place(alloy, step) {
         Place::Destinations(ends) if ends.iter().all(|end| end[1] == "loki") => ("external_labels", ends),
         Place::Jobs(jobs) if jobs.iter().all(|job| job[0] == "logs") => ("labels", jobs),
         _ => {
-            return moving.conversion.lost(
+            return alloy.conversion.lost(
                 part,
                 part.at,
                 "its fixed labels are meant for a part of the logs",
@@ -190,20 +190,20 @@ pub(super) fn fixed_labels(
         }
     };
     if key == "external_labels" {
-        moving.fixed.extend(labels.iter().map(|(name, _)| name.clone()));
+        alloy.fixed.extend(labels.iter().map(|(name, _)| name.clone()));
     }
     for end in &ends {
-        let out = at(moving, end).at(&[key]);
+        let out = at(alloy, end).at(&[key]);
         labels.iter().for_each(|(name, value)| out.put(name, Yaml::Text(value.clone())));
     }
 }
 
-fn as_loki(moving: &mut AlloyConversion<'_>, step: usize) {
-    let part = moving.part(step);
-    moving.conversion.finish(part, &[]);
-    for end in moving.ends(step, None) {
-        for place in moving.places[end].clone().into_iter().filter(|place| place[1] == "loki") {
-            let out = at(moving, &place);
+fn as_loki(alloy: &mut AlloyConversion<'_>, step: usize) {
+    let part = alloy.part(step);
+    alloy.conversion.finish(part, &[]);
+    for end in alloy.ends(step, None) {
+        for place in alloy.places[end].clone().into_iter().filter(|place| place[1] == "loki") {
+            let out = at(alloy, &place);
             out.put("line", Yaml::word("alloy_json"));
             out.note(
                 "line",
@@ -211,13 +211,13 @@ fn as_loki(moving: &mut AlloyConversion<'_>, step: usize) {
             );
         }
     }
-    moving.conversion.kept(part, "line: alloy_json");
+    alloy.conversion.kept(part, "line: alloy_json");
     let fix = "once no query needs the JSON form, remove `line: alloy_json`: the line is then what was logged, the rest is structured metadata";
-    moving.conversion.changed(part, "lines keep their JSON form", fix);
+    alloy.conversion.changed(part, "lines keep their JSON form", fix);
 }
 
-fn as_series(moving: &mut AlloyConversion<'_>, step: usize) {
-    let part = moving.part(step);
+fn as_series(alloy: &mut AlloyConversion<'_>, step: usize) {
+    let part = alloy.part(step);
     let usual = [
         ("include_target_info", true),
         ("include_scope_info", false),
@@ -227,24 +227,24 @@ fn as_series(moving: &mut AlloyConversion<'_>, step: usize) {
     ];
     for (name, usual) in usual {
         let entry = part.body.peek(name).map_or(part.at, |entry| entry.at);
-        if moving.conversion.flag(part, name).is_some_and(|flag| flag != usual) {
-            moving.conversion.lost(part, entry, format!("`{name}` is always {usual}"), "look whether queries need it");
+        if alloy.conversion.flag(part, name).is_some_and(|flag| flag != usual) {
+            alloy.conversion.lost(part, entry, format!("`{name}` is always {usual}"), "look whether queries need it");
         }
     }
-    moving.conversion.finish(part, &[("gc_frequency", "needs no setting"), ("honor_metadata", "needs no setting")]);
-    moving.conversion.not_needed(part, "needs no counterpart: its data is routed automatically");
+    alloy.conversion.finish(part, &[("gc_frequency", "needs no setting"), ("honor_metadata", "needs no setting")]);
+    alloy.conversion.not_needed(part, "needs no counterpart: its data is routed automatically");
 }
 
-fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
-    let part = moving.part(step);
-    let conversion = &mut moving.conversion;
-    match moving.graph.parts[step].kind.as_str() {
+fn processor(alloy: &mut AlloyConversion<'_>, step: usize) {
+    let part = alloy.part(step);
+    let conversion = &mut alloy.conversion;
+    match alloy.graph.parts[step].kind.as_str() {
         "otelcol.processor.batch" => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             conversion.not_needed(part, "needs no counterpart: what waits is sent as one");
         }
         "otelcol.processor.memory_limiter" => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             conversion.changed(
                 part,
                 "memory does not grow with what waits, which is on the disk",
@@ -258,7 +258,7 @@ fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
                 let _always = extract.body.take("metadata");
                 for name in ["label", "annotation"] {
                     for block in extract.each(name) {
-                        block.body.tick_all();
+                        block.body.mark_all_read();
                         conversion.lost(
                             part,
                             block.at,
@@ -283,13 +283,13 @@ fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
                 .iter()
                 .filter(|entry| irrelevant.iter().any(|(name, _)| *name == entry.name))
                 .filter_map(|entry| entry.body())
-                .for_each(crate::value::Body::tick_all);
+                .for_each(crate::value::Body::mark_all_read);
             conversion.finish(part, &irrelevant);
             conversion.kept(part, "kubernetes");
         }
-        kind if kind.strip_prefix("otelcol.processor.").is_some_and(otel::is_known) => in_process(moving, step),
+        kind if kind.strip_prefix("otelcol.processor.").is_some_and(otel::is_known) => in_process(alloy, step),
         kind => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             conversion.lost(part, part.at, format!("`{kind}` has no counterpart"), advice(kind));
         }
     }

@@ -17,11 +17,11 @@ const TYPES: [(&str, &str, bool); 6] = [
     ("profile.fgprof", "fgprof", false),
 ];
 
-pub(super) fn pull(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
-    let (feeds, unclear) = moving.tracker.feeds(part, "targets");
+pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
+    let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
     for (place, why) in unclear {
-        moving.conversion.lost(
+        alloy.conversion.lost(
             part,
             place,
             format!("its targets come from {why}"),
@@ -29,11 +29,11 @@ pub(super) fn pull(moving: &mut AlloyConversion<'_>, at: usize) {
         );
     }
     let mut out = Map::default();
-    moving.conversion.put_duration(part, "scrape_interval", &mut out, "interval");
-    let types = types(&mut moving.conversion, part);
-    let clustered = moving.note_clustering(part);
+    alloy.conversion.put_duration(part, "scrape_interval", &mut out, "interval");
+    let types = types(&mut alloy.conversion, part);
+    let clustered = alloy.note_clustering(part);
     out.put("clustered", Yaml::word(clustered));
-    let pull = moving.conversion.out.at(&["profiles", "pull"]);
+    let pull = alloy.conversion.out.at(&["profiles", "pull"]);
     let before: Vec<Yaml> = match pull.get("types") {
         Some(Yaml::List(types)) => types.clone(),
         _ => Vec::new(),
@@ -42,7 +42,7 @@ pub(super) fn pull(moving: &mut AlloyConversion<'_>, at: usize) {
     pull.extend("types", more);
     let differs = ["interval", "clustered"].iter().any(|key| pull.has(key) && pull.get(key) != out.get(key));
     if differs {
-        moving.conversion.changed(
+        alloy.conversion.changed(
             part,
             "`profiles.pull` exists once, with the settings of the first part",
             "look whether its interval fits",
@@ -52,17 +52,17 @@ pub(super) fn pull(moving: &mut AlloyConversion<'_>, at: usize) {
     }
     for feed in &feeds {
         match feed.origin {
-            Origin::Fixed => program(moving, at, feed),
-            Origin::Part(found) if moving.graph.parts[found].kind == "discovery.kubernetes" => {
-                if !pick(&mut moving.conversion, feed.part, &feed.rules, Purpose::Profiles).annotated {
+            Origin::Fixed => program(alloy, at, feed),
+            Origin::Part(found) if alloy.graph.parts[found].kind == "discovery.kubernetes" => {
+                if !pick(&mut alloy.conversion, feed.part, &feed.rules, Purpose::Profiles).annotated {
                     let fix = "annotate them with `profiles.grafana.com/cpu.scrape: \"true\"`";
-                    moving.conversion.lost(part, feed.part.at, "its pods are not those with the usual annotation", fix);
+                    alloy.conversion.lost(part, feed.part.at, "its pods are not those with the usual annotation", fix);
                 }
             }
             Origin::Part(_) => {
-                feed.part.body.tick_all();
+                feed.part.body.mark_all_read();
                 let what = format!("targets of `{}` are not found here", feed.part.id);
-                moving.conversion.lost(part, feed.part.at, what, "list them below `profiles.pull.static`");
+                alloy.conversion.lost(part, feed.part.at, what, "list them below `profiles.pull.static`");
             }
         }
     }
@@ -74,9 +74,9 @@ pub(super) fn pull(moving: &mut AlloyConversion<'_>, at: usize) {
         ("follow_redirects", "is not done"),
         ("job_name", "is the type's own"),
     ];
-    moving.conversion.finish(part, &irrelevant);
-    moving.conversion.out.at(&["profiles"]).note("pull", part.id);
-    moving.conversion.kept(part, "profiles.pull");
+    alloy.conversion.finish(part, &irrelevant);
+    alloy.conversion.out.at(&["profiles"]).note("pull", part.id);
+    alloy.conversion.kept(part, "profiles.pull");
 }
 
 fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static str> {
@@ -110,7 +110,7 @@ fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static s
                 && conversion.flag(block, "enabled") != Some(false)
             {
                 conversion.changed(part, format!("`{name}` becomes `{instead}`: the difference is made here"), "");
-                block.body.tick_all();
+                block.body.mark_all_read();
                 if !types.contains(&instead) {
                     types.push(instead);
                 }
@@ -121,11 +121,11 @@ fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static s
     types
 }
 
-fn program(moving: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
-    let (part, target) = (moving.part(at), feed.part);
-    let conversion = &mut moving.conversion;
+fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
+    let (part, target) = (alloy.part(at), feed.part);
+    let conversion = &mut alloy.conversion;
     for rule in &feed.rules {
-        rule.body.tick_all();
+        rule.body.mark_all_read();
         conversion.lost(
             *rule,
             rule.at,
@@ -134,7 +134,7 @@ fn program(moving: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
         );
     }
     let Some(address) = conversion.text(target, "__address__") else {
-        target.body.tick_all();
+        target.body.mark_all_read();
         return conversion.lost(
             part,
             target.at,
@@ -152,7 +152,7 @@ fn program(moving: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
     }
     let stem = match labels.get("service_name") {
         Some(Yaml::Text(name)) => crate::conversion::slug(name.plain().unwrap_or("programs")),
-        _ => crate::conversion::slug(&moving.graph.parts[at].label),
+        _ => crate::conversion::slug(&alloy.graph.parts[at].label),
     };
     let programs = conversion.out.at(&["profiles", "pull", "static"]);
     let name = programs.free(&stem);
@@ -163,17 +163,17 @@ fn program(moving: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
     }
 }
 
-/// What runs as bytecode or is compiled while it runs.
+/// Interpreted and JIT-compiled runtimes.
 const INTERPRETED: [&str; 7] = ["python", "perl", "php", "hotspot", "ruby", "v8", "dotnet"];
 
-pub(super) fn ebpf(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
-    let (feeds, unclear) = moving.tracker.feeds(part, "targets");
+pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
+    let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
     for feed in &feeds {
-        feed.part.body.tick_all();
-        feed.rules.iter().for_each(|rule| rule.body.tick_all());
+        feed.part.body.mark_all_read();
+        feed.rules.iter().for_each(|rule| rule.body.mark_all_read());
     }
-    let conversion = &mut moving.conversion;
+    let conversion = &mut alloy.conversion;
     let mut out = Map::default();
     conversion.put_duration(part, "collect_interval", &mut out, "window");
     if out.has("window") && out.get("window") != Some(&Yaml::Word("15s".into())) {
@@ -246,15 +246,15 @@ pub(super) fn ebpf(moving: &mut AlloyConversion<'_>, at: usize) {
     conversion.kept(part, "profiles.cpu");
 }
 
-pub(super) fn pushed(moving: &mut AlloyConversion<'_>, at: usize) {
-    let part = moving.part(at);
-    part.body.tick_all();
+pub(super) fn pushed(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let part = alloy.part(at);
+    part.body.mark_all_read();
     let fix = "let SDKs push to the port of OTLP over HTTP (4318), and see that `receive.otlp.http` is open";
-    moving.conversion.changed(part, "`/ingest` is served on the port of OTLP over HTTP", fix);
-    if !moving.graph.parts.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
-        let receive = moving.conversion.out.at(&["receive", "otlp"]);
+    alloy.conversion.changed(part, "`/ingest` is served on the port of OTLP over HTTP", fix);
+    if !alloy.graph.parts.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
+        let receive = alloy.conversion.out.at(&["receive", "otlp"]);
         receive.put("http", Yaml::text("0.0.0.0:4318"));
         receive.put("auth", Yaml::word("none"));
     }
-    moving.conversion.kept(part, "receive.otlp.http");
+    alloy.conversion.kept(part, "receive.otlp.http");
 }

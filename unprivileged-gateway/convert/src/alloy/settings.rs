@@ -1,4 +1,4 @@
-//! What is beside the parts: settings of the whole, secrets that parts export, and sections that follow from the others.
+//! Converts global settings, secrets that parts export, and derived sections.
 
 use super::graph::Graph;
 use crate::access;
@@ -7,14 +7,14 @@ use crate::report::ItemStatus;
 use crate::value::{Body, Setting, Value};
 use crate::yaml_output::{Map, Yaml};
 
-/// A block that is no component.
+/// A block that is not a component.
 pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
     let empty = Body::default();
     let name = if entry.label.is_empty() { entry.name.clone() } else { format!("{} \"{}\"", entry.name, entry.label) };
     let part = SourceSection { id: &name, at: entry.at, body: entry.body().unwrap_or(&empty) };
     match entry.name.as_str() {
         "logging" => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             conversion.changed(
                 part,
                 "the gateway logs to standard error: text on a terminal, JSON lines otherwise",
@@ -31,7 +31,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
         }
         "http" => http(conversion, part),
         "tracing" => {
-            part.body.tick_all();
+            part.body.mark_all_read();
             conversion.changed(part, "spans of the gateway itself are on its page and are not sent", "");
         }
         "remotecfg" => lost(
@@ -52,7 +52,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
 }
 
 fn lost(conversion: &mut Conversion, part: SourceSection<'_>, what: &str, fix: &str) {
-    part.body.tick_all();
+    part.body.mark_all_read();
     conversion.lost(part, part.at, what, fix);
 }
 
@@ -68,7 +68,7 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
         }
         if auth.body.take("filter").is_some() {
             conversion.changed(part, "health and `/metrics` are open, everything else requires the password", "");
-            auth.below("filter").iter().for_each(|filter| filter.body.tick_all());
+            auth.below("filter").iter().for_each(|filter| filter.body.mark_all_read());
         }
     }
     conversion.finish(part, &[]);
@@ -78,7 +78,7 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
     }
 }
 
-/// Parts whose export may hold a secret: their place is remembered, their content is not looked at.
+/// Parts whose export may hold a secret: their position is recorded, their content is not read.
 pub(super) fn secrets(conversion: &mut Conversion, graph: &Graph, at: usize) {
     let part = graph.part(at);
     let kept = match graph.parts[at].kind.as_str() {
@@ -96,7 +96,7 @@ pub(super) fn secrets(conversion: &mut Conversion, graph: &Graph, at: usize) {
         kind if kind.starts_with("otelcol.auth.") => return auth(conversion, part, kind),
         _ => return,
     };
-    part.body.tick_all();
+    part.body.mark_all_read();
     conversion.report.add(ItemStatus::Kept, part.at, part.id, "is a file that the settings name which used it", "");
     conversion.kept.insert(part.id.to_owned(), kept);
 }
@@ -149,7 +149,7 @@ pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out
     conversion.not_needed(part, "is part of the destination that used it");
 }
 
-/// Targets that were shared out, and by whom this must be reported from now on.
+/// Writes a disabled `cluster` section for clustered targets, and reports what the operator must fill in.
 pub(super) fn cluster(conversion: &mut Conversion, part: SourceSection<'_>) {
     let key = "/etc/bulkhead/secrets/cluster-key";
     conversion.report.add(

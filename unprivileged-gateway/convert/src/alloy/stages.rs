@@ -14,15 +14,15 @@ use crate::value::{Body, Value};
 use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
-/// Whom a step means, as conditions of a stage; none: all records of a signal. Errors: they cannot be distinguished from the others, or it would be
-/// too early.
-pub(super) fn scope(moving: &AlloyConversion<'_>, step: usize, signal: Signal) -> Result<Tests, String> {
-    let graph = moving.graph;
-    if moving.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step)) {
+/// The conditions that select a step's records; empty: all records of a signal. Errors: they cannot be distinguished from the others, or the stage
+/// would run too early.
+pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) -> Result<Tests, String> {
+    let graph = alloy.graph;
+    if alloy.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step)) {
         return Err("what comes before it is done at the destination".to_owned());
     }
     let is_end = |part: &super::Component| super::destinations::is_destination(&part.kind);
-    let carries = |at: &usize| moving.done.contains(at) && !moving.ends(*at, Some(signal)).is_empty();
+    let carries = |at: &usize| alloy.done.contains(at) && !alloy.ends(*at, Some(signal)).is_empty();
     let sources: Vec<usize> = graph.sources().filter(carries).collect();
     if graph.pass_all(step, signal, &sources, is_end) {
         return Ok(Tests::new());
@@ -31,7 +31,7 @@ pub(super) fn scope(moving: &AlloyConversion<'_>, step: usize, signal: Signal) -
         sources.iter().partition(|at| graph.reached(&[**at], Some(signal)).contains(&step));
     let all = graph.pass_all(step, signal, &mine, is_end);
     let is = |at: &usize, kinds: &[&str]| kinds.iter().any(|kind| graph.parts[*at].kind.starts_with(kind));
-    // What comes as OTLP has none of the labels that every line of a file and every scraped series have.
+    // OTLP records lack the labels that every line of a file and every scraped series have.
     let without = match signal {
         Signal::Logs => Some(("filename", &["loki.source.file", "loki.source.kubernetes"][..])),
         Signal::Metrics => Some(("instance", &["prometheus."][..])),
@@ -44,10 +44,10 @@ pub(super) fn scope(moving: &AlloyConversion<'_>, step: usize, signal: Signal) -
     {
         return Ok(vec![(label.to_owned(), String::new())]);
     }
-    let named = |at: &usize| moving.mark(*at);
+    let named = |at: &usize| alloy.mark(*at);
     let marks: Option<BTreeSet<(String, String)>> = mine.iter().map(named).collect();
     let theirs: BTreeSet<(String, String)> = others.iter().filter_map(named).collect();
-    // A monitor's job is the name of a service, in which no dot can be; it is not known here.
+    // A monitor's job is the name of a service, which cannot contain a dot; it is not known here.
     let is_sure = theirs.len() == others.len() || signal == Signal::Logs;
     let apart = |marks: &BTreeSet<(String, String)>| {
         marks.is_disjoint(&theirs) && (is_sure || marks.iter().all(|(_, value)| value.contains('.')))
@@ -64,7 +64,7 @@ pub(super) fn scope(moving: &AlloyConversion<'_>, step: usize, signal: Signal) -
 }
 
 impl AlloyConversion<'_> {
-    /// What only the records of one source have: a field and an expression.
+    /// A field and an expression that match only the records of one source.
     fn mark(&self, source: usize) -> Option<(String, String)> {
         let part = &self.graph.parts[source];
         let jobs = self.jobs.get(&source);
@@ -79,7 +79,7 @@ impl AlloyConversion<'_> {
                     && !job.has("honor_labels");
                 is_sure.then(|| Some(("job".to_owned(), exactly(name.plain()?))))?
             }
-            // Only lines of containers come from an output.
+            // Only lines of containers have a `stream`.
             "loki.source.file" | "loki.source.kubernetes" if jobs.is_none() => {
                 Some(("stream".to_owned(), "stdout|stderr".to_owned()))
             }
@@ -101,18 +101,18 @@ fn renames(rules: Option<&Yaml>) -> bool {
     })
 }
 
-/// What a stage of logs needs to know here.
-fn pipeline(moving: &AlloyConversion<'_>, step: usize, chosen: Tests) -> StageContext {
-    let wraps = |at: &usize| moving.graph.parts[*at].kind == "otelcol.exporter.loki";
-    let mut wrappers = (0..moving.graph.parts.len()).filter(wraps);
-    let wrapped = wrappers.any(|at| moving.graph.is_fed(at) && moving.graph.reached(&[at], None).contains(&step));
-    StageContext { stem: moving.name(step), chosen, fixed: moving.fixed.clone(), wrapped, ..StageContext::default() }
+/// The context for the log stages of this step.
+fn pipeline(alloy: &AlloyConversion<'_>, step: usize, chosen: Tests) -> StageContext {
+    let wraps = |at: &usize| alloy.graph.parts[*at].kind == "otelcol.exporter.loki";
+    let mut wrappers = (0..alloy.graph.parts.len()).filter(wraps);
+    let wrapped = wrappers.any(|at| alloy.graph.is_fed(at) && alloy.graph.reached(&[at], None).contains(&step));
+    StageContext { stem: alloy.name(step), chosen, fixed: alloy.fixed.clone(), wrapped, ..StageContext::default() }
 }
 
-pub(super) fn processed(moving: &mut AlloyConversion<'_>, step: usize) {
-    let part = moving.part(step);
-    let (before, scope) = (moving.conversion.stage_count(), scope(moving, step, Signal::Logs));
-    let mut pipeline = pipeline(moving, step, scope.clone().unwrap_or_default());
+pub(super) fn processed(alloy: &mut AlloyConversion<'_>, step: usize) {
+    let part = alloy.part(step);
+    let (before, scope) = (alloy.conversion.stage_count(), scope(alloy, step, Signal::Logs));
+    let mut pipeline = pipeline(alloy, step, scope.clone().unwrap_or_default());
     for (kind, entry) in stages(part) {
         match (&scope, entry.body()) {
             (_, Some(body)) if kind == "static_labels" => {
@@ -121,36 +121,36 @@ pub(super) fn processed(moving: &mut AlloyConversion<'_>, step: usize) {
                 let inner = SourceSection { at: entry.at, body, ..part };
                 if let Some(values) = inner.below("values") {
                     for label in &values.body.0 {
-                        labels.extend(moving.conversion.read(values, label).map(|text| (label.name.clone(), text)));
+                        labels.extend(alloy.conversion.read(values, label).map(|text| (label.name.clone(), text)));
                     }
                 }
-                fixed_labels(moving, step, inner, labels);
-                pipeline.fixed.clone_from(&moving.fixed);
+                fixed_labels(alloy, step, inner, labels);
+                pipeline.fixed.clone_from(&alloy.fixed);
             }
             (Err(why), Some(body)) if !matches!(kind, "cri" | "docker") => {
                 entry.mark_used();
-                body.tick_all();
+                body.mark_all_read();
                 let what = format!("the stage `{kind}`: {why}");
-                moving.conversion.lost(part, entry.at, what, crate::log_sources::instead_of(kind));
+                alloy.conversion.lost(part, entry.at, what, crate::log_sources::instead_of(kind));
             }
-            _ => stage(&mut moving.conversion, part, kind, entry, &mut pipeline),
+            _ => stage(&mut alloy.conversion, part, kind, entry, &mut pipeline),
         }
     }
-    moving.conversion.finish(part, &[]);
-    finish(moving, part, before);
+    alloy.conversion.finish(part, &[]);
+    finish(alloy, part, before);
 }
 
-/// Reports where a step went that left no stage.
-fn finish(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>, before: usize) {
-    if moving.conversion.stage_count() == before {
-        moving.conversion.not_needed(part, "needs no counterpart: its data is routed automatically");
+/// Reports a step that produced no stage as not needed.
+fn finish(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>, before: usize) {
+    if alloy.conversion.stage_count() == before {
+        alloy.conversion.not_needed(part, "needs no counterpart: its data is routed automatically");
     }
 }
 
-pub(super) fn stamped(moving: &mut AlloyConversion<'_>, step: usize) {
-    let part = moving.part(step);
+pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
+    let part = alloy.part(step);
     let (mut labels, mut rules, mut written) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let (before, scope) = (moving.conversion.stage_count(), scope(moving, step, Signal::Logs));
+    let (before, scope) = (alloy.conversion.stage_count(), scope(alloy, step, Signal::Logs));
     for rule in part.each("rule") {
         let value = rule.body.peek("replacement").map(|entry| &entry.value);
         let read = Rule::read(rule.body);
@@ -160,7 +160,7 @@ pub(super) fn stamped(moving: &mut AlloyConversion<'_>, step: usize) {
                     && read.action == "replace"
                     && !value.plain().is_some_and(|text| text.contains('$')) =>
             {
-                rule.body.tick_all();
+                rule.body.mark_all_read();
                 labels.push((read.target.clone(), value.clone()));
                 continue;
             }
@@ -174,26 +174,26 @@ pub(super) fn stamped(moving: &mut AlloyConversion<'_>, step: usize) {
                 Some(name) => format!("a rule looks at `{name}`, which no line has here"),
                 None => {
                     written.insert(read.target);
-                    rules.extend(relabel::rule(&mut moving.conversion, rule));
+                    rules.extend(relabel::rule(&mut alloy.conversion, rule));
                     continue;
                 }
             },
         };
-        rule.body.tick_all();
-        moving.conversion.lost(part, rule.at, why, "name the labels where the logs come from");
+        rule.body.mark_all_read();
+        alloy.conversion.lost(part, rule.at, why, "name the labels where the logs come from");
     }
     if let Ok(chosen) = scope
         && !rules.is_empty()
     {
-        let stem = moving.name(step);
-        put(&mut moving.conversion, part, &stem, "logs", &chosen, &Action::Relabel(rules));
+        let stem = alloy.name(step);
+        put(&mut alloy.conversion, part, &stem, "logs", &chosen, &Action::Relabel(rules));
     }
-    fixed_labels(moving, step, part, labels);
-    moving.conversion.finish(part, &[("max_cache_size", "needs no setting")]);
-    finish(moving, part, before);
+    fixed_labels(alloy, step, part, labels);
+    alloy.conversion.finish(part, &[("max_cache_size", "needs no setting")]);
+    finish(alloy, part, before);
 }
 
-/// Resource attributes that become labels of log streams by themselves.
+/// Resource attributes that become labels of log streams automatically.
 const LABELLED: [&str; 8] = [
     "service.name",
     "service.namespace",
@@ -205,29 +205,29 @@ const LABELLED: [&str; 8] = [
     "pod",
 ];
 
-/// Processors that become stages, for each signal that comes to them.
-pub(super) fn in_process(moving: &mut AlloyConversion<'_>, step: usize) {
-    let part = moving.part(step);
-    let kind = moving.graph.parts[step].kind.trim_start_matches("otelcol.processor.");
-    if let Some(hints) = hints(moving, part) {
-        // What is left of the part without them.
+/// Processors that become stages, for each signal that reaches them.
+pub(super) fn in_process(alloy: &mut AlloyConversion<'_>, step: usize) {
+    let part = alloy.part(step);
+    let kind = alloy.graph.parts[step].kind.trim_start_matches("otelcol.processor.");
+    if let Some(hints) = hints(alloy, part) {
+        // The part's settings without the hints.
         let rest = SourceSection { body: &hints, ..part };
-        return for_each_signal(moving, step, rest, kind);
+        return for_each_signal(alloy, step, rest, kind);
     }
-    for_each_signal(moving, step, part, kind);
+    for_each_signal(alloy, step, part, kind);
 }
 
-fn for_each_signal(moving: &mut AlloyConversion<'_>, step: usize, part: SourceSection<'_>, kind: &str) {
-    let stem = moving.name(step);
+fn for_each_signal(alloy: &mut AlloyConversion<'_>, step: usize, part: SourceSection<'_>, kind: &str) {
+    let stem = alloy.name(step);
     let signals: Vec<Signal> =
-        moving.graph.arriving(step).filter(|signal| !moving.ends(step, Some(*signal)).is_empty()).collect();
+        alloy.graph.arriving(step).filter(|signal| !alloy.ends(step, Some(*signal)).is_empty()).collect();
     let acts = part.body.0.iter().any(|entry| entry.name != "output" && entry.name != "error_mode");
     for signal in signals.into_iter().filter(|signal| acts && otel::is_for(part, kind, signal.word())) {
-        match scope(moving, step, signal) {
-            Ok(chosen) => otel::processor(&mut moving.conversion, part, kind, &stem, signal.word(), &chosen),
+        match scope(alloy, step, signal) {
+            Ok(chosen) => otel::processor(&mut alloy.conversion, part, kind, &stem, signal.word(), &chosen),
             Err(why) => {
                 let what = format!("as far as {} go, {why}", signal.word());
-                moving.conversion.lost(
+                alloy.conversion.lost(
                     part,
                     part.at,
                     what,
@@ -236,11 +236,11 @@ fn for_each_signal(moving: &mut AlloyConversion<'_>, step: usize, part: SourceSe
             }
         }
     }
-    part.body.tick_all();
+    part.body.mark_all_read();
 }
 
-/// Attributes that select Alloy's stream labels. Gives the part's settings without them, if there are any.
-fn hints(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Body> {
+/// Attributes that select Alloy's stream labels. Returns the part's settings without them, if there are any.
+fn hints(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Body> {
     let (mut rest, mut found) = (Vec::new(), false);
     for entry in &part.body.0 {
         let text = |name: &str| match entry.body().and_then(|action| action.peek(name)).map(|entry| &entry.value) {
@@ -254,14 +254,14 @@ fn hints(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Bo
         }
         found = true;
         if key == "loki.resource.labels" && value.split(',').all(|name| LABELLED.contains(&name.trim())) {
-            moving.conversion.changed(
+            alloy.conversion.changed(
                 part,
                 "streams have the labels `service_name`, `namespace`, `pod`, `container` and `job` by themselves",
                 "look whether queries name a label such as `k8s_pod_name`",
             );
         } else {
             let fix = "query them as structured metadata: `{...} | name=\"value\"`";
-            moving.conversion.lost(
+            alloy.conversion.lost(
                 part,
                 entry.at,
                 format!("`{key}`: other attributes do not become labels of streams"),
@@ -269,6 +269,6 @@ fn hints(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Bo
             );
         }
     }
-    part.body.tick_all();
+    part.body.mark_all_read();
     found.then_some(Body(rest))
 }

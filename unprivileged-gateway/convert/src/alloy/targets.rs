@@ -1,4 +1,4 @@
-//! What `targets` stands for, followed back to where the targets come from.
+//! Resolves `targets` back to where the targets come from.
 
 use super::graph::Graph;
 use crate::conversion::SourceSection;
@@ -28,7 +28,7 @@ pub(super) struct Feed<'a> {
     pub(super) rules: Vec<SourceSection<'a>>,
 }
 
-/// Follows references; what it passes counts as used.
+/// Follows references; the parts that it passes count as used.
 pub(super) struct Tracker<'a> {
     graph: &'a Graph,
     pub(super) used: BTreeSet<usize>,
@@ -43,7 +43,7 @@ impl<'a> Tracker<'a> {
         Tracker { graph, used: BTreeSet::new(), steps: 0 }
     }
 
-    /// The feeds behind `name` of a part.
+    /// The feeds that the setting `name` of a part refers to.
     pub(super) fn feeds(&mut self, part: SourceSection<'a>, name: &str) -> (Vec<Feed<'a>>, Vec<Unclear>) {
         let (mut feeds, mut unclear) = (Vec::new(), Vec::new());
         if let Some(entry) = part.body.take(name) {

@@ -14,15 +14,15 @@ use std::collections::BTreeSet;
 pub(crate) struct StageContext {
     /// For the names of stages.
     pub(crate) stem: String,
-    /// Which lines come here.
+    /// Which lines reach this point.
     pub(crate) chosen: Tests,
     /// Labels whose value is written at the destination, after every stage.
     pub(crate) fixed: BTreeSet<String>,
     /// Lines were wrapped in JSON before they came here; ours are not.
     pub(crate) wrapped: bool,
-    /// The last stage that changed lines and that nothing here does.
+    /// The last stage that changed lines and has no counterpart.
     pub(crate) altered: Option<String>,
-    /// A stage took fields out of lines.
+    /// A stage extracted fields from lines.
     pub(crate) taken_out: bool,
 }
 
@@ -39,7 +39,7 @@ const RENAMED: [(&str, &str); 5] = [
     ("k8s_container_name", "container"),
 ];
 
-/// Which output a line came from is known of each line, not of the file.
+/// `stream` belongs to each line, not to the file.
 const STREAM: &str = "the label `stream` stays unless `logs.pods.labels` names others";
 
 /// Stages below a block of Alloy (`stage.drop { }`) or in a list of Promtail (`- drop: { }`).
@@ -58,7 +58,7 @@ pub(crate) fn stages(part: SourceSection<'_>) -> Vec<(&str, &Setting)> {
     found
 }
 
-/// Writes one stage down, or gives the reason it cannot be. `part`: whose stage it is.
+/// Writes one stage, or returns why it cannot be converted. `part`: the part that holds the stage.
 pub(crate) fn stage(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -79,7 +79,7 @@ pub(crate) fn stage(
             if names.iter().any(|name| name == "stream") {
                 return Err(STREAM.to_owned());
             }
-            // A label that no line has is gone already.
+            // A label that no line has needs no removal.
             let fields: Vec<String> =
                 names.iter().filter_map(|name| field(conversion, inner, pipeline, name).ok()).collect();
             if fields.is_empty() { Ok(()) } else { heading(conversion, inner, pipeline, &Action::Delete(fields)) }
@@ -105,7 +105,7 @@ pub(crate) fn stage(
             Err("nothing here does that".to_owned())
         }
     };
-    inner.body.tick_all();
+    inner.body.mark_all_read();
     if let Err(why) = done {
         conversion.lost(part, entry.at, format!("the stage `{kind}`: {why}"), instead_of(kind));
     }
@@ -179,7 +179,7 @@ fn write(
     }
 }
 
-/// Writes on labels, which all lines of a file share.
+/// Writes a stage that changes labels, which all lines of a file share.
 fn heading(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -247,7 +247,7 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &mut S
     for (kind, entry) in all {
         stage(conversion, part, kind, entry, &mut inner);
     }
-    // What was changed for some lines may have been changed for any that comes later.
+    // A change to some lines may affect any line that reaches later stages.
     (pipeline.altered, pipeline.taken_out) = (inner.altered, inner.taken_out);
     Ok(())
 }
@@ -271,7 +271,7 @@ fn replace(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &Stag
     write(conversion, part, pipeline, &Action::Redact { field: "line".to_owned(), regex, with, hash })
 }
 
-/// There only the group is replaced, here everything that matched: the plain text before and behind the only group has to be written again.
+/// Alloy replaces only the group, we replace the whole match: the literal text before and after the only group has to be written again.
 fn around(regex: &str) -> Option<(String, String)> {
     let (plain, regex) = regex.strip_prefix("(?i)").map_or((true, regex), |rest| (false, rest));
     let mut sides = [String::new(), String::new()];
@@ -307,7 +307,7 @@ fn around(regex: &str) -> Option<(String, String)> {
         }
     }
     let [before, after] = sides;
-    // Without regard to case it is not known how the text was written.
+    // If the match ignores case, the original spelling of the text is unknown.
     let known = plain || !format!("{before}{after}").contains(char::is_alphabetic);
     (side == 1 && depth == 0 && known).then_some((before, after))
 }

@@ -1,7 +1,7 @@
-//! `process`: what other collectors do to records on their way, as stages of ours.
+//! Converts the record processing of other collectors to stages of `process`.
 //!
 //! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`], [`all_except`]); a step without
-//! an exact equivalent is reported. Limitation: there are no lookarounds, so "does not contain" cannot be reported of a line.
+//! an exact equivalent is reported. Limitation: there are no lookarounds, so "does not contain" cannot be expressed for a line.
 
 pub(crate) mod lines;
 pub(crate) mod otel;
@@ -15,7 +15,7 @@ use crate::yaml_output::{Map, Yaml};
 /// Field and expression, all of which must match; one field may come twice.
 pub(crate) type Tests = Vec<(String, String)>;
 
-/// The remedy for a rule that hid something and is not carried over.
+/// The fix for a redaction rule that is not converted.
 pub(crate) const UNHIDDEN: &str =
     "secrets that it hid now reach the backends: write a `redact` stage of `process` before you move";
 
@@ -38,7 +38,7 @@ pub(crate) enum Action {
     Relabel(Vec<Yaml>),
 }
 
-/// Writes a stage behind those that are there. False: two conditions on one field are too many.
+/// Appends a stage. False: it has too many conditions on one field.
 pub(crate) fn put(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -50,7 +50,7 @@ pub(crate) fn put(
     let (mut here, mut inner) = (Map::default(), Map::default());
     let own: &[(String, String)] = if let Action::Drop(tests) = action { tests } else { &[] };
     for (is_own, (field, regex)) in chosen.iter().map(|test| (false, test)).chain(own.iter().map(|test| (true, test))) {
-        // A drop has two places for conditions, and any of them may be in either.
+        // A drop takes conditions in `where` and in `drop`, and any of them may be in either.
         let places = if is_own { [&mut inner, &mut here] } else { [&mut here, &mut inner] };
         let is_drop = matches!(action, Action::Drop(_));
         let mut free = places.into_iter().take(if is_drop { 2 } else { 1 }).filter(|place| !place.has(field));
@@ -100,9 +100,9 @@ pub(crate) fn put(
     true
 }
 
-/// A percentage of ours; None: it is no share of a whole.
+/// A percentage in our form; None: it is out of range.
 pub(crate) fn percent(share: f64) -> Option<String> {
-    // Ten digits are more than any program counts, and hide what binary fractions leave behind.
+    // Ten digits exceed any program's precision, and hide the rounding error of binary fractions.
     let rounded = format!("{share:.10}");
     let short = if rounded.contains('.') { rounded.trim_end_matches('0').trim_end_matches('.') } else { &rounded };
     (0.0..=100.0).contains(&share).then(|| format!("{short}%"))
@@ -122,7 +122,7 @@ pub(crate) fn exactly(text: &str) -> String {
     out
 }
 
-/// What is looked for anywhere in a text, as an expression that matches the whole of it.
+/// Turns an unanchored expression into one that matches the whole text.
 pub(crate) fn within(regex: &str) -> String {
     if regex.starts_with("(?") || has_choice(regex) {
         return format!(".*(?:{regex}).*");
@@ -169,7 +169,7 @@ pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
     Some(all)
 }
 
-/// Most letters of words that [`all_except`] takes; the expression grows with them.
+/// Most characters of the words that [`all_except`] takes; the expression grows with them.
 const BUT_MAX: usize = 200;
 
 /// An expression that matches every text but these; RE2 cannot express "not". None: too many characters.
@@ -181,7 +181,7 @@ pub(crate) fn all_except(words: &[String]) -> Option<String> {
         .then(|| others(&words.iter().map(String::as_str).collect::<Vec<_>>()))
 }
 
-/// Letter by letter: nothing, another letter and anything, or the same letter and then something else.
+/// Per character: the end, another character and anything, or the same character and a different rest.
 fn others(words: &[&str]) -> String {
     let mut firsts: Vec<char> = words.iter().filter_map(|word| word.chars().next()).collect();
     firsts.sort_unstable();
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_looked_for_becomes_what_matches_whole() {
+    fn unanchored_expression_becomes_a_whole_match() {
         let all = [
             ("a", ".*a.*"),
             ("^a", "a.*"),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_text_is_what_is_left() {
+    fn all_except_matches_every_other_text() {
         let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
         assert_eq!(all_except(&owned(&[""])).as_deref(), Some(".+"));
         assert_eq!(all_except(&owned(&["ab"])).as_deref(), Some("(?:|[^a].*|a(?:|[^b].*|b.+))"));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_written_without_the_rest_of_binary_fractions() {
+    fn shares_are_written_without_rounding_errors() {
         let all = [
             (0.1 * 100.0, Some("10%")),
             (0.07 * 100.0, Some("7%")),

@@ -73,7 +73,7 @@ pub(crate) fn processor(
             }
         }
     }
-    part.body.tick_all();
+    part.body.mark_all_read();
 }
 
 /// A setting's text, without marking it as read.
@@ -87,7 +87,7 @@ struct Order<'a> {
     signal: &'a str,
     /// Of the processor.
     at: Position,
-    /// Who comes here at all.
+    /// The conditions of the records that reach it.
     chosen: &'a Tests,
 }
 
@@ -158,7 +158,7 @@ impl Order<'_> {
                 let Some(value) = conversion.text(action, "value").filter(|_| !crate::value::looks_secret(&key)) else {
                     return lost(conversion, "its value is taken from elsewhere, or may be a secret");
                 };
-                // There only what is missing is inserted, and only what is there is updated.
+                // There, `insert` sets only missing attributes and `update` only existing ones.
                 let there = [("insert", ""), ("update", ".+")].into_iter().find(|(name, _)| verb == *name);
                 chosen.extend(there.map(|(_, regex)| (key.clone(), regex.to_owned())));
                 Action::Set(key.clone(), value)
@@ -245,7 +245,7 @@ impl Order<'_> {
                     ottl::Statement::Set(name, value) => Action::Set(name, Text::from(value)),
                     ottl::Statement::Delete(name) => Action::Delete(vec![name]),
                     ottl::Statement::Replace(field, regex, with) => {
-                        // Where it cannot do the same, it hides more.
+                        // Without an exact equivalent, more is redacted rather than less.
                         let with = Some(with).filter(|with| !with.contains('$') && with != "hash");
                         if with.is_none() || field != "line" {
                             let whole = if field == "line" { "match" } else { "value" };
@@ -296,7 +296,7 @@ fn copies_a_name(statement: &str) -> bool {
     })
 }
 
-/// Whom `include` and `exclude` mean. Errors: what has no counterpart.
+/// The records that `include` and `exclude` select. Errors: what has no counterpart.
 fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) -> Result<Tests, String> {
     let mut tests = Tests::new();
     for name in ["include", "exclude"] {
@@ -354,7 +354,7 @@ fn any_of(field: &str, values: &[String], is_strict: bool) -> String {
     values.iter().map(one).collect::<Vec<_>>().join("|")
 }
 
-/// A key with the value that it must have; none: it must be there.
+/// A key with the value that it must have; none: it only has to exist.
 fn pair_of(conversion: &mut Conversion, pair: SourceSection<'_>) -> Result<(String, Vec<String>), String> {
     let key = conversion.plain(pair, "key").ok_or("a condition has no key")?;
     if ["line", "name", "level"].contains(&key.as_str()) {

@@ -53,7 +53,7 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
     Some(found)
 }
 
-/// Conditions any of which suffices, each with tests that must all match. None: it contains more than that.
+/// Alternative conditions, each with tests that must all match. None: it is outside the supported subset.
 pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     let tokens = tokens(text)?;
     let one = |part: &[Token]| {
@@ -62,7 +62,7 @@ pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     tokens.split(|token| *token == Token::Word("or".to_owned())).map(one).collect()
 }
 
-/// A statement and what it is for. None: it contains more than that.
+/// A statement and its conditions. None: it is outside the supported subset.
 pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     use Token::{Sign, Text, Word};
     let all = tokens(text)?;
@@ -95,7 +95,7 @@ pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     Some((done, tests))
 }
 
-/// Fields that are no attributes.
+/// Fields that are not attributes.
 fn is_own(name: &str) -> bool {
     ["line", "name"].contains(&name)
 }
@@ -120,7 +120,7 @@ fn test(tokens: &[Token]) -> Option<(String, String)> {
     use Token::{Sign, Text, Word};
     if let [Word(function), Sign("("), inner @ .., Sign(","), Text(regex), Sign(")")] = tokens {
         let field = field(inner).filter(|_| function == "IsMatch")?;
-        // A line is searched on both sides.
+        // Both programs search a line unanchored.
         let regex = if field == "line" { regex.clone() } else { within(regex) };
         return Some((field, regex));
     }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_sentences_are_translated_whole_and_others_not_at_all() {
+    fn simple_conditions_are_translated_whole_and_others_not_at_all() {
         let shown = |text: &str| {
             let one = |tests: &Tests| {
                 tests.iter().map(|(field, regex)| format!("{field}={regex}")).collect::<Vec<_>>().join(" ")

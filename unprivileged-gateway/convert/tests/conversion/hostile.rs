@@ -5,7 +5,7 @@ use convert::{Input, SourceFormat, convert};
 use proptest::prelude::*;
 use std::time::{Duration, Instant};
 
-/// Stands for every secret.
+/// The value of every secret.
 const MARKER: &str = "hunter2";
 
 fn any(text: String) -> String {
@@ -55,7 +55,7 @@ fn a_secret_is_never_copied_nor_quoted() {
     );
     let all = any(text.clone());
     assert!(!all.contains(MARKER), "{all}");
-    // Broken anywhere, the message shows no secret either.
+    // Wherever the text is broken, the error shows no secret either.
     for (at, _) in text.match_indices(['"', '}', '\n']) {
         let broken = format!("{}]{}", &text[..at], &text[at..]);
         assert!(!any(broken.clone()).contains(MARKER), "{}", any(broken));
@@ -63,7 +63,7 @@ fn a_secret_is_never_copied_nor_quoted() {
 }
 
 #[test]
-fn what_grows_when_it_is_followed_has_an_end() {
+fn expanding_references_take_bounded_time() {
     let begun = Instant::now();
     let mut doubling = "prometheus.remote_write \"w\" {\nendpoint {\nurl = \"http://a/\"\n}\n}\nprometheus.scrape \"s\" {\ntargets = discovery.relabel.r0.output\nforward_to = [prometheus.remote_write.w.receiver]\n}\n".to_owned();
     for at in 0..40 {
@@ -84,7 +84,7 @@ fn what_grows_when_it_is_followed_has_an_end() {
     let rules = "rule {\ntarget_label = \"a\"\n}\n".repeat(500);
     let steps: String = (0..20).map(|n| format!("prometheus.relabel \"r{n}\" {{\nforward_to = [{all}]\n{rules}}}\nprometheus.scrape \"s{n}\" {{\ntargets = []\nforward_to = [prometheus.relabel.r{n}.receiver]\n}}\n")).collect();
     assert!(any(format!("{ends}{steps}")).len() < 16 << 20);
-    // Everything of which there can be many.
+    // Many of everything that can be repeated.
     let many = |count: usize, one: &dyn Fn(usize) -> String| (0..count).map(one).collect::<String>();
     let sent = |settings: String, targets: String| {
         format!(
@@ -103,11 +103,11 @@ fn what_grows_when_it_is_followed_has_an_end() {
     );
     let targets = many(3_000, &|n| format!("{{ __address__ = \"a:1\", l = \"{n}\" }},"));
     assert!(any(sent("endpoint {\nurl = \"http://a/\"\n}\n".to_owned(), targets)).contains("s-2999"));
-    // Far above what it takes, far below what following every way would.
+    // Far above the actual time, far below that of following every path.
     assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", begun.elapsed());
 }
 
-/// Every kind of file that is no Alloy.
+/// Every format other than Alloy's.
 const OTHERS: [(SourceFormat, &str); 3] = [
     (SourceFormat::Prometheus, "others/prometheus.yml"),
     (SourceFormat::Promtail, "others/promtail.yml"),
@@ -115,7 +115,7 @@ const OTHERS: [(SourceFormat, &str); 3] = [
 ];
 
 #[test]
-fn copies_within_copies_have_an_end() {
+fn nested_aliases_are_bounded() {
     let mut bomb = "a0: &a0 [ x, x, x, x, x, x, x, x, x, x ]\n".to_owned();
     for at in 1..12 {
         bomb.push_str(&format!("a{at}: &a{at} [ {} ]\n", format!("*a{}, ", at - 1).repeat(10)));
@@ -145,7 +145,7 @@ proptest! {
         let _ = convert(kind, vec![Input { name: "a.yml".into(), text }]);
     }
 
-    /// Sound files with a piece cut out, doubled or moved.
+    /// Valid files with a piece cut out, doubled or moved.
     #[test]
     fn no_damaged_file_makes_it_panic(from in 0_usize..8_000, length in 0_usize..400, to in 0_usize..8_000, which in 0_usize..2) {
         let name = ["alloy/gateway.alloy", "alloy/collector.alloy"][which];

@@ -1,7 +1,7 @@
 #![forbid(unsafe_code)]
-//! What the translation promises: known files give known results, secrets stay where they are, and no text does harm.
+//! Guarantees of the conversion: known files give known results, secrets are never copied, and no input causes a panic.
 //!
-//! Results are beside the files they come from; run with `BULKHEAD_REGENERATE=1` after a change and read the difference.
+//! Expected results are next to their inputs; run with `BULKHEAD_REGENERATE=1` after a change and read the difference.
 
 mod hostile;
 mod meaning;
@@ -29,7 +29,7 @@ fn assert_same(path: &Path, text: &str) {
 }
 
 #[test]
-fn whole_deployments_become_what_is_beside_them() {
+fn whole_deployments_match_their_golden_files() {
     let all = [
         (SourceFormat::Alloy, "alloy/gateway.alloy", 0),
         (SourceFormat::Alloy, "alloy/collector.alloy", 1),
@@ -59,7 +59,7 @@ fn block<'a>(page: &'a str, fence: &str) -> (&'a str, std::ops::Range<usize>) {
 }
 
 #[test]
-fn the_guides_example_is_what_the_program_makes_of_it() {
+fn example_of_the_guide_matches_the_actual_output() {
     let path = folder().join("../../../docs/moving-from-alloy.md");
     let page = std::fs::read_to_string(&path).expect("the guide");
     let done = alloy(block(&page, "```alloy\n").0);

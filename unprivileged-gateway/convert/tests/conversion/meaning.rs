@@ -1,4 +1,4 @@
-//! Nothing is opened and no meaning changes in silence: each setting is carried over, or is a loss that explains what follows.
+//! No port loses its authentication and no meaning changes silently: each setting is converted, or reported as lost with the consequence.
 
 use super::parts::assert_in;
 use convert::{Input, SourceFormat, convert_in};
@@ -31,7 +31,7 @@ const LOKI: &str = "loki.write \"l\" {\nendpoint { url = \"http://l/push\" }\n}\
 const MIMIR: &str = "prometheus.remote_write \"m\" {\nexternal_labels = { site = sys.env(\"SITE\") }\nendpoint { url = \"http://m/push\" }\n}\n";
 
 #[test]
-fn a_guarded_port_is_never_opened() {
+fn authenticated_port_stays_authenticated() {
     let guarded = |http: &str, extension| {
         collector(&format!("otlp: {{ protocols: {{ http: {{ {http} }} }} }}"), "", OUT, extension)
     };
@@ -79,7 +79,7 @@ fn tenants_credentials_and_addresses_of_exporters_are_carried_over() {
 }
 
 #[test]
-fn a_rule_that_hides_secrets_is_carried_over_or_reported_to_let_them_through() {
+fn redaction_rule_is_converted_or_reported_as_lost() {
     let transform =
         |statement: &str| collector(OTLP, &format!("transform: {{ log_statements: [ '{statement}' ] }}"), OUT, "");
     check(&transform(r#"replace_pattern(body, "t=[a-z]+", "t=*")"#), &["redact: line: t=[a-z]+ with: t=*"], &[]);
@@ -122,7 +122,7 @@ fn a_file_of_prometheus_is_read_as_prometheus_reads_it() {
 }
 
 #[test]
-fn files_that_are_read_otherwise_than_before_are_losses() {
+fn files_that_are_read_differently_are_reported_as_losses() {
     let promtail = |labels: &str, more: &str| {
         format!(
             "clients: [ {{ url: 'http://l' }} ]\nscrape_configs: [ {{ static_configs: [ {{ labels: {{ {labels} }} }} ], {more} }} ]\n"
@@ -170,7 +170,7 @@ fn rules_and_labels_of_alloy_apply_to_the_same_series() {
 }
 
 #[test]
-fn a_file_that_only_contains_a_configuration_is_refused_with_the_way_to_it() {
+fn wrapped_configuration_is_refused_with_extraction_hint() {
     for (text, remedy) in [
         ("apiVersion: v1\ndata: { prometheus.yml: x }", r#"'.data."prometheus.yml"'"#),
         ("spec: { values: {} }", "'.spec.values'"),

@@ -55,7 +55,7 @@ fn files_names_the_host_and_the_gateway_itself_are_scraped() {
 }
 
 #[test]
-fn rules_go_to_the_end_where_they_mean_the_same() {
+fn rules_move_to_the_job_or_destination_with_the_same_effect() {
     let rule = |id: &str, to: &str| {
         format!(
             "prometheus.relabel \"{id}\" {{\nforward_to = [{to}]\nrule {{\nsource_labels = [\"__name__\"]\nregex = \"{id}_.*\"\naction = \"drop\"\n}}\n}}\n"
@@ -87,7 +87,7 @@ fn rules_go_to_the_end_where_they_mean_the_same() {
         send.find("all_") < send.find("own") && send.contains("all_"),
         "rules of the way come before the destination's own:\n{send}"
     );
-    // Two jobs of three: neither end means the same, but their series can be distinguished by the job.
+    // Two of three jobs: the rules fit neither jobs nor destination, but the series can be distinguished by `job`.
     let part = alloy(&(text.clone() + &scrape("c", "prometheus.remote_write.p.receiver")));
     assert_eq!(part.losses, [""; 0]);
     assert_in(
@@ -106,7 +106,7 @@ fn rules_go_to_the_end_where_they_mean_the_same() {
     );
 }
 
-/// Lines of pods pass `STAGES`, and OTLP comes to the same Loki on a way of its own.
+/// Lines of pods pass `STAGES`, and OTLP reaches the same Loki on a separate path.
 const BESIDE_OTLP: &str = r#"
 discovery.kubernetes "k" {
     role = "pod"
@@ -140,7 +140,7 @@ fn beside_otlp(stages: &str, to: &str) -> convert::Converted {
 }
 
 #[test]
-fn stages_of_one_way_leave_the_records_of_others_alone() {
+fn stages_of_one_branch_do_not_affect_other_branches() {
     let drop = "stage.drop {\nexpression = \"noise\"\n}";
     let done = beside_otlp(drop, "loki.write.w.receiver");
     assert_in(&done.yaml, &["where:\n      stream: \"stdout|stderr\"\n    drop:\n      line: noise\n"]);
@@ -152,13 +152,13 @@ fn stages_of_one_way_leave_the_records_of_others_alone() {
         BESIDE_OTLP.replace("logs = [otelcol.exporter.loki.e.input]", "logs = [otelcol.processor.attributes.a.input]");
     let done = alloy(&format!("{}{otlp}", text.replace("STAGES", "").replace("TO", "loki.write.w.receiver")));
     assert_in(&done.yaml, &["where:\n      filename: \"\"\n    set:\n      env: prod\n"]);
-    // Labels are the file's, and an output is the line's.
+    // Labels belong to the file, `stream` to the line.
     let labels = beside_otlp("stage.label_drop {\nvalues = [\"pod\"]\n}", "loki.write.w.receiver");
     assert_in(&labels.losses[0], &["the stage `label_drop`: labels cannot be changed for some lines of a file"]);
 }
 
 #[test]
-fn data_that_went_elsewhere_is_reported_to_stray() {
+fn data_that_reaches_additional_destinations_is_reported() {
     let write =
         |id: &str| format!("loki.write \"{id}\" {{\nendpoint {{\nurl = \"http://{id}/loki/api/v1/push\"\n}}\n}}\n");
     let file = |id: &str, to: &str| {
@@ -174,7 +174,7 @@ fn data_that_went_elsewhere_is_reported_to_stray() {
 }
 
 #[test]
-fn what_is_not_connected_is_left_out_and_what_is_not_known_is_lost() {
+fn unconnected_parts_are_left_out_and_unknown_parts_are_lost() {
     let done = scraped(
         "targets = some.new_function(1)",
         "loki.write \"used\" {\nendpoint {\nurl = \"http://x/\"\n}\n}\nloki.write \"alone\" {\nendpoint {\nurl = \"http://x/\"\n}\n}\ndiscovery.kubernetes \"k\" {\nrole = \"pod\"\n}\nloki.source.syslog \"s\" {\nforward_to = [loki.write.used.receiver]\n}\n",
@@ -213,7 +213,7 @@ fn labels_that_streams_have_themselves_are_not_replaced() {
 }
 
 #[test]
-fn what_only_connectors_feed_is_no_destination() {
+fn exporter_fed_only_by_connectors_is_not_a_destination() {
     let done = alloy(
         "otelcol.receiver.otlp \"in\" {\ngrpc { }\noutput {\ntraces = [otelcol.connector.spanmetrics.m.input]\n}\n}\n\
          otelcol.connector.spanmetrics \"m\" {\noutput {\nmetrics = [otelcol.exporter.otlp.out.input]\n}\n}\n\
@@ -240,7 +240,7 @@ fn a_step_that_nothing_feeds_keeps_no_destination() {
 }
 
 #[test]
-fn promtails_stages_are_those_of_alloy_in_other_words() {
+fn promtail_stages_convert_like_those_of_alloy() {
     let text = "scrape_configs:\n  - job_name: pods\n    kubernetes_sd_configs: [ { role: pod } ]\n    pipeline_stages:\n\
         \x20     - labeldrop: [ pod, nothing ]\n      - labelallow: [ namespace, app, stream ]\n      - sampling: { rate: 0.1 }\n      - sampling: { rate: 0.5 }\n\
         \x20     - match: { selector: '{app=~\"a|b\"}', stages: [ { static_labels: { team: x } } ] }\n\
@@ -263,7 +263,7 @@ fn promtails_stages_are_those_of_alloy_in_other_words() {
 }
 
 #[test]
-fn processors_speak_of_the_signals_that_they_change() {
+fn processors_are_reported_for_the_signals_that_they_change() {
     let way = |processor: &str| {
         alloy(&format!(
             "otelcol.receiver.otlp \"in\" {{\ngrpc {{ }}\noutput {{\ntraces = [otelcol.processor.X.input]\nlogs = [otelcol.processor.X.input]\n}}\n}}\n{processor}\n\

@@ -1,8 +1,8 @@
-//! Where the API server is, and how to talk to it.
+//! Locates the API server and builds its client.
 //!
-//! It uses the service account of the pod we run in, a kubeconfig, or a plain URL on loopback for tests. Nothing is dialled here; the watches do
-//! that, and try again for ever. [`WatchRateLimit`] is between them and a server that ends every watch immediately: `kube` would open the next one
-//! without a pause, hundreds a second.
+//! It uses the pod's service account, a kubeconfig, or a plain URL on loopback for tests. Nothing is dialled here; the watches do that, and retry
+//! forever. [`WatchRateLimit`] guards against a server that ends every watch immediately: `kube` would open the next one without a pause, hundreds a
+//! second.
 
 use config::Api;
 use futures_util::future::BoxFuture;
@@ -24,12 +24,12 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// The API's settings from the configuration and the environment.
 pub(super) enum ApiLocation {
-    /// There is none, or none is wanted; why, for users.
+    /// The API is absent or disabled; why, for users.
     Off(String),
     At(Box<Config>),
 }
 
-/// Errors: there should be one, and its description cannot be read; for users.
+/// Errors: an API is expected, and its settings cannot be read; for users.
 pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation, String> {
     let api = kubernetes.api().map_err(|help| format!("`kubernetes.api`: {help}"))?;
     let mut config = match (api, &kubernetes.kubeconfig) {
@@ -47,7 +47,7 @@ pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation,
             .map_err(|e| format!("the pod's service account cannot be used: {e}; is its token mounted?"))?,
     };
     config.connect_timeout = Some(CONNECT_MAX);
-    // The watches have a pause of their own, and their errors are to be seen.
+    // The watches have their own backoff, and their errors must be visible.
     config.default_retry = false;
     Ok(ApiLocation::At(Box::new(config)))
 }
@@ -77,8 +77,7 @@ impl<S> Layer<S> for PacedLayer {
     }
 }
 
-/// Holds back the answer to a watch that follows too closely on the one before, and reports those that were opened: `kube` continues with a broken
-/// watch silently.
+/// Delays the response to a watch that follows the previous one too closely, and reports each opened watch: `kube` resumes a broken watch silently.
 struct WatchRateLimit<S> {
     inner: S,
     between: Duration,

@@ -21,18 +21,18 @@ use telemetry::kubernetes::Rejected;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// The name under which jobs are pinned to the board.
+/// The provider name under which the jobs are published.
 pub const PROVIDER: &str = "kubernetes";
-/// Reports that wait for the publisher; then the watches wait.
+/// Capacity of the publisher's queue; when it is full, the watches wait.
 pub(super) const REPORTS_WAITING: usize = 1_024;
 
-/// A report: which kind, by its plural name, and what.
+/// An event of a watch, with the plural name of its kind.
 pub(super) struct WatchReport {
     pub(super) plural: &'static str,
     pub(super) what: WatchChanges,
 }
 
-/// What can be reported.
+/// The changes of one kind.
 pub(super) enum WatchChanges {
     Pods(Vec<Change<Pod>>),
     Services(Vec<Change<Service>>),
@@ -69,18 +69,18 @@ struct JobInputs {
 }
 
 pub(super) struct JobPublisher {
-    material: Arc<Mutex<JobInputs>>,
+    inputs: Arc<Mutex<JobInputs>>,
     client: Client,
     registry: JobRegistry,
-    /// Of those who fetch profiles.
+    /// The registry of profile jobs.
     profiles: JobRegistry,
     status: Status,
     pace: RetryDelays,
-    /// Kinds that have not called yet.
+    /// Kinds whose first list has not arrived yet.
     unlisted_kinds: BTreeSet<&'static str>,
     changed: bool,
-    /// None: nothing yet; what hangs there is of an earlier configuration.
-    printed: Option<Jobs>,
+    /// The last published jobs. None: none yet; the registry holds those of an earlier configuration.
+    published: Option<Jobs>,
     rest_until: Instant,
     /// Becomes true when a monitor requests the labels of nodes.
     nodes: watch::Sender<bool>,
@@ -102,7 +102,7 @@ impl JobPublisher {
         let annotated = |pods: &config::AnnotatedPods| {
             AnnotatedPods::new(settings(pods.interval, pods.clustered), pods.exclude_apps.clone())
         };
-        let material = JobInputs {
+        let inputs = JobInputs {
             cluster: Cluster::default(),
             monitors: Monitors::new(usual),
             annotated: scrape.annotated_pods.as_ref().map(annotated),
@@ -110,7 +110,7 @@ impl JobPublisher {
             secret_cache: SecretCache::new(monitors.files),
         };
         JobPublisher {
-            material: Arc::new(Mutex::new(material)),
+            inputs: Arc::new(Mutex::new(inputs)),
             client,
             registry,
             profiles: JobRegistry::default(),
@@ -118,18 +118,18 @@ impl JobPublisher {
             pace,
             unlisted_kinds,
             changed: true,
-            printed: None,
+            published: None,
             rest_until: Instant::now(),
             nodes,
         }
     }
 
-    /// Pods that offer profiles get jobs on a board of their own.
+    /// Publishes jobs for pods that offer profiles in a separate registry.
     pub(super) fn with_profiles(mut self, pull: Option<&config::Pull>, registry: JobRegistry) -> JobPublisher {
         let profiled = |pull| {
             ProfiledPods::new(crate::annotated_profiles::settings(pull), &crate::annotated_profiles::types(pull))
         };
-        self.material().profiled = pull.map(profiled);
+        self.inputs().profiled = pull.map(profiled);
         self.profiles = registry;
         self
     }
@@ -153,22 +153,22 @@ impl JobPublisher {
         }
     }
 
-    fn material(&self) -> MutexGuard<'_, JobInputs> {
-        // A panic while jobs were made is a bug in one of them; the material is what it was.
-        self.material.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inputs(&self) -> MutexGuard<'_, JobInputs> {
+        // A panic while building jobs is a bug in one of them; the inputs are unchanged.
+        self.inputs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn take(&mut self, report: WatchReport) {
-        let taken = self.material().take(report.what);
+        let taken = self.inputs().take(report.what);
         match taken {
             Ok(changed) => {
                 self.unlisted_kinds.remove(report.plural);
                 self.changed |= changed;
-                if changed && self.material().wants_nodes() && !self.nodes.send_replace(true) {
+                if changed && self.inputs().wants_nodes() && !self.nodes.send_replace(true) {
                     self.unlisted_kinds.insert(Nodes::PLURAL);
                 }
             }
-            // Without this kind for now. Any other trouble passes, and half a picture is worse than the old one.
+            // Continue without this kind. Other errors are transient, and incomplete jobs are worse than the old ones.
             Err(ListWatchError::Absent | ListWatchError::Forbidden(_)) => {
                 if self.unlisted_kinds.remove(report.plural) && report.plural == EndpointSlices::PLURAL {
                     self.unlisted_kinds.insert(OldEndpoints::PLURAL);
@@ -198,18 +198,18 @@ impl JobPublisher {
         self.changed = false;
         let begun = Instant::now();
         let jobs = loop {
-            let material = self.material.clone();
-            let make = move || material.lock().unwrap_or_else(PoisonError::into_inner).jobs();
+            let inputs = self.inputs.clone();
+            let make = move || inputs.lock().unwrap_or_else(PoisonError::into_inner).jobs();
             let Ok(jobs) = tokio::task::spawn_blocking(make).await else {
                 tracing::error!("scrape jobs could not be made, because of a bug; those of before stay");
                 return;
             };
-            let missing = self.material().secret_cache.missing();
+            let missing = self.inputs().secret_cache.missing();
             if missing.is_empty() {
                 break jobs;
             }
             let read = secrets::read(&self.client, missing).await;
-            self.material().secret_cache.put(read);
+            self.inputs().secret_cache.put(read);
         };
         self.rest_until = Instant::now() + begun.elapsed().saturating_mul(9).min(Duration::from_secs(60));
         let rejected = jobs.values().filter_map(|job| {
@@ -219,21 +219,21 @@ impl JobPublisher {
         self.status.monitors(jobs.len(), rejected.collect());
         let pair = |(old, new): (&Arc<Job>, &Arc<Job>)| Arc::ptr_eq(old, new);
         let same = |old: &Jobs| old.len() == jobs.len() && old.values().zip(jobs.values()).all(pair);
-        if !self.printed.as_ref().is_some_and(same) {
+        if !self.published.as_ref().is_some_and(same) {
             let (profiles, others): (Jobs, Jobs) =
                 jobs.clone().into_iter().partition(|(id, _)| id.starts_with("profiles/"));
             self.registry.replace_jobs(PROVIDER, others);
             self.profiles.replace_jobs(PROVIDER, profiles);
-            self.printed = Some(jobs);
+            self.published = Some(jobs);
         }
     }
 
-    /// Reads the credentials in use; new ones make new jobs.
+    /// Reads the credentials in use again; changed ones cause a rebuild.
     async fn read_again(&mut self) {
-        let held = self.material().secret_cache.held();
+        let held = self.inputs().secret_cache.held();
         if !held.is_empty() {
             let read = secrets::read(&self.client, held).await;
-            let changed = self.material().secret_cache.put(read);
+            let changed = self.inputs().secret_cache.put(read);
             for place in &changed {
                 tracing::info!("{place} has changed; the jobs that use it are rebuilt");
             }
@@ -249,7 +249,7 @@ fn settings(interval: Duration, clustered: bool) -> Settings {
 }
 
 impl JobInputs {
-    /// Whether anything is different now.
+    /// Applies the changes; returns whether anything changed.
     fn take(&mut self, what: WatchChanges) -> Result<bool, ListWatchError> {
         let cluster = &mut self.cluster;
         Ok(match what {

@@ -7,7 +7,7 @@ use crate::monitor::Cluster;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Puts an object of any kind into the picture. False: it is of a kind that decides no target. Errors: it does not match its kind.
+/// Adds an object of any kind to `cluster`. False: its kind does not affect targets. Errors: it does not match its kind.
 pub fn add(cluster: &mut Cluster, object: Value) -> Result<bool, String> {
     let kind = object["kind"].as_str().unwrap_or_default().to_owned();
     match kind.as_str() {

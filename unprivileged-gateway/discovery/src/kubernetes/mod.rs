@@ -34,7 +34,7 @@ use tokio::task::JoinSet;
 use watch::{Change, Watch, WatchEvent};
 use wire::Kind;
 
-/// A description of the API that cannot be read is read again after this.
+/// Retry interval when the API's settings cannot be read.
 const AGAIN: Duration = Duration::from_secs(30);
 
 /// What the watches feed.
@@ -48,7 +48,7 @@ pub struct WatchOutputs {
 }
 
 impl WatchOutputs {
-    /// What follows from a watch that is open again.
+    /// The callback for a watch that was opened or reopened.
     fn opened(&self) -> client::Opened {
         let outputs = self.clone();
         Arc::new(move |plural| {
@@ -126,14 +126,14 @@ async fn follow<K: Kind>(
     watch.run::<K, _>(notify).await;
 }
 
-/// Does something once it is wanted.
+/// Runs `work` once `wanted` is true.
 async fn after(mut wanted: sync::watch::Receiver<bool>, work: impl Future<Output = ()>) {
     if wanted.wait_for(|wanted| *wanted).await.is_ok() {
         work.await;
     }
 }
 
-/// A client, as soon as the description of the API can be read. None: there is no API, or none is wanted.
+/// A client, as soon as the API's settings can be read. None: the API is absent or disabled.
 async fn connect(config: &Config, outputs: &WatchOutputs, pace: RetryDelays) -> Option<Client> {
     let kubernetes = config.kubernetes.as_ref()?;
     let mut reported = String::new();

@@ -1,4 +1,4 @@
-//! Whether a replica is still wanted: one question about its StatefulSet.
+//! Queries a replica's StatefulSet to find out whether the replica is still wanted.
 
 use super::client::{self, ApiLocation};
 use config::{Config, Kubernetes};
@@ -50,7 +50,7 @@ pub fn ordinal(pod: &str) -> Option<(&str, u32)> {
     (!set.is_empty()).then_some((set, canonical))
 }
 
-/// None: this is no replica of a StatefulSet, or there is no API. Errors: a sentence.
+/// None: this is not a replica of a StatefulSet, or there is no API. Errors: a message for users.
 pub async fn fetch_replica_info(config: &Config) -> Result<Option<ReplicaInfo>, String> {
     let pod = std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_default();
     let namespace = std::env::var("POD_NAMESPACE").or_else(|_| std::fs::read_to_string(NAMESPACE)).unwrap_or_default();

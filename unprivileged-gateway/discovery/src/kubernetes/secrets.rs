@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Objects read at the same time.
-const AT_ONCE: usize = 8;
+const CONCURRENT_READS: usize = 8;
 const READ_MAX: Duration = Duration::from_secs(10);
 
 /// Which object: a Secret or a ConfigMap, its namespace and name.
@@ -39,7 +39,7 @@ impl std::fmt::Display for ObjectRef {
     }
 }
 
-/// What is known of one object: the keys that were requested.
+/// The cached keys of one object: only those that were requested.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct CachedObject {
     /// None: the object has no such key, or it is not text.
@@ -48,7 +48,7 @@ struct CachedObject {
     problem: Option<String>,
 }
 
-/// The order book.
+/// The cached keys of Secrets and ConfigMaps, and which ones monitors have requested.
 #[derive(Default)]
 pub(super) struct SecretCache {
     /// `scrape.servicemonitors.files`.
@@ -59,7 +59,7 @@ pub(super) struct SecretCache {
 
 #[derive(Default)]
 struct RequestedKeys {
-    /// Not in the drawer.
+    /// Requested and not cached.
     missing: BTreeMap<ObjectRef, BTreeSet<String>>,
     /// Everything that was requested since [`SecretCache::keep_used`].
     used: BTreeSet<ObjectRef>,
@@ -106,7 +106,7 @@ impl SecretCache {
         self.held.retain(|place, _| used.contains(place));
     }
 
-    /// Everything in the drawer.
+    /// All cached keys.
     pub(super) fn held(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
         self.held.iter().map(|(place, held)| (place.clone(), held.keys.keys().cloned().collect())).collect()
     }
@@ -119,7 +119,7 @@ impl SecretCache {
             let mut new = CachedObject::default();
             match read {
                 Ok(mut all) => new.keys.extend(keys.into_iter().map(|key| (key.clone(), all.remove(&key)))),
-                // The server is away or refuses for now: what was good a minute ago is better than nothing.
+                // The server is unreachable or refuses for now: keep the last good values.
                 Err(trouble) if trouble != ListWatchError::Absent && old.is_some_and(|old| old.problem.is_none()) => {
                     continue;
                 }
@@ -158,7 +158,7 @@ impl crate::monitor::Secrets for SecretCache {
 /// The texts of one object by their keys.
 pub(super) type Read = Result<BTreeMap<String, Secret>, ListWatchError>;
 
-/// Reads objects, some at a time.
+/// Reads objects, several concurrently.
 pub(super) async fn read(
     client: &Client,
     places: BTreeMap<ObjectRef, BTreeSet<String>>,
@@ -170,7 +170,7 @@ pub(super) async fn read(
         };
         (place, keys, read)
     };
-    futures_util::stream::iter(places).map(one).buffer_unordered(AT_ONCE).collect().await
+    futures_util::stream::iter(places).map(one).buffer_unordered(CONCURRENT_READS).collect().await
 }
 
 async fn read_one(client: Client, place: &ObjectRef) -> Read {
@@ -198,7 +198,7 @@ mod tests {
     use crate::monitor::Secrets;
 
     #[test]
-    fn monitors_get_files_of_this_machine_only_if_the_configuration_reports_it() {
+    fn monitors_may_read_local_files_only_if_the_configuration_allows_it() {
         assert_eq!(SecretCache::new(true).file("/run/token"), Ok(PathBuf::from("/run/token")));
         assert!(
             SecretCache::new(false).file("/run/token").is_err_and(|why| why.contains("scrape.servicemonitors.files"))

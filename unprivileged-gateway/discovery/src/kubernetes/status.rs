@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use telemetry::kubernetes::{ApiState, KubernetesSnapshot, Rejected};
 
-/// `/-/ready` waits so long for the first list of pods.
+/// How long `/-/ready` waits for the first list of pods.
 const FIRST_LIST_MAX: Duration = Duration::from_secs(10);
 
 /// Why a list or a watch does not work.
@@ -15,13 +15,13 @@ const FIRST_LIST_MAX: Duration = Duration::from_secs(10);
 pub enum ListWatchError {
     /// 404: the server does not know the kind (yet).
     Absent,
-    /// 403 and 401, in the server's words.
+    /// 403 and 401, with the server's message.
     Forbidden(String),
-    /// 410: what we knew is too old to continue from; a new list follows. Not a failure.
+    /// 410: the resource version is too old to resume from; a new list follows. Not a failure.
     Outdated,
-    /// No answer at all.
+    /// No response.
     Unreachable(String),
-    /// Any other answer.
+    /// Any other response.
     Failed(String),
 }
 
@@ -55,7 +55,7 @@ impl ListWatchError {
         }
     }
 
-    /// `kube` would request the same watch again, for ever.
+    /// True where `kube` would retry the same watch forever.
     pub(super) fn needs_new_list(&self) -> bool {
         matches!(self, ListWatchError::Absent | ListWatchError::Outdated | ListWatchError::Forbidden(_))
     }
@@ -82,7 +82,7 @@ fn root(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-/// The board. Cheap to clone; all clones are the same one.
+/// The shared status. Cheap to clone; all clones are the same one.
 #[derive(Clone, Default)]
 pub struct Status(Arc<Mutex<Inner>>);
 
@@ -113,7 +113,7 @@ impl Status {
         self.lock().look.clone()
     }
 
-    /// The API may be used: readiness waits until it is known whether it is.
+    /// The API may be used: readiness waits until that is known.
     pub fn expect(&self) {
         self.lock().connecting = Some(Instant::now());
     }
@@ -123,7 +123,7 @@ impl Status {
         self.lock().connecting = None;
     }
 
-    /// From now on there should be answers.
+    /// Records that connecting to `server` has begun.
     pub fn connecting(&self, server: &str) {
         let mut inner = self.lock();
         inner.look.server = server.to_owned();
@@ -141,12 +141,12 @@ impl Status {
         })
     }
 
-    /// From now on a kind is watched; its numbers begin at zero.
+    /// Registers a watched kind; its counters begin at zero.
     pub(super) fn watches(&self, kind: &'static str, plural: &'static str) {
         self.lock().look.kinds.entry(plural).or_default().kind = kind;
     }
 
-    /// A kind answered; it has so many objects.
+    /// Records that a kind's watch works, and its number of objects.
     pub(super) fn works(&self, plural: &'static str, objects: usize) {
         let mut inner = self.lock();
         let watched = inner.look.kinds.entry(plural).or_default();
@@ -217,7 +217,7 @@ impl Status {
         }
     }
 
-    /// What became of the monitors.
+    /// Records how many monitors are served, and which were rejected.
     pub(super) fn monitors(&self, served: usize, rejected: Vec<Rejected>) {
         let mut inner = self.lock();
         for new in rejected.iter().filter(|new| !inner.look.rejected.contains(new)) {

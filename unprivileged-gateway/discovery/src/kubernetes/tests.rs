@@ -67,7 +67,7 @@ impl WatchSetup {
             }
         };
         let in_time = tokio::time::timeout(TIMEOUT, waiting).await;
-        assert!(in_time.is_ok(), "waited in vain until {what}; {:#?}", self.look());
+        assert!(in_time.is_ok(), "timed out waiting until {what}; {:#?}", self.look());
     }
 
     fn lists(&self) -> usize {
@@ -134,7 +134,7 @@ async fn a_watch_that_is_cut_continues_where_it_was() {
 }
 
 #[tokio::test]
-async fn what_happened_before_the_history_is_found_by_a_new_list() {
+async fn changes_older_than_the_history_are_found_by_a_new_list() {
     let scenario = WatchSetup::new(Options::default(), "", |api| {
         for name in ["stays", "goes"] {
             api.apply(pod(name, "10.0.0.1")).unwrap();
@@ -144,7 +144,7 @@ async fn what_happened_before_the_history_is_found_by_a_new_list() {
     scenario
         .until("both are known", |scenario| scenario.look().kinds.get("pods").is_some_and(|pods| pods.objects == 2))
         .await;
-    // The change and its disappearance from the history are one moment for the watch: its connection is cut before.
+    // The watch is cut first, so that it reconnects only after the change has left the history.
     scenario.api.fault(Fault { status: Some(503), ..Fault::default() });
     scenario.api.cut_watches();
     scenario.until("the trouble is seen", |scenario| scenario.look().kinds["pods"].trouble.is_some()).await;
@@ -170,7 +170,7 @@ async fn bookmarks_keep_a_quiet_watch_from_listing_again() {
             .api
             .apply(json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": format!("n{round}") } }))
             .unwrap();
-        // The second one from now on was written after the change.
+        // The second bookmark from now on is written after the change.
         let before = scenario.api.bookmarks();
         scenario.until("a bookmark", |scenario| scenario.api.bookmarks() >= before + 2).await;
     }
@@ -181,7 +181,7 @@ async fn bookmarks_keep_a_quiet_watch_from_listing_again() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_away_is_picked_up_when_it_appears() {
+async fn unreachable_server_is_watched_once_it_appears() {
     let first = Api::start(Options::default()).await.unwrap();
     let listen = first.address();
     drop(first);
@@ -227,12 +227,14 @@ async fn a_node_requests_its_own_pods_only() {
 }
 
 #[tokio::test]
-async fn rights_that_are_missing_are_reported_and_noticed_when_they_come() {
+async fn missing_rights_are_reported_and_noticed_when_granted() {
     let forbidden =
         Fault { status: Some(403), text: Some("pods is forbidden: User \"x\" cannot list".into()), ..Fault::default() };
     let scenario = WatchSetup::new(Options::default(), "", |api| api.fault(forbidden)).await;
     scenario
-        .until("it is said", |scenario| scenario.look().kinds.get("pods").is_some_and(|pods| pods.trouble.is_some()))
+        .until("the error is reported", |scenario| {
+            scenario.look().kinds.get("pods").is_some_and(|pods| pods.trouble.is_some())
+        })
         .await;
     let look = scenario.look();
     assert!(look.kinds["pods"].trouble.as_ref().unwrap().contains("cannot list"), "{look:?}");
@@ -243,7 +245,7 @@ async fn rights_that_are_missing_are_reported_and_noticed_when_they_come() {
 }
 
 #[tokio::test]
-async fn a_server_that_ends_every_watch_retried_is_not_asked_without_a_pause() {
+async fn watches_that_end_immediately_are_reopened_after_a_pause() {
     let options = Options { watch_max: Duration::ZERO, ..Options::default() };
     let scenario = WatchSetup::new(options, "", with_a).await;
     let watches =
@@ -257,7 +259,7 @@ async fn a_server_that_ends_every_watch_retried_is_not_asked_without_a_pause() {
 }
 
 #[test]
-fn only_what_is_read_is_kept_of_a_pod() {
+fn only_needed_fields_of_a_pod_are_kept() {
     let mut raw = generate::pod(3);
     raw["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"] = json!("{}");
     raw["spec"]["initContainers"] = json!([{ "name": "first", "image": "i", "ports": null }]);

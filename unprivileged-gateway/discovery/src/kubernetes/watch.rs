@@ -1,8 +1,7 @@
 //! The watch of one kind.
 //!
-//! `kube`'s watcher handles paging, bookmarks, reconnects and 410 Gone. Changes of fields that we do not keep cause no event. Retries
-//! back off while the server is away and are slow while it lacks the kind, so a kind that is installed later is found. The size of a
-//! page is not limited.
+//! `kube`'s watcher handles paging, bookmarks, reconnects and 410 Gone. Changes of fields that we do not keep cause no event. Retries back off while
+//! the server is unreachable and are slow while it lacks the kind, so a kind that is installed later is found. The size of a page is not limited.
 
 use super::status::{ListWatchError, Status};
 use super::wire::{Kind, WatchedObject};
@@ -16,10 +15,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Objects per page of a list. Smaller than the usual 500: it is the peak of memory at a start.
+/// Objects per page of a list. Smaller than the usual 500: it determines peak memory at startup.
 const PAGE: u32 = 250;
 
-/// How long to wait after what. Tests are in a hurry.
+/// Delays and intervals; tests use shorter ones.
 #[derive(Clone, Copy, Debug)]
 pub struct RetryDelays {
     /// After an error; doubles up to `error_max`.
@@ -28,13 +27,13 @@ pub struct RetryDelays {
     /// While the server does not know the kind; doubles up to `absent_max`.
     pub absent: Duration,
     pub absent_max: Duration,
-    /// Two watches of one kind begin at least so far apart: `kube` opens the next one immediately when a server or a proxy ends them.
+    /// Minimum time between two watches of one kind: `kube` opens the next one immediately when a server or a proxy ends them.
     pub watches: Duration,
     /// A page of a list that takes longer is requested again.
     pub page: Duration,
-    /// Secrets and ConfigMaps in use are read again so often.
+    /// Interval at which Secrets and ConfigMaps in use are read again.
     pub secrets: Duration,
-    /// Jobs are made when nothing has changed for so long, and at the latest `settle_max` after the first change.
+    /// Jobs are built when nothing has changed for this long, and at the latest `settle_max` after the first change.
     pub settle: Duration,
     pub settle_max: Duration,
 }
@@ -66,17 +65,17 @@ pub(super) struct Change<O> {
 /// An event of a watch.
 #[derive(Clone, Debug)]
 pub(super) enum WatchEvent<O> {
-    /// A whole list is in: at the start, and whenever the watch had to begin again.
+    /// A complete list: at the start, and whenever the watch had to restart.
     Listed {
         all: Vec<Arc<O>>,
         changes: Vec<Change<O>>,
     },
     Changed(Change<O>),
-    /// It does not work for now; what is known stays as it is.
+    /// The watch is failing; the known objects are kept.
     Interrupted(ListWatchError),
 }
 
-/// What is known of a kind.
+/// The known objects of a kind.
 struct ObjectMap<O>(BTreeMap<Key, Arc<O>>);
 
 impl<O: PartialEq> ObjectMap<O> {
@@ -102,13 +101,13 @@ impl<O: PartialEq> ObjectMap<O> {
     }
 }
 
-/// A pause that grows.
+/// Exponential backoff.
 struct Backoff {
     next: Duration,
 }
 
 impl Backoff {
-    /// `first` and what follows, doubled up to `max`; a random part keeps a thousand nodes from coming back at the same moment.
+    /// Sleeps for `first`, doubled each time up to `max`; jitter keeps a thousand nodes from returning at the same moment.
     async fn sleep(&mut self, first: Duration, max: Duration) {
         let this = self.next.clamp(first, max);
         self.next = this * 2;
@@ -116,7 +115,7 @@ impl Backoff {
     }
 }
 
-/// What to watch, and for whom.
+/// The parameters of one watch.
 pub(super) struct Watch {
     pub(super) client: Client,
     /// A field selector; empty: everything.
@@ -126,7 +125,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Watches until it is dropped. `notify` is waited for: a slow reader slows the watch down, not the memory up.
+    /// Watches until it is dropped. `notify` is awaited: a slow reader slows the watch down instead of growing a queue.
     pub(super) async fn run<K, F>(self, mut notify: impl FnMut(WatchEvent<K::Object>) -> F + Send)
     where
         K: Kind,
@@ -145,7 +144,7 @@ impl Watch {
         }
     }
 
-    /// One run of `kube`'s watcher. Ends when only a new one helps; gives the reason.
+    /// One run of `kube`'s watcher. Ends when a new list is needed, and returns why.
     async fn until_relist<K, F>(
         &self,
         known: &mut ObjectMap<K::Object>,
@@ -164,7 +163,7 @@ impl Watch {
         let mut events = pin!(watcher::watcher(api, config));
         let mut list = None;
         loop {
-            // A running watch has its own limit; a list has none.
+            // A running watch has its own timeout; a list has none.
             let event = match list {
                 Some(_) => match tokio::time::timeout(self.pace.page, events.next()).await {
                     Ok(event) => event,

@@ -12,7 +12,7 @@ use model::relabel::Rules;
 use net::oauth2::OAuth2;
 use std::path::PathBuf;
 
-/// What an endpoint requests; [`access`] belongs to it and is read each time.
+/// The settings of an endpoint, except for [`access`], which is read each time.
 #[derive(Clone, Debug)]
 pub(super) struct EndpointSettings {
     pub(super) settings: Settings,
@@ -112,7 +112,7 @@ fn size(text: &str) -> Result<u64, String> {
     let bytes = number.parse::<f64>().ok().zip(power).map(|(number, power)| number * 1024_f64.powi(power as i32));
     match bytes {
         _ if text == "0" => Ok(0),
-        // A cast from float to integer ends at the integer's bounds.
+        // A cast from float to integer saturates.
         Some(bytes) => Ok(bytes as u64),
         None => Err(format!("`bodySizeLimit: {text}` is no size; write a number and a unit, such as 50MB")),
     }
@@ -161,8 +161,8 @@ pub(super) fn access(requested: &ScrapeSpec, namespace: &str, secrets: &dyn Secr
         return Err("more than one of basicAuth, authorization, oauth2 and a bearer token is set; keep one".to_owned());
     }
     let proxy = filled(&requested.proxy_url).map(str::to_owned);
-    if let Some(odd) = proxy.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://")) {
-        return Err(format!("`proxyUrl: {odd}` is not known; write http://HOST:PORT"));
+    if let Some(invalid) = proxy.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://")) {
+        return Err(format!("`proxyUrl: {invalid}` is not known; write http://HOST:PORT"));
     }
     let tls = requested.tls_config.as_ref().map_or(Ok(Tls::default()), |tls| read.tls(tls))?;
     Ok(Access { credential: credentials.pop().unwrap_or_default(), tls, proxy })
@@ -177,7 +177,7 @@ impl Reader<'_> {
     /// None if the key is optional and missing.
     fn key(&self, key: &KeySelector, what: &str) -> Result<Option<Secret>, String> {
         match self.secrets.secret(self.namespace, &key.name, &key.key) {
-            // Users make Secrets from files, which end with a line end.
+            // Secrets are often made from files, which end with a newline.
             Ok(secret) => Ok(Some(Secret::new(secret.expose().trim_end_matches(['\r', '\n'])))),
             Err(_) if key.optional == Some(true) => Ok(None),
             Err(why) => Err(format!("`{what}`: {why}")),
@@ -208,7 +208,7 @@ impl Reader<'_> {
         let key = tls.key_secret.as_ref().map_or(Ok(None), |key| self.key(key, "tlsConfig.keySecret"))?;
         let version = |text: &Option<String>, newest: bool| match filled(text) {
             None => Ok(None),
-            // Older ones are not spoken here at all, so "at least" one of them is met.
+            // Older versions are never used, so as a minimum they are always met.
             Some("TLS10" | "TLS11") if !newest => Ok(None),
             Some(version @ ("TLS12" | "TLS13")) => Ok(Some(version.to_owned())),
             Some(other) => Err(format!("`tlsConfig`: the version `{other}` is not spoken; write TLS12 or TLS13")),

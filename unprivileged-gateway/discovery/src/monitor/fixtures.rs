@@ -1,4 +1,4 @@
-//! A cluster to look at: namespaces `shop` and `infra`, pods with a container `app` and a sidecar.
+//! A test cluster: namespaces `shop` and `infra`, pods with a container `app` and a sidecar.
 
 use crate::monitor::spec::Monitor;
 use crate::monitor::{Cluster, Monitors, PodMonitor, Secrets, ServiceMonitor};
@@ -122,7 +122,7 @@ impl Secrets for FakeSecrets {
     }
 }
 
-/// One round without memory.
+/// One round with empty caches.
 pub(crate) fn jobs(cluster: &Cluster) -> Jobs {
     Monitors::new(Settings::default()).jobs(cluster, &FakeSecrets::default())
 }

@@ -1,15 +1,15 @@
-//! ServiceMonitor and PodMonitor: objects of the cluster in, scrape jobs out.
+//! Turns ServiceMonitors and PodMonitors into scrape jobs.
 //!
 //! [`Monitors::jobs`] walks all objects and recomputes only what has changed:
 //!
 //! 1. A monitor that is the same object as last time keeps its compiled rules ([`rules`]) and settings ([`endpoint_settings`]).
-//! 2. The selector is held against the labels of services (or pods) themselves ([`selector`]), and port and phase against the objects,
+//! 2. The selector is matched against the labels of services (or pods) themselves ([`selector`]), and port and phase against the objects,
 //!    with the result that the generated rules would have had. No label is written for whatever fails here.
-//! 3. What is left are a few pointers for each target. If they are those of last time, so is the target; otherwise its meta labels are
+//! 3. A few pointers remain for each target. If they are the same as last time, so is the target; otherwise its meta labels are
 //!    written, the remaining rules run, and the result is remembered.
-//! 4. A job in which nothing changed is the same `Arc<Job>` as before, so that scrapers see at a glance that there is nothing to do.
+//! 4. A job in which nothing changed is the same `Arc<Job>` as before, so that scrapers can skip it by comparing pointers.
 //!
-//! Limitation: endpoints come in pieces (`EndpointSlice`, at most 100 by default), and one changed address makes its piece new.
+//! Limitation: endpoints come in slices (`EndpointSlice`, at most 100 by default), and one changed address makes its whole slice new.
 
 mod endpoint_settings;
 #[cfg(test)]
@@ -38,17 +38,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Secrets and ConfigMaps. Called at each round, so answers come from a cache; errors are for users.
+/// Secrets and ConfigMaps. Called in each round, so results come from a cache; errors are for users.
 pub trait Secrets {
     fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String>;
     fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String>;
-    /// May a monitor have this file of our machine read? The author of the monitor decides where its content is sent.
+    /// Whether a monitor may use this local file. The author of the monitor decides where its content is sent.
     fn file(&self, path: &str) -> Result<PathBuf, String> {
         Ok(PathBuf::from(path))
     }
 }
 
-/// All monitors of a cluster, and what is remembered of them from one round to the next.
+/// All monitors of a cluster, with their state from one round to the next.
 #[derive(Debug)]
 pub struct Monitors {
     usual: Settings,
@@ -66,7 +66,7 @@ struct EndpointState<E> {
     job: Option<Arc<Job>>,
 }
 
-/// What follows from the monitor alone.
+/// The part that depends only on the monitor.
 #[derive(Debug)]
 struct CompiledEndpoint {
     requested: ScrapeSpec,
@@ -86,18 +86,18 @@ trait Kind: Sized {
     fn ports(&self) -> Result<Ports, String>;
     /// All generated rules, in order.
     fn steps(&self, monitor: &Monitor<Self>) -> Result<Vec<Step>, String>;
-    /// Whatever passes the steps that are known from the objects.
+    /// The candidates that pass the prechecked steps.
     fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<Self::Found>;
 }
 
 impl Monitors {
-    /// `usual` holds for whatever a monitor leaves open. Another configuration begins with new `Monitors`.
+    /// `usual`: the defaults for what a monitor does not set. A new configuration needs new `Monitors`.
     pub fn new(usual: Settings) -> Monitors {
         Monitors { usual, services: BTreeMap::new(), pods: BTreeMap::new() }
     }
 
     /// The jobs of all monitors, by their ids: `serviceMonitor/NAMESPACE/NAME/INDEX`, `podMonitor/...`. An endpoint that cannot be used
-    /// is a job with a problem and no targets; its neighbours are not touched.
+    /// is a job with a problem and no targets; other endpoints are not affected.
     pub fn jobs(&mut self, cluster: &Cluster, secrets: &dyn Secrets) -> Jobs {
         let mut jobs = Jobs::new();
         round(&mut self.services, &cluster.service_monitors, &self.usual, cluster, secrets, &mut jobs);
@@ -182,14 +182,14 @@ impl CompiledEndpoint {
         })
     }
 
-    /// Takes credentials that may have changed.
+    /// Updates the credentials if they have changed.
     fn show(&mut self, access: Access) {
         if access != *self.settings.access {
             self.settings = Arc::new(Settings { access: access.into(), ..(*self.settings).clone() });
         }
     }
 
-    /// Whether a pod in this phase is looked at.
+    /// Whether a pod in this phase can be a target.
     fn runs(&self, phase: &str) -> bool {
         self.requested.filter_running == Some(false) || !matches!(phase, "Failed" | "Succeeded")
     }

@@ -1,4 +1,4 @@
-//! What is known of the cluster, in the order in which monitors look it up.
+//! The cluster's objects, indexed for the lookups of monitors.
 //!
 //! Objects are grouped by namespace, since most monitors select within their own. An unchanged one is recognised by `Arc::ptr_eq`.
 
@@ -75,11 +75,11 @@ impl<T: Named> ObjectCache<T> {
     }
 }
 
-/// Pieces of endpoints, also by the service that they belong to.
+/// Endpoint slices, also indexed by their service.
 #[derive(Clone, Debug, Default)]
 pub struct EndpointSliceCache {
     all: ObjectCache<Endpoints>,
-    /// Namespace and name of the service; then the piece's name.
+    /// Namespace and name of the service; then the slice's name.
     by_service: BTreeMap<Key, BTreeMap<Arc<str>, Arc<Endpoints>>>,
 }
 

@@ -1,4 +1,4 @@
-//! The relabelling that a monitor stands for, written out as rules.
+//! The relabelling rules that a monitor is equivalent to.
 //!
 //! They are those of the Prometheus operator and Alloy in the same order, so a Prometheus can check them. Some of them test what is known from the
 //! objects before any label is written (selector, port, phase); those are marked [`Step::prechecked`] and are not evaluated twice.
@@ -30,7 +30,7 @@ impl GeneratedRules {
         }
     }
 
-    /// Copies a value, an empty one too: then the label goes.
+    /// Copies a value; an empty one removes the label.
     fn copy(&mut self, source: &str, target: &str) {
         self.add(&[source], Rule { target_label: target.to_owned(), ..Rule::default() });
     }
@@ -169,9 +169,9 @@ pub(super) fn written(rules: &[Relabeling]) -> Result<Vec<Rule>, String> {
             target_label: rule.target_label.clone().unwrap_or_default(),
             replacement: rule.replacement.clone().unwrap_or(usual.replacement),
             action: action.ok_or_else(|| {
-                let odd = rule.action.as_deref().unwrap_or_default();
+                let invalid = rule.action.as_deref().unwrap_or_default();
                 format!(
-                    "rule {}: `{odd}` is no action; write replace, keep, drop, labelmap or another of the eleven",
+                    "rule {}: `{invalid}` is no action; write replace, keep, drop, labelmap or another of the eleven",
                     at + 1
                 )
             })?,

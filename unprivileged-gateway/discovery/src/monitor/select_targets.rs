@@ -1,4 +1,4 @@
-//! Which targets a monitor's endpoint means: services, pods and ports that pass, before a label is written.
+//! Selects the services, pods and ports of a monitor's endpoint, before any label is written.
 //!
 //! As Prometheus finds them with the roles `endpoints` and `pod`: every address of a service with every port of it, ready or not; then
 //! ports that the pods behind it declare and the service does not have, which only `targetPort` can mean.
@@ -15,7 +15,7 @@ use model::relabel::{Budget, Pattern};
 use pods::object::{Endpoint, EndpointPort, Endpoints, LabelledObject, Pod, Service};
 use std::sync::Arc;
 
-/// Which ports are meant.
+/// Which ports are selected.
 #[derive(Debug)]
 pub(super) enum Ports {
     All,
@@ -36,7 +36,7 @@ impl Ports {
         }
     }
 
-    /// Whether a container's port is meant, none standing for a port that no container declares.
+    /// Whether a container's port is selected; None is a port that no container declares.
     fn mean(&self, name: Option<&str>, number: Option<u16>) -> bool {
         match self {
             Ports::All | Ports::OfService(_) => true,
@@ -163,7 +163,7 @@ impl CompiledEndpoint {
         self.ports.mean(port.map(|port| port.name.as_str()), port.map(|port| port.number))
     }
 
-    /// Whether ports can be meant that the service does not have.
+    /// Whether it can select ports that the service does not have.
     fn looks_beyond(&self) -> bool {
         !matches!(self.ports, Ports::OfService(_))
     }

@@ -1,7 +1,7 @@
-//! Which objects a monitor means: namespaces and labels.
+//! Selects a monitor's objects by namespace and labels.
 //!
-//! It examines the object before any meta label is written, and decides as the generated relabelling rules 1 and 2 would have. Those
-//! hold values as expressions, so a value `v1.2` lets `v1x2` in, here too.
+//! It examines the object before any meta label is written, and decides as the generated relabelling rules 1 and 2 would have. Those treat values as
+//! expressions, so a value `v1.2` matches `v1x2`, here too.
 
 use super::object_cache::{Named, ObjectCache};
 use super::spec::{NamespaceSelector, Selector};
@@ -59,7 +59,7 @@ impl LabelSelector {
     }
 }
 
-/// The objects of the namespaces that a monitor in `own` looks through, each once.
+/// The objects of the namespaces that a monitor in `own` selects, each once.
 pub(super) fn within<'a, T: Named>(
     cache: &'a ObjectCache<T>,
     selector: &'a NamespaceSelector,

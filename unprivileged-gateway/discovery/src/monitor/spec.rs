@@ -21,7 +21,7 @@ pub type ServiceMonitor = Monitor<ServiceEndpoint>;
 pub type PodMonitor = Monitor<PodEndpoint>;
 
 impl<E: DeserializeOwned> Monitor<E> {
-    /// Reads `spec` as the API server sends it. What cannot be read is in the list of endpoints with its reason.
+    /// Reads `spec` as the API server sends it. An unreadable part becomes an error in the list of endpoints.
     pub fn new(meta: Meta, mut spec: Value) -> Monitor<E> {
         remove_nulls(&mut spec);
         let spec = serde_json::from_value(spec).unwrap_or_else(|e| Spec {
@@ -32,7 +32,7 @@ impl<E: DeserializeOwned> Monitor<E> {
     }
 }
 
-/// To Kubernetes a null is as good as nothing.
+/// Kubernetes treats null as absent.
 fn remove_nulls(value: &mut Value) {
     match value {
         Value::Object(map) => {
@@ -121,7 +121,7 @@ fn each<'de, D: Deserializer<'de>, E: DeserializeOwned>(d: D) -> Result<Vec<Resu
     Ok(Vec::<Value>::deserialize(d)?.into_iter().map(read).collect())
 }
 
-/// Which namespaces are looked through: all, those named, or (neither) the monitor's own.
+/// Which namespaces are selected: all, those named, or (neither) the monitor's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NamespaceSelector {
@@ -147,7 +147,7 @@ pub struct Requirement {
     pub values: Vec<String>,
 }
 
-/// Which further objects lend their labels to relabelling.
+/// Which further objects add their labels before relabelling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct AttachMetadata {
@@ -164,7 +164,7 @@ pub enum Port {
 }
 
 impl Port {
-    /// An empty name and the number 0 are as good as absent.
+    /// An empty name and the number 0 count as absent.
     fn is_some(&self) -> bool {
         !matches!(self, Port::Number(0)) && !matches!(self, Port::Name(name) if name.is_empty())
     }
@@ -220,12 +220,12 @@ impl PodEndpoint {
     }
 }
 
-/// The text, unless it is empty: to the operator that is as good as absent.
+/// The text, unless it is empty: the Prometheus operator treats that as absent.
 pub(super) fn filled(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
-/// How an endpoint is scraped, and what becomes of the answer.
+/// How an endpoint is scraped, and how the response is processed.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScrapeSpec {
@@ -262,7 +262,7 @@ pub struct Relabeling {
     pub target_label: Option<String>,
     pub regex: Option<String>,
     pub modulus: Option<u64>,
-    /// An empty text is one: the label is removed.
+    /// An empty text is a value: it removes the label.
     pub replacement: Option<String>,
     /// In any case: `HashMod` is `hashmod`.
     pub action: Option<String>,

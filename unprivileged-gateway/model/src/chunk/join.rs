@@ -1,13 +1,12 @@
 //! Joins chunks into whole lines.
 //!
-//! An unfinished line is buffered for at most [`OPEN_NS`] of receive time, at most [`OPEN_FRAMES`] frames, at most so many bytes, the
-//! oldest leaving first. A container's piece tagged `P` waits in the same way for its `F`, each of its two outputs on its own, across a
-//! rotation too.
+//! An unfinished line is buffered for at most [`OPEN_NS`] of receive time and [`OPEN_FRAMES`] frames, within a byte limit that evicts the oldest
+//! first. A container's piece tagged `P` waits in the same way for its `F`, separately for stdout and stderr, and across a rotation.
 //!
-//! Nothing here knows a clock: time passes when a frame reports it ([`LineAssembler::advance_time`]), so the same frames give the same lines whenever
-//! they are read. Frames that other gateways held for a while carry the time of back then: it passes for their own lines only. A reader that reads on
-//! after a stop must begin at [`LineAssembler::first_needed_frame`], not at the frame behind the last. Limitation: a line that was closed unfinished
-//! comes out in pieces, and a reader that begins in the middle of an endless one cuts it elsewhere.
+//! No clock is read: time advances only with frames ([`LineAssembler::advance_time`]), so the same frames give the same lines whenever they are read.
+//! Frames from other gateways carry their original receive time, which applies only to their own lines. A reader that resumes must begin at
+//! [`LineAssembler::first_needed_frame`], not after the last frame. Limitation: a line that was closed unfinished comes out in pieces, and a reader
+//! that begins in the middle of an endless one cuts it elsewhere.
 
 use super::LogFileInfo;
 use crate::cri::{self, Stream};
@@ -18,18 +17,18 @@ use std::sync::Arc;
 
 /// How long a line may stay open, by receive time. Unit: nanoseconds.
 pub const OPEN_NS: u64 = 5_000_000_000;
-/// How many frames a line may stay open, whatever their times: what must be read again after a stop is bounded by it.
+/// How many frames a line may stay open, whatever their times; bounds what must be read again after a restart.
 pub const OPEN_FRAMES: u64 = 65_536;
-/// What an open piece takes beside its bytes, generously: key, source, map.
+/// Generous overhead of an open piece: key, source, map.
 const OPEN_OVERHEAD_BYTES: usize = 1_024;
-/// When room is needed, this share of it is made at a time, so that making room is rare. Unit: 1/4.
-const MAKE_ROOM_TO: usize = 3;
+/// Eviction frees space down to this share of the limit, so that it is rare. Unit: 1/4.
+const EVICT_TO: usize = 3;
 
 /// One frame of file bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct FileChunk<'a> {
     pub seq: u64,
-    /// Unix nanoseconds, by the clock `whose`.
+    /// Unix nanoseconds, by the clock `clock_id`.
     pub received_at: u64,
     /// Which gateway received it; 0: this one.
     pub clock_id: u64,
@@ -47,11 +46,11 @@ pub struct Line<'a> {
     pub at: u64,
     pub stream: Option<Stream>,
     pub text: Cow<'a, [u8]>,
-    /// What was longer than the buffer keeps is gone from its end.
+    /// The line exceeded the buffer and was truncated.
     pub cut: bool,
 }
 
-/// The buffer. Cloning it is cheap: what waits is shared until it changes.
+/// The buffer of unfinished lines. Cloning is cheap: its content is copy-on-write.
 #[derive(Clone)]
 pub struct LineAssembler {
     /// Bytes of an open line that are kept.
@@ -63,17 +62,17 @@ pub struct LineAssembler {
     ready: VecDeque<Line<'static>>,
 }
 
-/// What waits of one container or file.
+/// The unfinished lines of one container or file.
 #[derive(Clone)]
 struct OpenLines {
     source: Arc<LogFileInfo>,
-    /// The clock by which it grows old.
+    /// The clock that measures its age.
     clock_id: u64,
     /// Where in the file the next byte should come from.
     next: u64,
     /// A line whose end has not been read.
     raw: Option<PartialLine>,
-    /// Lines of which more pieces follow, by output.
+    /// Lines of which more pieces follow, by stream.
     parts: [Option<PartialLine>; 2],
     /// The file has ended and another one continues it.
     handed: bool,
@@ -97,8 +96,8 @@ impl PartialLine {
 
     /// Returns how much longer it became.
     fn add(&mut self, bytes: &[u8], max: usize, at: u64) -> usize {
-        let room = max.saturating_sub(self.bytes.len());
-        let kept = bytes.get(..room).unwrap_or(bytes);
+        let capacity = max.saturating_sub(self.bytes.len());
+        let kept = bytes.get(..capacity).unwrap_or(bytes);
         self.bytes.extend_from_slice(kept);
         self.cut |= kept.len() < bytes.len();
         self.at = at;
@@ -133,17 +132,17 @@ pub struct Walk {
 }
 
 impl LineAssembler {
-    /// `line_bytes`: of an open line, this much is kept. `room`: of all open lines together. Unit: bytes.
-    pub fn new(line_bytes: usize, room: usize) -> LineAssembler {
-        LineAssembler { line_bytes, open_bytes_max: room, open: BTreeMap::new(), bytes: 0, ready: VecDeque::new() }
+    /// `line_bytes`: the limit of one open line. `capacity`: of all open lines together. Unit: bytes.
+    pub fn new(line_bytes: usize, capacity: usize) -> LineAssembler {
+        LineAssembler { line_bytes, open_bytes_max: capacity, open: BTreeMap::new(), bytes: 0, ready: VecDeque::new() }
     }
 
-    /// An empty one of the same kind.
+    /// An empty one with the same limits.
     pub fn new_empty(&self) -> LineAssembler {
         LineAssembler::new(self.line_bytes, self.open_bytes_max)
     }
 
-    /// The first frame that must be read again for what waits now; none if nothing waits.
+    /// The first frame that must be read again to restore the open lines; none if there are none.
     pub fn first_needed_frame(&self) -> Option<u64> {
         self.open.values().flat_map(|open| open.held()).map(|held| held.seq).min()
     }
@@ -153,20 +152,19 @@ impl LineAssembler {
         self.open.values().flat_map(|open| open.held()).map(|held| held.received_at).min()
     }
 
-    /// Time has passed, by the clock `whose` (none: by all of them): closes what has been open for too long. Fetch the lines with
-    /// [`LineAssembler::closed`].
+    /// Advances the clock `whose` (none: all clocks) and closes lines that have been open for too long. Fetch them with [`LineAssembler::closed`].
     pub fn advance_time(&mut self, seq: u64, received_at: u64, whose: Option<u64>) {
         let old = |held: &PartialLine| received_at.saturating_sub(held.received_at) >= OPEN_NS;
         let long = |held: &PartialLine| seq.saturating_sub(held.seq) >= OPEN_FRAMES;
-        let tells = |open: &OpenLines| whose.is_none_or(|whose| whose == open.clock_id);
-        let late = |open: &OpenLines| open.held().any(|held| long(held) || tells(open) && old(held));
+        let is_same_clock = |open: &OpenLines| whose.is_none_or(|whose| whose == open.clock_id);
+        let late = |open: &OpenLines| open.held().any(|held| long(held) || is_same_clock(open) && old(held));
         if self.open.is_empty() || !self.open.values().any(|open| late(open)) {
             return;
         }
         let found = self.open.iter().filter(|(_, open)| late(open));
-        let keys: Vec<(String, bool)> = found.map(|(key, open)| (key.clone(), tells(open))).collect();
-        for (key, tells) in keys {
-            self.close(&key, &|held| long(held) || tells && old(held));
+        let keys: Vec<(String, bool)> = found.map(|(key, open)| (key.clone(), is_same_clock(open))).collect();
+        for (key, is_same_clock) in keys {
+            self.close(&key, &|held| long(held) || is_same_clock && old(held));
         }
     }
 
@@ -175,7 +173,7 @@ impl LineAssembler {
         self.ready.pop_front()
     }
 
-    /// Begins with a frame.
+    /// Starts reading a frame.
     pub fn begin(&mut self, piece: &FileChunk<'_>) -> Walk {
         self.advance_time(piece.seq, piece.received_at, Some(piece.clock_id));
         let source = Arc::new(LogFileInfo::new(piece.file, piece.enrichment));
@@ -192,13 +190,13 @@ impl LineAssembler {
         Walk { source, key, clock_id: piece.clock_id, at: 0, line: 0, ended: false }
     }
 
-    /// The end of a file that is reported again, after a probe's restart: of an earlier one, or of the last one, whose open lines are the next file's
-    /// already.
+    /// Whether this repeats an end of file after a probe's restart: that of an earlier file, or of the last one, whose open lines already belong to
+    /// the next file.
     fn is_repeated(&self, piece: &FileChunk<'_>, open: &OpenLines) -> bool {
         piece.file.end.is_some() && piece.raw.is_empty() && (open.handed || !open.source.is(piece.file))
     }
 
-    /// The next line of the frame, or of what it closes. None: the frame is read.
+    /// The next line of the frame, or one that the frame closes. None: the frame is read.
     pub fn next<'a>(&mut self, piece: &FileChunk<'a>, walk: &mut Walk) -> Option<Line<'a>> {
         loop {
             if let Some(line) = self.ready.pop_front() {
@@ -288,7 +286,7 @@ impl LineAssembler {
         let held = place.get_or_insert_with(|| PartialLine::new(began));
         self.bytes += OPEN_OVERHEAD_BYTES - before + held.add(bytes, self.line_bytes, at);
         if self.bytes > self.open_bytes_max {
-            self.make_room();
+            self.evict();
         }
     }
 
@@ -308,7 +306,7 @@ impl LineAssembler {
         Some(held)
     }
 
-    /// The frame is read: notes where the file continues, and closes what will not.
+    /// Finishes a frame: records where the file continues, and closes lines that cannot continue.
     fn end(&mut self, piece: &FileChunk<'_>, walk: &Walk) {
         if self.open.get(&walk.key).is_some_and(|open| self.is_repeated(piece, open)) {
             return;
@@ -328,7 +326,7 @@ impl LineAssembler {
         }
     }
 
-    /// Closes what `which` names of one entry, the rest of a line before the lines it belongs to.
+    /// Closes the open lines of one entry that `which` selects; the raw rest first, since it may belong to a partial line.
     fn close(&mut self, key: &str, which: &dyn Fn(&PartialLine) -> bool) {
         for slot in [Slot::Raw, Slot::Part(Stream::Stdout), Slot::Part(Stream::Stderr)] {
             if self.open.get(key).and_then(|open| slot.of_ref(open)).is_some_and(which) {
@@ -349,7 +347,7 @@ impl LineAssembler {
             let text = Cow::Owned(held.bytes);
             return self.ready.push_back(Line { source, at: held.at, stream, text, cut: held.cut });
         };
-        // Half a record: what is there of its content belongs to the line that its output has open.
+        // An incomplete record: its content so far belongs to the open line of its stream.
         let (at, part) = (record.at.unwrap_or(held.at), Slot::Part(record.stream));
         let (mut bytes, mut cut) = self.take(key, part).map_or((Vec::new(), false), |part| (part.bytes, part.cut));
         bytes.extend_from_slice(record.content);
@@ -359,14 +357,14 @@ impl LineAssembler {
     }
 
     #[cold]
-    fn make_room(&mut self) {
+    fn evict(&mut self) {
         let mut ages: Vec<(u64, u64, String)> = Vec::new();
         for (key, open) in &self.open {
             ages.extend(open.held().map(|held| (held.seq, held.received_at, key.clone())));
         }
         ages.sort();
         for (seq, _, key) in ages {
-            if self.bytes <= self.open_bytes_max / 4 * MAKE_ROOM_TO {
+            if self.bytes <= self.open_bytes_max / 4 * EVICT_TO {
                 break;
             }
             self.close(&key, &|held| held.seq <= seq);
@@ -375,7 +373,7 @@ impl LineAssembler {
     }
 }
 
-/// Where on the buffer.
+/// Which of an entry's open lines.
 #[derive(Clone, Copy, PartialEq)]
 enum Slot {
     Raw,

@@ -1,4 +1,4 @@
-//! Lines against what was written: whatever the cuts, every line once, in order, whole.
+//! However a file is cut into chunks, every line comes out once, in order and whole.
 
 use super::*;
 use proptest::prelude::*;
@@ -16,7 +16,7 @@ fn plain_file() -> FileRef {
     FileRef { root: "sys".into(), path: "/var/log/syslog".into(), id: [9; 16], ..FileRef::default() }
 }
 
-/// Feeds frames and shows what comes out: `stream|text`, with `!` behind what was cut.
+/// Feeds frames and shows what comes out: `stream|text`, with `!` after a truncated line.
 struct Feed {
     joiner: LineAssembler,
     seq: u64,
@@ -25,8 +25,8 @@ struct Feed {
 }
 
 impl Feed {
-    fn new(line_bytes: usize, room: usize) -> Feed {
-        Feed { joiner: LineAssembler::new(line_bytes, room), seq: 0, out: Vec::new(), times: Vec::new() }
+    fn new(line_bytes: usize, capacity: usize) -> Feed {
+        Feed { joiner: LineAssembler::new(line_bytes, capacity), seq: 0, out: Vec::new(), times: Vec::new() }
     }
 
     fn feed(&mut self, received_at: u64, file: &FileRef, raw: &[u8]) -> &mut Feed {
@@ -60,9 +60,9 @@ fn show(line: &Line) -> String {
     format!("{stream}|{}{}", String::from_utf8_lossy(&line.text), if line.cut { "!" } else { "" })
 }
 
-/// An edge that was cut off for an hour sends beside one that was not: neither closes the other's lines.
+/// One edge was cut off for an hour and another was not: neither closes the other's lines.
 #[test]
-fn time_passes_for_the_lines_of_the_gateway_that_tells_it() {
+fn receive_time_ages_only_the_lines_of_the_same_gateway() {
     let mut feed = Feed::new(100, 1 << 20);
     let (late, live) = (pod_file(1, "0.log"), plain_file());
     let hour = 3_600 * SECOND;
@@ -109,7 +109,7 @@ fn a_line_that_does_not_end_is_closed_when_a_later_frame_is_five_seconds_on() {
 }
 
 #[test]
-fn frames_alone_close_a_line_too_when_the_clock_stands_still() {
+fn frame_count_closes_a_line_when_time_does_not_advance() {
     let mut feed = Feed::new(1000, 100_000);
     feed.feed(SECOND, &plain_file(), b"a");
     feed.seq += OPEN_FRAMES - 1;
@@ -128,7 +128,7 @@ fn a_rotation_between_two_pieces_does_not_tear_a_line() {
 }
 
 #[test]
-fn what_cannot_continue_a_line_closes_it() {
+fn discontinuous_chunk_closes_the_open_line() {
     let partial = format!("{TIME} stdout P a\n");
     let next = format!("{TIME} stdout F b\n");
     let end = partial.len() as u64;
@@ -191,7 +191,7 @@ fn an_endless_line_is_cut_and_costs_no_more_than_its_limit() {
 }
 
 #[test]
-fn room_is_made_by_closing_the_oldest() {
+fn full_buffer_closes_the_oldest_lines() {
     let mut feed = Feed::new(1000, 8 * OPEN_OVERHEAD_BYTES);
     for id in 0..100_u8 {
         let file = FileRef { id: [id; 16], ..plain_file() };
@@ -212,7 +212,7 @@ fn half_a_record_at_the_end_of_a_file_belongs_to_the_open_line() {
 }
 
 #[test]
-fn a_copy_goes_its_own_way() {
+fn clone_is_independent() {
     let mut feed = Feed::new(1000, 100_000);
     feed.feed(1, &plain_file(), b"a");
     let copy = feed.joiner.clone();
@@ -222,7 +222,7 @@ fn a_copy_goes_its_own_way() {
     assert_eq!((&feed.out[0][..], &other.out[0][..]), ("-|ab", "-|ac"));
 }
 
-/// A writer: lines of two outputs in pieces, as the runtime writes them.
+/// A writer: lines of stdout and stderr in pieces, as the runtime writes them.
 fn written(lines: &[(bool, Vec<String>)]) -> (Vec<u8>, Vec<String>) {
     let (mut bytes, mut expected) = (Vec::new(), Vec::new());
     for (stderr, pieces) in lines {
@@ -267,7 +267,7 @@ proptest! {
     }
 
     #[test]
-    fn anything_at_all_is_taken_apart_the_same_way_twice_and_no_byte_is_lost(
+    fn arbitrary_bytes_are_split_deterministically_without_loss(
         chunks in prop::collection::vec((0u8..3, "[PF\n ]{0,9}|(x stdout P |x stderr F )[a\n]{0,5}", 0u64..3), 0..30),
     ) {
         let run = || {
@@ -293,7 +293,7 @@ proptest! {
     }
 
     #[test]
-    fn a_stop_in_the_middle_begins_again_where_it_needs_to_and_says_the_same(
+    fn resuming_at_the_first_needed_frame_gives_the_same_lines(
         lines in lines(), cuts in prop::collection::vec(1usize..60, 1..60), stop in any::<prop::sample::Index>(),
     ) {
         let (bytes, _) = written(&lines);

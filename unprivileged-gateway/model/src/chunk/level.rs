@@ -8,7 +8,7 @@ const LOOK_BYTES: usize = 512;
 /// A bare word counts only this early in the line; later it is prose.
 const WORD_WITHIN_BYTES: usize = 96;
 
-/// As `log.level`, `@level` and `SeverityText` read in small letters without punctuation.
+/// `log.level`, `@level` and `SeverityText`, in lower case without punctuation.
 const KEYS: [&[u8]; 8] =
     [b"level", b"lvl", b"severity", b"loglevel", b"levelname", b"severitytext", b"detectedlevel", b"l"];
 
@@ -129,7 +129,7 @@ fn klog(line: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// A level in capitals, or in small letters between brackets or before a colon.
+/// A level in capitals, or in lower case between brackets or before a colon.
 fn word(before: Option<u8>, token: &[u8], after: Option<u8>) -> Option<&'static str> {
     if matches!(before, Some(b'/' | b'=' | b'?' | b'&' | b'_')) || after == Some(b'=') {
         return None;
@@ -204,12 +204,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_line_is_looked_at_without_harm(line in prop::collection::vec(any::<u8>(), 0..700)) {
+        fn arbitrary_lines_never_panic(line in prop::collection::vec(any::<u8>(), 0..700)) {
             let _ = detect(&line);
         }
 
         #[test]
-        fn almost_keys_are_looked_at_without_harm(line in "[ls]?(level|lvl|severity)?[\":= \\\\]{0,4}[a-z]{0,6}") {
+        fn near_miss_keys_never_panic(line in "[ls]?(level|lvl|severity)?[\":= \\\\]{0,4}[a-z]{0,6}") {
             let _ = detect(line.as_bytes());
         }
     }

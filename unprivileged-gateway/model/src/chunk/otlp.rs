@@ -1,7 +1,7 @@
-//! Lines of files as an OTLP logs request, for destinations that speak nothing else.
+//! Lines of files as an OTLP logs request, for OTLP destinations.
 //!
 //! Lines of one source and stream share a resource; a request is closed at the receiver's size limit. Names are those of
-//! OpenTelemetry's conventions; bytes that are no UTF-8 become U+FFFD, since the form has room for text only where a body is a string.
+//! OpenTelemetry's conventions; invalid UTF-8 becomes U+FFFD, since a string body must be valid text.
 //! Pure: same lines, same bytes.
 
 use super::join::Line;
@@ -10,7 +10,7 @@ use crate::cri::Stream;
 use crate::wire::{put_bytes, put_varint};
 use std::sync::Arc;
 
-/// A line as it grows into a record: keys, time, level. Unit: bytes.
+/// What a record adds to its line: keys, time, level. Unit: bytes.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 
 /// Builds requests.
@@ -32,7 +32,7 @@ pub struct Request {
 }
 
 impl Requests {
-    /// Adds a line; its text is cut at `line_bytes`. Gives a request that would be larger than `max` with it.
+    /// Adds a line; its text is cut at `line_bytes`. Returns the open request if the line would make it exceed `max`.
     pub fn add(&mut self, line: &Line<'_>, labels: &FileLabels, line_bytes: usize, max: usize) -> Option<Request> {
         let same = self.group.as_ref().is_some_and(|(source, stream)| {
             *stream == line.stream && (Arc::ptr_eq(source, &line.source) || *source == line.source)

@@ -40,7 +40,7 @@ impl ParseError {
     }
 }
 
-/// A name with every character that Prometheus did not know of old replaced by `_`. A colon is one of a metric's name only.
+/// A name with every character outside Prometheus' legacy set replaced by `_`. Only metric names may have a colon.
 pub fn plain_name(name: &str, colon: bool) -> Cow<'_, str> {
     let fine = |(at, byte): (usize, u8)| {
         byte.is_ascii_alphabetic() || byte == b'_' || (byte == b':' && colon) || (byte.is_ascii_digit() && at > 0)
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_wide_world_become_plain() {
+    fn utf8_names_become_legacy_names() {
         let table = [
             ("http.server:x", true, "http_server:x"),
             ("a:b", false, "a_b"),

@@ -1,14 +1,14 @@
 //! Numbers as expositions write them, with the verdict of Go's `strconv.ParseFloat`.
 //!
 //! [`leading`] parses short decimals with one multiplication, which is exact as long as digits and power of ten are both exact doubles (Clinger's
-//! fast path). Whatever is longer, rarer or odd goes to [`whole`], which calls the standard library and then forbids what Go forbids.
+//! fast path). Longer or unusual forms go to [`whole`], which calls the standard library and then forbids what Go forbids.
 
 /// The largest power of ten that a double holds exactly, and all below it.
 const POWERS: [f64; 23] = [
     1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20,
     1e21, 1e22,
 ];
-/// So many decimal digits always fit 64 bits.
+/// This many decimal digits always fit 64 bits.
 const DIGITS_MAX: usize = 19;
 /// Whole numbers up to here are exact doubles.
 const MANTISSA_MAX: u64 = 1 << 53;
@@ -16,11 +16,10 @@ const MANTISSA_MAX: u64 = 1 << 53;
 /// Go writes numbers from this power of ten on, and below a ten-thousandth, with an exponent when it looks for the shortest text.
 const GO_PLAIN_MAX: i32 = 6;
 
-/// What Prometheus writes for a number that is none, whatever the text's spelling: a NaN with these bits.
+/// The bits that Prometheus writes for NaN, whatever the text's spelling.
 pub const NAN: u64 = 0x7ff8_0000_0000_0001;
 
-/// The number at the beginning of `text` and how many bytes it takes; the caller looks whether it ends there. None: it is not plain enough, use
-/// [`whole`].
+/// The number at the beginning of `text` and its length in bytes; the caller checks that it ends there. None: too complex, use [`whole`].
 #[inline]
 pub fn leading(text: &[u8]) -> Option<(f64, usize)> {
     let digit = |at: usize| text.get(at).map(|byte| byte.wrapping_sub(b'0')).filter(|digit| *digit < 10);
@@ -108,7 +107,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(4096))]
 
         #[test]
-        fn the_short_way_and_the_long_way_agree_to_the_bit(
+        fn fast_and_slow_path_agree_to_the_bit(
             text in prop_oneof!["-?[0-9]{0,20}\\.?[0-9]{0,8}([eE][+-]?[0-9]{0,3})?", any::<f64>().prop_map(|v| format!("{v:e}"))]
         ) {
             let parsed: Option<f64> = text.parse().ok();
@@ -123,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_refuses_is_refused() {
+    fn numbers_that_go_refuses_are_refused() {
         for text in
             ["", ".", "-", "+", "e5", "1e", "1e400", "-1e400", "+NaN", "-nan", "0x10", "0x1p4", "1_000", "infi", "1 "]
         {

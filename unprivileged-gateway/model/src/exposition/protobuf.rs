@@ -1,10 +1,10 @@
-//! Protobuf expositions: `io.prometheus.client.MetricFamily` behind `MetricFamily`, each after its length.
+//! Protobuf expositions: a sequence of length-prefixed `io.prometheus.client.MetricFamily` messages.
 //!
 //! [`families`] cuts the body into families, [`Family::metrics`] a family into metrics, [`Metric::read`] decodes one of them into lists that are used
 //! again for the next. Nothing is copied but numbers.
 //!
-//! Only this form carries native histograms, and beside each value the time at which counting began. A histogram that has both kinds of
-//! buckets is read as both. Limitation: a wrong length is noticed at the family it breaks, not at the field.
+//! Only this format carries native histograms, and a created timestamp with each value. A histogram that has both kinds of buckets is read as both.
+//! Limitation: a wrong length is noticed at the family it breaks, not at the field.
 
 use super::{ParseError, number, plain_name};
 use crate::series::{Count, Histogram, Reset, Type, deltas, double, doubles, span, unzigzag, varint};
@@ -140,11 +140,11 @@ pub struct CumulativePoint<'a> {
     pub exemplar: Option<Exemplar<'a>>,
 }
 
-/// One decoded metric. Kept by the reader and filled again and again.
+/// One decoded metric. The reader reuses it for each metric.
 #[derive(Clone, Debug, Default)]
 pub struct Metric<'a> {
     raw: &'a [u8],
-    /// Of the labels as they are written, and of a seed.
+    /// Seeded hash of the labels as they are written.
     pub hash: u64,
     /// Unix milliseconds, if the target gives a time.
     pub at_ms: Option<i64>,
@@ -158,7 +158,7 @@ pub struct Metric<'a> {
     pub count: f64,
     pub sum: f64,
     pub steps: Vec<CumulativePoint<'a>>,
-    /// The native part of a histogram; reports it if [`Metric::is_native`].
+    /// The native part of a histogram; meaningful only if [`Metric::is_native`].
     pub native: Histogram,
     pub exemplars: Vec<Exemplar<'a>>,
 }
@@ -196,12 +196,12 @@ impl<'a> Metric<'a> {
         .map_err(Broken::text)
     }
 
-    /// Names and values of the labels. Errors: text that is none.
+    /// Names and values of the labels. Errors: invalid text.
     pub fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
         labels(self.raw)
     }
 
-    /// Does the target mean a native histogram? One without any observation reports it by an empty span.
+    /// Whether it is a native histogram. One without any observation is marked by an empty span.
     pub fn is_native(&self) -> bool {
         let it = &self.native;
         !it.positive.spans.is_empty()
@@ -284,7 +284,7 @@ impl<'a> Metric<'a> {
             let (number, value) = field.map_err(Broken::text)?;
             take(number, value).map_err(Broken::text)?;
         }
-        // Fractions win over whole numbers if there are any.
+        // The float count, if there is one, overrides the integer count.
         self.count = if count_float > 0.0 { count_float } else { count as f64 };
         native.sum = self.sum;
         if count_float > 0.0 || zeros_float > 0.0 {
@@ -313,7 +313,7 @@ impl<'a> Exemplar<'a> {
         Ok(exemplar)
     }
 
-    /// Names and values. Errors: text that is none.
+    /// Names and values. Errors: invalid text.
     pub fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
         labels(self.raw)
     }

@@ -57,7 +57,7 @@ pub enum Line<'a> {
     },
 }
 
-/// What is behind a series.
+/// What follows a series on its line.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Point {
     pub value: f64,
@@ -82,7 +82,7 @@ pub struct Lines<'a> {
     at: usize,
     /// OpenMetrics.
     strict: bool,
-    /// After the last `# TYPE`, whatever family it named: so does Prometheus.
+    /// From the last `# TYPE`, whatever family it named, as in Prometheus.
     kind: Type,
     name: Span,
     labels: Vec<(Span, Span)>,
@@ -102,7 +102,7 @@ impl<'a> Lines<'a> {
         self.kind
     }
 
-    /// If the next line begins with a series of `length` bytes that `known` recognises: what is behind it. None: nothing was read.
+    /// If the next line begins with a series of `length` bytes that `known` recognises: its point. None: nothing was read.
     #[inline]
     pub fn read_known_series(&mut self, length: usize, known: impl FnOnce(&[u8]) -> bool) -> Read<Option<Point>> {
         let Some((raw, behind)) = self.body[self.at..].split_at_checked(length) else { return Ok(None) };
@@ -201,14 +201,14 @@ impl<'a> Lines<'a> {
         Span { from, to: self.at, quoted: false }
     }
 
-    /// What is between quotes; the first one is here.
+    /// Reads a quoted text; the cursor is at the opening quote.
     fn quoted(&mut self, what: &'static str, newlines: bool) -> Read<Span> {
         let from = self.at + 1;
         let mut at = from;
         loop {
             match self.body.get(at) {
                 Some(b'"') => break,
-                // Nothing escapes the end of a line.
+                // A newline cannot be escaped.
                 Some(b'\\') if !matches!(self.body.get(at + 1), None | Some(b'\n')) => at += 2,
                 None | Some(b'\\') => return self.fault(what),
                 Some(b'\n') if !newlines => return self.fault(what),
@@ -247,7 +247,7 @@ impl<'a> Lines<'a> {
         Ok(&self.body[from..to])
     }
 
-    /// What is in braces; the first one is read. `named`: whether the series has its name, which may be in here in quotes; none for an exemplar.
+    /// Reads the labels after the opening brace. `named`: whether the series has its name, which may be quoted in here; none for an exemplar.
     fn braces(&mut self, labels: &mut Vec<(Span, Span)>, mut named: Option<&mut bool>) -> Read<()> {
         loop {
             self.skip_whitespace();
@@ -278,7 +278,7 @@ impl<'a> Lines<'a> {
                 labels.push((name, self.quoted("a label's value does not end", !self.strict)?));
                 self.skip_whitespace();
             }
-            // The older book forgives a comma that is missing between labels.
+            // Prometheus' text format tolerates a missing comma between labels.
             if !self.eat(b',') && self.strict && self.peek() != Some(b'}') {
                 return self.fault("\",\" or \"}\" is missing behind a label");
             }
@@ -334,7 +334,7 @@ impl<'a> Lines<'a> {
         Ok(point)
     }
 
-    /// A number that begins here, after the blanks of the rule book.
+    /// Reads a number after the blanks that the format allows.
     #[inline]
     fn number(&mut self, missing: &'static str, wrong: &'static str) -> Read<f64> {
         if self.strict {
@@ -380,7 +380,7 @@ fn plain(name: Cow<'_, str>, colon: bool) -> Cow<'_, str> {
     }
 }
 
-/// Text without its backslashes: `\\`, `\n` and, where quotes surround it, `\"`. Others are no escapes and stay.
+/// Unescapes `\\`, `\n` and, in quoted text, `\"`. Other backslashes stay.
 pub fn unescaped(text: &str, quotes: bool) -> Cow<'_, str> {
     let Some(first) = memchr(b'\\', text.as_bytes()) else { return Cow::Borrowed(text) };
     let mut out = String::with_capacity(text.len());

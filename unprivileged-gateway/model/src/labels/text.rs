@@ -32,7 +32,7 @@ fn quote(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             _ => match ESCAPES.iter().find(|(_, meant)| *meant == c) {
                 Some((letter, _)) => write!(f, "\\{letter}")?,
                 None if c.is_ascii_control() => write!(f, "\\x{:02x}", u32::from(c))?,
-                // What cannot be seen: controls, blanks but the common one, marks of direction.
+                // Invisible characters: controls, white space other than the blank, direction marks.
                 None if is_unseen(c) => write!(f, "\\u{:04x}", u32::from(c))?,
                 None => f.write_char(c)?,
             },
@@ -50,7 +50,7 @@ fn is_unseen(c: char) -> bool {
 const ESCAPES: [(char, char); 7] =
     [('a', '\x07'), ('b', '\x08'), ('f', '\x0c'), ('n', '\n'), ('r', '\r'), ('t', '\t'), ('v', '\x0b')];
 
-/// A text that is no label set, with what was expected.
+/// A text that is not a label set, with what was expected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} at character {at}; write {{name=\"value\", other=\"value\"}}")]
 pub struct Unreadable {
@@ -93,7 +93,7 @@ impl Reader<'_> {
         self.rest.next()
     }
 
-    /// The next character that is no blank.
+    /// The next non-blank character.
     fn peek(&mut self) -> Option<char> {
         while self.rest.next_if(|c| c.is_whitespace()).is_some() {
             self.at += 1;
@@ -169,14 +169,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_can_be_read(pairs in prop::collection::vec(("[a-z_][a-z0-9_]{0,4}", any::<String>()), 0..5)) {
+        fn label_text_round_trips(pairs in prop::collection::vec(("[a-z_][a-z0-9_]{0,4}", any::<String>()), 0..5)) {
             let labels = Labels::new(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
             prop_assert_eq!(labels.to_string().parse::<Labels>(), Ok(labels));
         }
 
         #[test]
-        fn no_text_panics(text in any::<String>(), odd in r#"[{}=", a\\xuU0]{0,12}"#) {
-            let _ = (text.parse::<Labels>(), odd.parse::<Labels>());
+        fn no_text_panics(text in any::<String>(), special in r#"[{}=", a\\xuU0]{0,12}"#) {
+            let _ = (text.parse::<Labels>(), special.parse::<Labels>());
         }
     }
 
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn braces_may_be_left_out_and_mistakes_are_placed() {
+    fn braces_are_optional_and_errors_have_a_position() {
         let wanted = Labels::new([("a", "b"), ("c", "d")]);
         for text in [r#"{a="b",c="d",}"#, r#" a = "b" , c = "d" "#, r#"{ c="d", a="b" }"#] {
             assert_eq!(text.parse::<Labels>().as_ref(), Ok(&wanted), "{text}");

@@ -2,8 +2,7 @@
 //!
 //! For dashboards and alerts that were written against those. Everything is in the line, nothing in structured metadata;
 //! labels are few, and hints (`loki.attribute.labels`, `loki.resource.labels`, `loki.format`) on resource or record choose
-//! more. This is a compatibility mode: each record is taken apart and put together again, at several
-//! times the price of a body line.
+//! more. This is a compatibility mode: each record is decoded and encoded again, at several times the cost of a body line.
 
 use super::label::{Labels, label_name};
 use super::logfmt;
@@ -39,7 +38,7 @@ pub(super) struct Parts<'a> {
     pub(super) scope_version: &'a [u8],
 }
 
-/// `resource` is a `Resource`, enriched and with nothing in it twice; `record` and `scope` are as received.
+/// `resource` is an enriched `Resource` without duplicates; `record` and `scope` are as received.
 pub(super) fn make(
     record: &[u8],
     resource: &[u8],

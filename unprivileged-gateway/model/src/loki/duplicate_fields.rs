@@ -1,4 +1,4 @@
-//! The slow path: a record in which something appears twice.
+//! The slow path for a record with duplicate fields or names.
 //!
 //! Two attributes with one name (or with names that clean to one), an attribute that the resource has too, or a field that
 //! protobuf wants merged. Here the record is first rewritten so that every singular field is there once, and then its pairs

@@ -1,7 +1,7 @@
 //! The encoder: which records of a request go into which stream, and what becomes of the rest.
 //!
-//! Three loops in one another, as the request is nested: resources, scopes, records. Each passes on what it has worked out once ([`EncodedResource`],
-//! then [`ScopeContext`]) and can stop between two records and continue from there.
+//! Three nested loops, as in the request: resources, scopes, records. Each passes on what it has computed once ([`EncodedResource`], then
+//! [`ScopeContext`]) and can stop between two records and resume there.
 
 use super::entry::{self, EncoderCaches, EntrySize, ScopeContext};
 use super::metadata::MetadataLevel;
@@ -35,7 +35,7 @@ pub struct Encoder {
     free_streams: Vec<Stream>,
     scope: MetadataLevel,
     bytes: usize,
-    stamps: Vec<file_lines::FileStreamHeader>,
+    file_headers: Vec<file_lines::FileStreamHeader>,
     push_bytes: usize,
 }
 
@@ -52,7 +52,7 @@ pub struct Filled<'a> {
 
 /// Which streams go into which push.
 pub struct Packing<'a> {
-    /// Streams that are left out, and forgotten too: add the same frames again to send those.
+    /// Which streams are sent. The others are discarded: add the same frames again to send them.
     pub keep: &'a dyn Fn(&str) -> bool,
     /// Streams that get a push of their own.
     pub alone: &'a dyn Fn(Filled<'_>) -> bool,
@@ -67,17 +67,17 @@ impl Default for Packing<'_> {
 /// Cleared streams that are kept; each holds at most 256 KiB.
 const SPARE_STREAMS: usize = 32;
 
-/// One request on its way in.
+/// The request that is being added.
 struct RequestContext<'a> {
     seq: u64,
     intake_meta: &'a IntakeMetadata,
-    /// Hash of what is known of the whole frame.
+    /// Hash of the frame's enrichment.
     seed: u64,
-    /// Known of the resource at hand.
+    /// The added attributes of the current resource.
     tied: &'a [u8],
     until_bytes: usize,
     added: EncodeResult,
-    /// Bytes that the offenders hold; they count as if they were in the push.
+    /// Bytes of the rejected records; they count as if they were in the push.
     offenders_bytes: usize,
 }
 
@@ -100,7 +100,7 @@ impl Encoder {
             free_streams: Vec::new(),
             scope: MetadataLevel::default(),
             bytes: 0,
-            stamps: Vec::new(),
+            file_headers: Vec::new(),
             push_bytes: usize::MAX,
         }
     }
@@ -110,9 +110,9 @@ impl Encoder {
         self.push_bytes = push_bytes.max(1);
     }
 
-    /// From now on entries go out without structured metadata: this Loki stores none. False: they did already.
+    /// From now on entries have no structured metadata: this Loki stores none. False: that was already set.
     pub fn leave_out_metadata(&mut self) -> bool {
-        self.stamps.clear();
+        self.file_headers.clear();
         std::mem::take(&mut self.options.limits.metadata_entries) > 0
     }
 
@@ -144,7 +144,7 @@ impl Encoder {
         };
         match self.request(&mut job, request, from) {
             Ok(next) => job.added.next = next,
-            Err(odd) => job.added.malformed = Some(locate(request, odd)),
+            Err(error) => job.added.malformed = Some(locate(request, error)),
         }
         job.added
     }
@@ -280,7 +280,7 @@ impl Encoder {
         }
     }
 
-    /// One record whose line is its body. `stream`: where its siblings went.
+    /// One record whose line is its body. `stream`: that of the scope's earlier records.
     #[inline]
     fn body_record(
         &mut self,
@@ -339,7 +339,7 @@ impl Encoder {
     ) -> Result<(), Refused> {
         let received_at = job.intake_meta.received_at;
         let made = alloy::make(record, &known.enriched, scope, received_at, &self.options)
-            .map_err(|odd| (offence(Some(odd), known), known.labels.clone(), Vec::new()))?;
+            .map_err(|error| (offence(Some(error), known), known.labels.clone(), Vec::new()))?;
         let labels: Arc<str> = made.labels.into();
         if let Some(offence) = made.offence {
             return Err((offence, labels, made.line));
@@ -365,7 +365,7 @@ impl Encoder {
         {
             return index;
         }
-        // Two label sets with one 64-bit hash: the later one is found by looking at all.
+        // Two label sets with one 64-bit hash: the later one is found by a linear search.
         if known.is_some()
             && let Some(index) = self.streams.iter().position(|s| s.labels == *labels)
         {
@@ -389,10 +389,10 @@ impl Encoder {
         self.full.push(std::mem::replace(stream, next));
     }
 
-    /// Makes pushes of everything added since the last call, and forgets it. Same input, same bytes.
+    /// Makes pushes of everything added since the last call, and clears it. Same input, same bytes.
     ///
-    /// Entries of a stream stay in order, within a push and from push to push. The largest stream of a push is its last one: Loki's answer reports
-    /// what became of that one, and it is the first to break a limit of streams.
+    /// Entries of a stream stay in order, within a push and from push to push. The largest stream of a push is its last one: Loki's response reports
+    /// the result for that one, and it is the first to exceed a per-stream limit.
     pub fn finish(&mut self, packing: &Packing<'_>) -> Vec<Push> {
         let mut groups: Vec<Vec<&Stream>> = Vec::new();
         // The group that is being filled, and its size.
@@ -442,10 +442,10 @@ impl EntrySize {
     }
 }
 
-/// `odd`: why the record could not be read, if that is the reason.
+/// `error`: why the record could not be read, if that is the reason.
 #[cold]
-fn offence(odd: Option<EncodeError>, known: &EncodedResource) -> LimitViolation {
-    let detail = match (odd, &known.offence) {
+fn offence(error: Option<EncodeError>, known: &EncodedResource) -> LimitViolation {
+    let detail = match (error, &known.offence) {
         (Some(EncodeError::Fault(fault)), _) => fault.text(),
         (Some(EncodeError::DuplicateField), _) => "a singular field appears twice",
         (None, Some(offence)) => return offence.clone(),
@@ -472,8 +472,8 @@ fn push(streams: &[&Stream], snappy: &mut Snappy) -> Push {
     }
 }
 
-/// Field 1 of `ResourceLogs` or `ScopeLogs`, wherever it occurs. If it is there more than once, all appended end to end in
-/// `merged`: that is how protobuf merges messages.
+/// Field 1 of `ResourceLogs` or `ScopeLogs`, wherever it occurs. Several occurrences are concatenated in `merged`: that is how protobuf merges
+/// messages.
 #[inline]
 fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], WireError> {
     let mut found: Option<&[u8]> = None;
@@ -531,8 +531,8 @@ fn read_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Resul
 
 /// Where a request that turned out malformed is damaged. Reads it again, since the hot path keeps no positions.
 #[cold]
-fn locate(request: &[u8], odd: EncodeError) -> Malformed {
-    let what = match odd {
+fn locate(request: &[u8], error: EncodeError) -> Malformed {
+    let what = match error {
         EncodeError::Fault(fault) => fault.text(),
         EncodeError::DuplicateField => "a singular field appears twice",
     };

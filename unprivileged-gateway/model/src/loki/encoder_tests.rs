@@ -1,7 +1,7 @@
 use super::*;
 use crate::wire::put_bytes;
 
-/// A request of one resource that nothing else sends, with one empty record.
+/// A request with a unique resource and one empty record.
 fn request(attribute: &str, value: &str) -> Vec<u8> {
     let (mut resource, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
     put_bytes(&mut resource, 1, &resource::encode(attribute, value));
@@ -22,7 +22,7 @@ fn memory_does_not_grow_with_the_number_of_resources() {
         encoder.finish(&Packing::default());
     }
     assert!(encoder.cache.bytes() < 5 << 20, "{}", encoder.cache.bytes());
-    // One that is too large to keep still goes out.
+    // A resource that is too large to cache is still sent.
     let added = encoder.add(1, &intake_meta, &request("host.name", &"x".repeat(1 << 20)));
     assert_eq!((added.entries, added.cut), (1, 1));
     assert!(encoder.cache.bytes() < 5 << 20, "{}", encoder.cache.bytes());
@@ -44,8 +44,8 @@ fn the_same_bytes_from_two_pods_are_two_streams() {
 }
 
 #[test]
-fn a_request_that_grows_without_measure_is_taken_in_bounded_pushes() {
-    // Two bytes a record, and 4 KiB of resource that go out with each.
+fn request_that_expands_greatly_is_sent_in_bounded_pushes() {
+    // Two bytes per record, and 4 KiB of resource that are sent with each.
     let mut scope_logs = Vec::new();
     for _ in 0..10_000 {
         put_bytes(&mut scope_logs, 2, &[]);
@@ -67,7 +67,7 @@ fn a_request_that_grows_without_measure_is_taken_in_bounded_pushes() {
 }
 
 #[test]
-fn a_record_that_cannot_be_read_is_an_offender_and_its_neighbours_go_out() {
+fn unreadable_record_is_rejected_and_the_others_are_sent() {
     let (mut scope_logs, mut resource_logs, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
     for record in [&[][..], b"\x2a\x05x", b"\x08\x01", &[]] {
         put_bytes(&mut scope_logs, 2, record);

@@ -7,8 +7,8 @@
 //! Entry { timestamp = 1 { seconds = 1, nanos = 2 }, line = 2, structuredMetadata = 3 { name = 1, value = 2 } }
 //! ```
 //!
-//! Limitation: a record in which something appears twice cannot be put right while it streams by; it is given up
-//! ([`EncodeError::DuplicateField`]) and [`super::duplicate_fields`] does it again, slowly.
+//! Limitation: a record with duplicates cannot be corrected in one pass; it fails with [`EncodeError::DuplicateField`] and
+//! [`super::duplicate_fields`] encodes it again, slowly.
 
 use super::Limits;
 use super::metadata::{Bits, MetadataLevel, NameCache, PAIR, Pair, lone_string, plain_pair};
@@ -16,12 +16,12 @@ use super::severity::{FieldNames, Severities};
 use super::value::{Any, EncodeError, hex, text};
 use crate::wire::{Fields, Value, WireError, close, len_key, open, put_bytes, put_varint, varint_len};
 
-/// Is at the end of a line that was cut.
+/// Appended to a truncated line.
 pub const CUT_MARKER: &[u8] = b"...[cut]";
 
 /// Field of a stream that holds its entries.
 pub(super) const ENTRY: u8 = 2;
-/// Names of a record that are compared one by one; with more the slow path, which does not, is faster.
+/// Most names of a record that are compared one by one; with more, the slow path is faster.
 const NAMES_MAX: usize = 256;
 
 /// What all records of a scope have in common.
@@ -43,7 +43,7 @@ impl<'a> ScopeContext<'a> {
     }
 }
 
-/// What the encoder lends to every record.
+/// Caches that all records share.
 #[derive(Default)]
 pub(super) struct EncoderCaches {
     pub(super) severities: Severities,
@@ -53,7 +53,7 @@ pub(super) struct EncoderCaches {
     seen: Vec<u64>,
 }
 
-/// What an entry weighs.
+/// The size of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct EntrySize {
     /// Pairs of structured metadata, and the bytes of their names and values.
@@ -64,7 +64,7 @@ pub(super) struct EntrySize {
     pub(super) at: u64,
 }
 
-/// Fields of a record whose place in the entry is not where they are met.
+/// Fields of a record that are written at another position than they are read.
 #[derive(Default)]
 pub(super) struct Record<'a> {
     pub(super) time: u64,
@@ -96,7 +96,7 @@ impl<'a> Record<'a> {
         Ok(())
     }
 
-    /// Unix nanoseconds: when it happened, else when it was seen, else when it came in.
+    /// Unix nanoseconds: the event time, else the observed time, else the receive time.
     #[inline(always)]
     pub(super) fn timestamp(&self, received_at: u64) -> u64 {
         match (self.time, self.observed) {
@@ -163,7 +163,7 @@ pub(super) fn entry(
     Ok(weight)
 }
 
-/// Names met so far: those that came with the scope, and the record's own.
+/// Names seen so far: those that came with the scope, and the record's own.
 struct MetadataNames<'a> {
     bits: Bits,
     shared: &'a ScopeContext<'a>,

@@ -1,4 +1,4 @@
-//! Lines of files on their way into a push: the shorter path beside that of OTLP records.
+//! Adds lines of files to a push, by a shorter path than that of OTLP records.
 //!
 //! A file's labels and metadata are rendered once and reused for its lines. The cache holds a few files and does not affect the output.
 
@@ -14,15 +14,15 @@ use crate::loki::{LimitViolation, Limits, Options, fit, label, metadata, resourc
 use crate::wire::{close, is_text, open, put_bytes};
 use std::sync::Arc;
 
-/// Files whose stamps are kept: a chunk has three at most (two outputs, and lines of none).
-const STAMPS: usize = 3;
+/// Stream headers that are cached: a chunk has three at most (stdout, stderr, and lines of neither).
+const HEADERS_MAX: usize = 3;
 
 /// What became of a line.
 #[derive(Debug)]
 pub enum LineAdded {
     /// It is in the push; true: its end was cut off.
     Entry { cut: bool },
-    /// It breaks a limit and is in no push; it belongs into quarantine.
+    /// It exceeds a limit and is in no push; it belongs in quarantine.
     Refused(RefusedLine),
 }
 
@@ -35,14 +35,14 @@ pub struct RefusedLine {
     pub labels: Arc<str>,
 }
 
-/// What all lines of one file and output have in common, ready to be written.
+/// What all lines of one file and stream have in common, ready to be written.
 pub(super) struct FileStreamHeader {
     source: Arc<LogFileInfo>,
     stream: Option<Stream>,
     labels: Arc<str>,
     hash: u64,
     metadata: MetadataLevel,
-    /// Whether there is room for the level of each line.
+    /// Whether the limits leave space for the level of each line.
     has_level: bool,
     offence: Option<LimitViolation>,
 }
@@ -50,8 +50,8 @@ pub(super) struct FileStreamHeader {
 impl Encoder {
     /// Adds one line of a file. It is written as it is, whatever [`super::Line`] is: it has no attributes to put into it.
     pub fn add_line(&mut self, line: &Line<'_>) -> LineAdded {
-        let place = self.stamp(line);
-        let Some(FileStreamHeader { labels, hash, offence, .. }) = self.stamps.get(place) else {
+        let place = self.header(line);
+        let Some(FileStreamHeader { labels, hash, offence, .. }) = self.file_headers.get(place) else {
             return LineAdded::Entry { cut: false };
         };
         if let Some(LimitViolation { reason, detail }) = offence.clone() {
@@ -61,12 +61,12 @@ impl Encoder {
             Some(&index) if self.streams.get(index).is_some_and(|stream| stream.labels == *labels) => index,
             _ => self.stream(&labels.clone(), *hash),
         };
-        let Encoder { options, streams, snappy, bytes, stamps, .. } = self;
-        let (Some(stream), Some(stamp)) = (streams.get_mut(index), stamps.get(place)) else {
+        let Encoder { options, streams, snappy, bytes, file_headers, .. } = self;
+        let (Some(stream), Some(header)) = (streams.get_mut(index), file_headers.get(place)) else {
             return LineAdded::Entry { cut: false };
         };
         let before = stream.entries.len();
-        let cut = entry(&mut stream.entries, line, stamp, options.limits.line_bytes);
+        let cut = entry(&mut stream.entries, line, header, options.limits.line_bytes);
         *bytes += stream.entries.len() - before;
         stream.added(line.at);
         stream.pack(snappy);
@@ -74,25 +74,25 @@ impl Encoder {
         LineAdded::Entry { cut }
     }
 
-    /// The place of a line's stamp, cut if it is not there.
-    fn stamp(&mut self, line: &Line<'_>) -> usize {
-        let is = |stamp: &FileStreamHeader| {
-            stamp.stream == line.stream && (Arc::ptr_eq(&stamp.source, &line.source) || stamp.source == line.source)
+    /// The index of a line's stream header, which is rendered if it is not cached.
+    fn header(&mut self, line: &Line<'_>) -> usize {
+        let is = |header: &FileStreamHeader| {
+            header.stream == line.stream && (Arc::ptr_eq(&header.source, &line.source) || header.source == line.source)
         };
-        if let Some(known) = self.stamps.iter().rposition(is) {
+        if let Some(known) = self.file_headers.iter().rposition(is) {
             // The next line is most likely of the same chunk, and then found by its pointer.
-            let last = self.stamps.len() - 1;
-            if known != last || !Arc::ptr_eq(&self.stamps[last].source, &line.source) {
-                self.stamps[known..].rotate_left(1);
-                self.stamps[last].source = line.source.clone();
+            let last = self.file_headers.len() - 1;
+            if known != last || !Arc::ptr_eq(&self.file_headers[last].source, &line.source) {
+                self.file_headers[known..].rotate_left(1);
+                self.file_headers[last].source = line.source.clone();
             }
             return last;
         }
-        if self.stamps.len() >= STAMPS {
-            self.stamps.remove(0);
+        if self.file_headers.len() >= HEADERS_MAX {
+            self.file_headers.remove(0);
         }
-        self.stamps.push(make(line, &self.options));
-        self.stamps.len() - 1
+        self.file_headers.push(make(line, &self.options));
+        self.file_headers.len() - 1
     }
 }
 
@@ -109,7 +109,7 @@ fn make(line: &Line<'_>, options: &Options) -> FileStreamHeader {
         metadata.plain(&String::from_utf8_lossy(&label::metadata_name(name.as_bytes())), value.as_bytes());
     }
     metadata.settle();
-    // A line's own level needs room too.
+    // A line's own level needs space too.
     let limits = Limits {
         metadata_entries: options.limits.metadata_entries.saturating_sub(1),
         metadata_bytes: options.limits.metadata_bytes.saturating_sub(LEVEL_BYTES),
@@ -139,7 +139,7 @@ fn make(line: &Line<'_>, options: &Options) -> FileStreamHeader {
 const LEVEL_BYTES: usize = 24;
 
 /// Appends the entry; true if the line was cut.
-fn entry(out: &mut Vec<u8>, line: &Line<'_>, stamp: &FileStreamHeader, max: usize) -> bool {
+fn entry(out: &mut Vec<u8>, line: &Line<'_>, header: &FileStreamHeader, max: usize) -> bool {
     let start = open(out, ENTRY);
     let time = reserve_timestamp(out);
     let mut was_cut = line.cut;
@@ -151,8 +151,8 @@ fn entry(out: &mut Vec<u8>, line: &Line<'_>, stamp: &FileStreamHeader, max: usiz
         was_cut |= cut(out, at, max);
         close(out, at);
     }
-    out.extend_from_slice(&stamp.metadata.rendered);
-    if let Some(level) = level::detect(&line.text).filter(|_| stamp.has_level) {
+    out.extend_from_slice(&header.metadata.rendered);
+    if let Some(level) = level::detect(&line.text).filter(|_| header.has_level) {
         let Pair { .. } = plain_pair(out, "detected_level", level.as_bytes());
     }
     patch_timestamp(out, time, line.at);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_goes_out_as_it_is_with_its_labels_beside_it() {
+    fn line_is_sent_unchanged_with_its_labels() {
         for form in [loki::Line::Body, loki::Line::AlloyJson] {
             let mut encoder = encoder(form, 1000);
             let pod = source("pods", PATH);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn more_files_than_stamps_change_no_byte() {
+    fn more_files_than_cached_headers_give_the_same_bytes() {
         let files: Vec<_> = (0..9).map(|i| source("sys", &format!("/{i}"))).collect();
         let run = |order: &[usize]| {
             let mut encoder = encoder(loki::Line::Body, 1000);

@@ -1,6 +1,6 @@
 //! Metadata over a limit of Loki: cut until the entry fits, so that its line is stored.
 //!
-//! Own fields of the record stay longest, then the shorter pairs; long values lose their end. The order of the pairs stays.
+//! The record's own fields are kept first, then the shorter pairs; long values are truncated. The order of the pairs stays.
 
 use super::Limits;
 use super::entry::{CUT_MARKER, ENTRY};
@@ -45,7 +45,7 @@ pub(super) fn fitting<'a>(pairs: Vec<(&'a [u8], &'a [u8])>, limits: &Limits) -> 
         (Reverse(OWN.contains(&name)), name.len() + value.len().min(limits.metadata_bytes), name)
     });
     by_worth.truncate(limits.metadata_entries);
-    // Without their values they must fit at least.
+    // At least the names must fit.
     let mut names = 0;
     by_worth.retain(|i| {
         let fits = names + pairs[*i].0.len() <= limits.metadata_bytes;
@@ -53,13 +53,13 @@ pub(super) fn fitting<'a>(pairs: Vec<(&'a [u8], &'a [u8])>, limits: &Limits) -> 
         fits
     });
     by_worth.sort_unstable();
-    let room = limits.metadata_bytes - names;
+    let space = limits.metadata_bytes - names;
     let needed = |longest: usize| by_worth.iter().map(|i| pairs[*i].1.len().min(longest)).sum::<usize>();
     // The greatest length of a value with which all fit together.
     let (mut fits, mut over) = (0, by_worth.iter().map(|i| pairs[*i].1.len()).max().unwrap_or(0) + 1);
     while over - fits > 1 {
         let middle = fits + (over - fits) / 2;
-        if needed(middle) <= room { fits = middle } else { over = middle }
+        if needed(middle) <= space { fits = middle } else { over = middle }
     }
     by_worth.into_iter().map(|i| (pairs[i].0, shortened(pairs[i].1, fits))).collect()
 }
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn long_values_lose_their_end_and_short_ones_stay() {
+    fn long_values_are_truncated_and_short_ones_are_kept() {
         let pairs = [("stack", &"s".repeat(500)[..]), ("user", "ann"), ("trace_id", "0123456789abcdef")];
         let left = fitted(&pairs, 9, 100);
         assert_eq!(left[1..], [("user".into(), "ann".into()), ("trace_id".into(), "0123456789abcdef".into())]);

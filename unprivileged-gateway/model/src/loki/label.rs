@@ -1,12 +1,12 @@
 //! Label sets as Loki reads them, and names as it accepts them.
 //!
 //! A stream's labels are text: `{exporter="OTLP", job="shop/cart"}`, names sorted, values quoted as Go quotes. Equal sets
-//! must be equal text, since the text is what a stream is found, sharded and named by in Loki's answers.
+//! must be equal text, since streams are looked up and sharded by it, and Loki's responses name them by it.
 
 use super::{LimitViolation, Limits};
 use std::collections::BTreeMap;
 
-/// A set of labels on its way to become text; sorted, a name once, no value empty (an empty label is no label).
+/// A label set before it is rendered: sorted, unique names, no empty value (an empty label is no label).
 #[derive(Default)]
 pub(super) struct Labels(BTreeMap<String, String>);
 
@@ -17,7 +17,7 @@ impl Labels {
         }
     }
 
-    /// Labels of the destination: weaker than those of the entry.
+    /// Adds the destination's labels; those of the entry override them.
     pub(super) fn under(&mut self, external: &[(String, String)]) {
         for (name, value) in external {
             let name = label_name(name);
@@ -101,8 +101,8 @@ fn quote(out: &mut String, value: &str) {
     out.push('"');
 }
 
-/// Whether a character is a letter, mark, number, punctuation or symbol. The standard library keeps this table to itself
-/// but shows it in `escape_debug`; a letter in front keeps a combining mark from being escaped for standing alone.
+/// Whether a character is a letter, mark, number, punctuation or symbol. The standard library exposes this table only through `escape_debug`; a
+/// letter in front keeps a lone combining mark from being escaped.
 fn prints(c: char) -> bool {
     let mut pair = String::from('a');
     pair.push(c);

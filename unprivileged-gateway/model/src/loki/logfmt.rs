@@ -14,16 +14,16 @@ type Keyvals = Vec<(Vec<u8>, Vec<u8>)>;
 /// Appends the line; stops soon after `max` bytes.
 pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeError> {
     let mut keyvals = Keyvals::new();
-    let room = &mut max.saturating_add(1);
+    let space = &mut max.saturating_add(1);
     match parts.body {
         Any::Empty => {}
         Any::Text(s) => match parse(s) {
             Some(inlined) => keyvals = inlined,
             None => keyvals.push((b"msg".to_vec(), s.to_vec())),
         },
-        Any::Map(_) => flatten(&mut keyvals, b"", parts.body, NESTING_MAX, room)?,
-        Any::List(_) => flatten(&mut keyvals, b"body", parts.body, NESTING_MAX, room)?,
-        _ => flatten(&mut keyvals, b"msg", parts.body, NESTING_MAX, room)?,
+        Any::Map(_) => flatten(&mut keyvals, b"", parts.body, NESTING_MAX, space)?,
+        Any::List(_) => flatten(&mut keyvals, b"body", parts.body, NESTING_MAX, space)?,
+        _ => flatten(&mut keyvals, b"msg", parts.body, NESTING_MAX, space)?,
     }
     for (name, id) in [("traceID", parts.record.trace_id), ("spanID", parts.record.span_id)] {
         if is_set(id) {
@@ -40,8 +40,8 @@ pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), E
         int(&mut flags, i64::from(parts.record.flags));
         set(&mut keyvals, "flags", flags);
     }
-    prefixed(&mut keyvals, "attribute_", &parts.attributes, room)?;
-    prefixed(&mut keyvals, "resource_", &parts.resource, room)?;
+    prefixed(&mut keyvals, "attribute_", &parts.attributes, space)?;
+    prefixed(&mut keyvals, "resource_", &parts.resource, space)?;
     if !parts.scope_name.is_empty() {
         keyvals.push((b"instrumentation_scope_name".to_vec(), parts.scope_name.to_vec()));
         if !parts.scope_version.is_empty() {
@@ -52,10 +52,10 @@ pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), E
     Ok(())
 }
 
-fn prefixed(keyvals: &mut Keyvals, prefix: &str, pairs: &Pairs, room: &mut usize) -> Result<(), EncodeError> {
+fn prefixed(keyvals: &mut Keyvals, prefix: &str, pairs: &Pairs, space: &mut usize) -> Result<(), EncodeError> {
     for (key, any) in pairs {
         let key = [prefix.as_bytes(), key].concat();
-        flatten(keyvals, &key, Any::parse(any)?, NESTING_MAX, room)?;
+        flatten(keyvals, &key, Any::parse(any)?, NESTING_MAX, space)?;
     }
     Ok(())
 }
@@ -68,30 +68,30 @@ fn set(keyvals: &mut Keyvals, key: &str, value: Vec<u8>) {
     }
 }
 
-/// `room`: bytes that may still be made; nested keys repeat their prefix, so that little input could become much.
-fn flatten(keyvals: &mut Keyvals, key: &[u8], any: Any, levels: u32, room: &mut usize) -> Result<(), EncodeError> {
+/// `space`: bytes that may still be written; nested keys repeat their prefix, so a small input could become large.
+fn flatten(keyvals: &mut Keyvals, key: &[u8], any: Any, levels: u32, space: &mut usize) -> Result<(), EncodeError> {
     let levels = levels.checked_sub(1).ok_or(WireError::Depth)?;
     let inner = |name: &[u8]| if key.is_empty() { name.to_vec() } else { [key, b"_", name].concat() };
     match any {
-        _ if *room == 0 => {}
+        _ if *space == 0 => {}
         Any::Empty => {}
         Any::Map(map) => {
             for (name, any) in map_pairs(map)? {
-                flatten(keyvals, &inner(name), Any::parse(any)?, levels, room)?;
+                flatten(keyvals, &inner(name), Any::parse(any)?, levels, space)?;
             }
         }
         Any::List(list) => {
             let values = Fields(list).filter(|f| matches!(f, Ok((1, _)) | Err(_)));
             for (i, field) in values.enumerate() {
                 if let (_, Value::Bytes(any)) = field? {
-                    flatten(keyvals, &inner(i.to_string().as_bytes()), Any::parse(any)?, levels, room)?;
+                    flatten(keyvals, &inner(i.to_string().as_bytes()), Any::parse(any)?, levels, space)?;
                 }
             }
         }
         scalar => {
             let mut value = Vec::new();
             text(&mut value, scalar, usize::MAX)?;
-            *room = room.saturating_sub(key.len() + value.len() + 2);
+            *space = space.saturating_sub(key.len() + value.len() + 2);
             keyvals.push((key.to_vec(), value));
         }
     }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn logfmt_is_read_and_written_and_what_is_not_logfmt_is_reported_so() {
+    fn logfmt_round_trips_and_other_text_is_refused() {
         let table = [
             ("a=1 b=\"x y\" c", Some("a=1 b=\"x y\" c=")),
             ("plain words", Some("plain= words=")),

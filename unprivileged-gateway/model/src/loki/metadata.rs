@@ -1,9 +1,8 @@
-//! Structured metadata: pairs of a name and a value beside a line.
+//! Structured metadata: the name-value pairs that accompany a line.
 //!
-//! Three levels feed it, resource, scope and record, and the stronger level wins a name. Names are compared by hash while
-//! records stream past: a level's names are a [`Names`] (a bitmap that answers nearly always, and the hashes behind it).
-//! A hit sends the record to the slow path, which compares for real. Limitation: an application that sets the same name
-//! on resource and record pays the slow path for every record.
+//! It has three levels, resource, scope and record; the inner one overrides the outer. Names are compared by hash while records are encoded: a
+//! level's names are a [`Names`] (a bitmap that decides nearly always, backed by the hashes). A hit sends the record to the slow path, which compares
+//! the names themselves. Limitation: an application that sets the same name on resource and record pays the slow path for every record.
 
 use super::label::{clean, metadata_name};
 use super::value::{Any, EncodeError, key_value, text};
@@ -151,7 +150,7 @@ pub(super) fn read_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((name, value))
 }
 
-/// Bits of the first look.
+/// Size of the bitmap that is checked before the hashes.
 const BITS: usize = 512;
 
 /// The names of a level, by hash.

@@ -1,11 +1,11 @@
-//! OTLP log requests in, Loki pushes out, and no struct in between.
+//! Transcodes OTLP log requests to Loki pushes without decoding them into structs.
 //!
 //! [`Encoder::add`] walks a request forward (`entry.rs`), with what belongs to a resource rendered once (`resource.rs`) and each stream compressed
 //! while it fills (`stream.rs`); [`Encoder::finish`] concatenates the streams, sharded by label set. The output is a function of the input alone: not
 //! of time, not of what was seen before, not of the cache.
 //!
-//! Limitation: a record can become much larger than it was, since its resource goes out with each of them. So a push is
-//! bounded by what it has become, not by what went in: use [`Encoder::add_from`].
+//! Limitation: a record can become much larger than it was, since its resource is sent with each one. So a push is bounded by its output size, not by
+//! its input: use [`Encoder::add_from`].
 
 pub mod push_response;
 
@@ -38,7 +38,7 @@ pub use resource::{JOURNAL, is_on_lines};
 /// What a line looks like.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Line {
-    /// The body, attributes beside it as structured metadata.
+    /// The body, with the attributes as structured metadata.
     #[default]
     Body,
     /// Everything in the line as JSON (or as the record's `loki.format` specifies), labels as Alloy's exporter chose them.
@@ -75,7 +75,7 @@ impl Default for Limits {
     }
 }
 
-/// How one destination wants its logs.
+/// The settings of one destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     /// Added to every stream that does not have a label of that name.
@@ -94,7 +94,7 @@ pub(crate) struct LimitViolation {
     detail: String,
 }
 
-/// A record that the backend would not take. It is in no push; it belongs into quarantine.
+/// A record that the backend would not take. It is in no push; it belongs in quarantine.
 #[derive(Clone, Debug)]
 pub struct RejectedRecord {
     /// Of the frame it came in.
@@ -113,8 +113,8 @@ pub struct RejectedRecord {
 }
 
 impl RejectedRecord {
-    /// An `ExportLogsServiceRequest` that holds this record alone, under its scope as received and its resource, which has what was
-    /// known of it at receipt. It can be sent again once the limit is raised.
+    /// An `ExportLogsServiceRequest` that holds this record alone, under its scope as received and its enriched resource. It can be sent again once
+    /// the limit is raised.
     pub fn request(&self) -> Vec<u8> {
         let (mut scope_logs, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
         put_bytes(&mut scope_logs, 1, &self.scope);
@@ -130,7 +130,7 @@ impl RejectedRecord {
     }
 }
 
-/// Where in a request to continue. Opaque; `Place::default()` is its beginning.
+/// Where in a request to continue. Opaque; the default is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint {
     /// How many `ResourceLogs` are before it.

@@ -1,24 +1,23 @@
-//! What Loki's answer to a push means for the entries in it.
+//! Interprets Loki's response to a push.
 //!
-//! [`classify_response`] decides by the status: stored, partly stored, try again, too large or rejected. [`rejected`] finds the entries that an answer
-//! speaks of, so that only they are sent again or quarantined. Loki's text is foreign: it is searched for its known phrases and for label
-//! sets, never trusted to have a shape, and kept to [`TEXT_BYTES_MAX`]. Where a phrase is not known, the stream that the text names is meant,
-//! or the whole push.
+//! [`classify_response`] decides by the status: stored, partly stored, retry, too large or rejected. [`rejected`] finds the entries that a response
+//! refers to, so that only they are sent again or quarantined. Loki's text is untrusted: it is searched for known phrases and label sets, never
+//! assumed to have a shape, and cut at [`TEXT_BYTES_MAX`]. An unknown phrase applies to the stream that the text names, or to the whole push.
 //!
-//! Limitation: Loki's answer reports what became of the last stream that each ingester stored. A stream that may be limited needs a push of its own.
+//! Limitation: Loki reports only the result of the last stream that each ingester stored. A stream that may be limited needs a push of its own.
 
 use super::pushed::{Entry, Pushed};
 use std::collections::BTreeSet;
 
-/// Bytes of an answer's text that are looked at and kept.
+/// Bytes of a response's text that are searched and kept.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
-/// Streams that are taken from one answer.
+/// Most streams that are taken from one response.
 pub const STREAMS_MAX: usize = 1_024;
 
-/// What to do with a push that was answered.
+/// What to do with a push after its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PushResponse {
-    /// All of it is Loki's now: 2xx.
+    /// All of it was stored: 2xx.
     Stored,
     /// Accepted and discarded, since the operator of that Loki blocks ingestion (status 260).
     Blocked { reason: String },
@@ -31,7 +30,7 @@ pub enum PushResponse {
     },
     /// Nothing is wrong with the records (429, 5xx, refused credentials, wrong path): send again, later.
     Retry {
-        /// Label text of the streams that were refused, as [`super::Push::streams`] has it; the others went in or may.
+        /// Label text of the streams that were refused, as [`super::Push::streams`] has it; the others were or may have been stored.
         /// Empty: all of the push.
         streams: Vec<String>,
         reason: String,
@@ -42,7 +41,7 @@ pub enum PushResponse {
     Refused { reason: String },
 }
 
-/// Checks an answer by its status and text. `body` may be anything, also empty or cut short.
+/// Classifies a response by its status and text. `body` may be anything, also empty or cut short.
 pub fn classify_response(status: u16, body: &str) -> PushResponse {
     let body = bounded(body);
     let reason = if body.is_empty() { format!("status {status} without a text") } else { body.to_owned() };
@@ -58,8 +57,8 @@ pub fn classify_response(status: u16, body: &str) -> PushResponse {
             PushResponse::Split { reason }
         }
         429 => PushResponse::Retry { streams: limited_streams(body), reason },
-        // Our credentials, our address or something in between: none of it proves anything about the records, and a backlog must not go to quarantine
-        // because a password expired.
+        // Our credentials, our address or a proxy: none of it proves anything about the records, and a backlog must not go to quarantine because a
+        // password expired.
         ..=199 | 300..=399 | 401 | 403 | 404 | 405 | 407 | 408 | 425 | 500.. => {
             PushResponse::Retry { streams: Vec::new(), reason }
         }
@@ -76,7 +75,7 @@ fn bounded(body: &str) -> &str {
 pub struct Rejected {
     /// Loki's name of it, as in `loki_discarded_samples_total{reason}`; `refused` where the text is not known.
     pub reason: &'static str,
-    /// The part of the answer that is about them.
+    /// The part of the response that is about them.
     pub text: String,
     /// Their numbers in the push, ascending.
     pub entries: BTreeSet<usize>,
@@ -86,7 +85,7 @@ pub struct Rejected {
 pub const TOO_FAR_BEHIND: &str = "too_far_behind";
 /// The reason of entries that came too fast for their stream.
 pub const STREAM_RATE: &str = "per_stream_rate_limit";
-/// The reason where there is no room for one more stream.
+/// The reason where the limit of active streams is reached.
 pub const STREAM_LIMIT: &str = "stream_limit";
 /// The reason where this Loki stores no structured metadata at all.
 pub const NO_METADATA: &str = "disallowed_structured_metadata";
@@ -98,16 +97,16 @@ enum Find {
     Stream,
     /// Those with metadata.
     WithMetadata,
-    /// Those whose time has the second that is behind this text.
+    /// Those whose time is in the second that follows this marker.
     Second(&'static str),
-    /// Those with the number that is behind this text as the length of their line, the bytes or the count of their metadata.
+    /// Those whose line length, metadata bytes or metadata count equals the number that follows this marker.
     Line(&'static str),
     PairsBytes(&'static str),
     Pairs(&'static str),
     /// As many as are counted in the text, the oldest ones.
     Oldest,
-    /// From the first one that is listed on: all to the end, or as many as are counted where none of them was stored. Loki refills the limit
-    /// while it looks at entries, so some behind the first may be stored; sent again, they are dropped as repeated.
+    /// From the first listed entry on: all to the end, or as many as are counted where none of them was stored. Loki refills the limit while it
+    /// checks entries, so some after the first may be stored; sent again, they are dropped as duplicates.
     FromListed,
 }
 
@@ -153,7 +152,7 @@ pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
             entries.extend(found.into_iter().map(|number| first + number));
         }
         if entries.is_empty() {
-            // The text is about something that cannot be found: better all of it than nothing.
+            // The text matches no entry: reject all remaining ones rather than none.
             entries = (0..push.entries()).filter(|number| !taken.contains(number)).collect();
         }
         taken.extend(&entries);
@@ -210,7 +209,7 @@ fn found(entries: &[Entry], text: &str, find: Find, count: usize, left: &dyn Fn(
     }
 }
 
-/// The sentences of a text with how many entries each is about: `2 errors like: ...; 1 errors like: ...`, or one alone.
+/// The statements of a text, each with its number of entries: `2 errors like: ...; 1 errors like: ...`, or one alone.
 fn statements(text: &str) -> Vec<(usize, &str)> {
     const LIKE: &str = " errors like: ";
     let counted = |part: &str| {
@@ -256,7 +255,7 @@ fn nanoseconds(text: &str) -> Option<u64> {
     Some(seconds(text)?.checked_mul(1_000_000_000)? + value * 10_u64.pow(9 - length))
 }
 
-/// Streams over a limit of their own: rate of one stream, or no room for one more stream.
+/// Streams over a per-stream limit: its rate, or the number of active streams.
 fn limited_streams(body: &str) -> Vec<String> {
     // "Ingestion rate limit exceeded" is the tenant's; what it lists are not streams of ours to hold back.
     let own = ["per stream rate limit exceeded", "maximum active stream limit exceeded"];
@@ -410,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_without_end_is_cut_and_its_streams_are_bounded() {
+    fn huge_text_is_cut_and_its_streams_are_bounded() {
         let one = "Per stream rate limit exceeded for stream '{n=\"0123\"}'";
         let many: String = (0..20_000).map(|n| one.replace("0123", &n.to_string())).collect();
         let PushResponse::Retry { streams, reason } = classify_response(429, &many) else { panic!("a retry") };
@@ -448,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ingesters_words_count_the_entries_that_they_do_not_list() {
+    fn ingester_message_counts_entries_that_it_does_not_list() {
         let behind = "entry with timestamp 2026-12-23 10:13:11 +0000 UTC ignored, reason: 'entry too far behind, entry timestamp is: \
             2026-12-23T10:13:11Z, oldest acceptable timestamp is: 2026-12-23T10:13:12Z',\nuser 'fake', total ignored: 3 out of 5 for \
             stream: {app=\"a\", service_name=\"a\"}";
@@ -485,7 +484,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2048))]
 
         #[test]
-        fn invalid_data_is_judged_without_panic(
+        fn invalid_response_is_classified_without_panic(
             status in prop_oneof![Just(400u16), Just(429), any::<u16>()],
             text in "([a-z{}=\",\\\\ '\u{e9}]|stream \\{a=\"|Per stream rate limit exceeded|too far behind){0,60}",
         ) {

@@ -22,7 +22,7 @@ struct PushedStream {
     entries: Vec<Entry>,
 }
 
-/// One line of a push, as far as an answer can name it.
+/// One entry of a push, with the fields by which a response can identify it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
     /// Its message in the push.
@@ -35,7 +35,7 @@ pub struct Entry {
     pub pairs_bytes: usize,
 }
 
-/// What is changed in the entries that are taken out.
+/// The changes to the selected entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Change<'a> {
     /// A label that their streams get, name and value.
@@ -242,7 +242,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_no_push_is_none() {
+    fn invalid_push_is_read_as_none() {
         assert!(Pushed::read(b"").is_none() && Pushed::read(&[0xff; 30]).is_none());
     }
 }

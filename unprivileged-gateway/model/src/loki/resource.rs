@@ -4,8 +4,8 @@
 //! and found by their hash afterwards (13 ns instead of 400, performance notes 2); the bytes are compared as well, since
 //! a hash is a hint. What the gateway knew at receipt is part of the key: the same bytes from two pods are two streams.
 //!
-//! Memory is bounded by bytes, in two generations: what was not used while one filled goes when the next is full. Limitation: a sender that puts a
-//! fresh id into every resource makes the cache useless, though never large.
+//! Memory is bounded by bytes, in two generations: an entry that was not used while one filled is evicted when the next is full. Limitation: a sender
+//! that puts a fresh id into every resource makes the cache useless, though never large.
 
 use super::label::Labels;
 use super::metadata::{MetadataLevel, lone_string};
@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Bytes that one of the two generations of known resources may hold.
 const GENERATION_BYTES: usize = 2 << 20;
-/// What a known resource takes beside its bytes, generously.
+/// Generous overhead of a cached resource.
 const KNOWN_OVERHEAD_BYTES: usize = 512;
 /// A larger resource is rendered each time rather than kept.
 const KEPT_RESOURCE_BYTES: usize = GENERATION_BYTES / 8;
@@ -44,14 +44,13 @@ pub(super) const POD_LABELS: [(&str, &str); 4] = [
     ("k8s.pod.label.app.kubernetes.io/name", "app"),
 ];
 
-/// Whether lines carry an attribute that the gateway added: labels, and where the pod runs and why. Each pair more would cost its bytes on
-/// every line, and the pod's name finds the rest.
+/// Whether lines carry an attribute that the gateway added: the labels, the node and the deployment. Each further pair would cost its bytes on every
+/// line, and the rest can be found by the pod's name.
 pub fn is_on_lines(added: &str) -> bool {
     ["k8s.deployment.name", "k8s.node.name"].contains(&added) || POD_LABELS.iter().any(|(name, _)| *name == added)
 }
 
-/// An entry of the system journal specifies by this attribute what its `job` is; its labels are `job`, `unit`, `hostname`,
-/// `level`, and the name of its service is none of them.
+/// The attribute that holds the `job` of a journal entry. Its labels are `job`, `unit`, `hostname` and `level`; its service name is not a label.
 pub const JOURNAL: &str = "bulkhead.journal";
 const JOURNAL_LABELS: [(&str, &str); 5] =
     [(JOURNAL, "job"), ("systemd.unit", "unit"), ("host.name", "hostname"), ("level", "level"), ("service.name", "")];
@@ -77,7 +76,7 @@ impl Hasher for PassthroughHasher {
 
 pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<PassthroughHasher>>;
 
-/// What the gateway knew when a resource came in.
+/// The enrichment of a resource at receipt.
 #[derive(Clone, Copy)]
 pub(super) struct ResourceEnrichment<'a> {
     /// Of the whole frame.
@@ -86,7 +85,7 @@ pub(super) struct ResourceEnrichment<'a> {
     pub(super) tied: &'a [u8],
 }
 
-/// A resource and what follows from it.
+/// A resource with its rendered labels and metadata.
 #[derive(Debug)]
 pub(super) struct EncodedResource {
     /// As received.
@@ -97,7 +96,7 @@ pub(super) struct EncodedResource {
     pub(super) labels_hash: u64,
     /// Attributes that are not labels.
     pub(super) metadata: MetadataLevel,
-    /// A `Resource` with what was known at receipt in front and nothing in it twice; empty unless lines need it.
+    /// A `Resource` with the enrichment first and without duplicates; empty unless lines need it.
     pub(super) enriched: Box<[u8]>,
     /// A limit that every record of this resource breaks.
     pub(super) offence: Option<LimitViolation>,
@@ -130,7 +129,7 @@ pub(super) struct Cache {
     young_bytes: usize,
 }
 
-/// Hash of what the gateway knew at receipt; once per request.
+/// Hash of the frame's enrichment; once per request.
 pub(super) fn enrichment_seed(intake_meta: &IntakeMetadata) -> u64 {
     intake_meta.enrichment.iter().fold(0, |seed, (name, value)| {
         let seed = xxh3_64_with_seed(name.as_bytes(), seed.wrapping_add(1));
@@ -192,7 +191,7 @@ fn learn(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) ->
     let mut values: [Option<Vec<u8>>; LABELS.len()] = Default::default();
     let mut metadata = MetadataLevel::default();
     let mut attributes: Vec<&[u8]> = Vec::new();
-    // What was known at receipt comes first and so is the weaker one, for labels and for metadata.
+    // The enrichment comes first, so the resource's own attributes override it, in labels and in metadata.
     for field in Fields(at_receipt.tied) {
         if let (1, Value::Bytes(kv)) = field?
             && (options.line == Line::AlloyJson || str::from_utf8(key_value(kv)?.0).is_ok_and(is_on_lines))
@@ -246,7 +245,7 @@ fn learn(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) ->
     })
 }
 
-/// What a stream is found and sharded by.
+/// The hash by which a stream is looked up and sharded.
 pub(super) fn labels_hash(labels: &str) -> u64 {
     xxh3_64(labels.as_bytes())
 }

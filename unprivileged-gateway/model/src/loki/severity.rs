@@ -1,4 +1,4 @@
-//! How bad it is, in as few bytes as possible.
+//! Renders a record's severity in as few bytes as possible.
 //!
 //! OTLP has it twice (a number and a text), Loki wants it a third way (`detected_level`). Sent together they are 70 bytes of every line, so:
 //! `detected_level` always where there is a severity; `severity_text` only where its lower case differs; `severity_number` only where it is not the
@@ -10,7 +10,7 @@ use super::metadata::{Pair, name_hash, plain_pair};
 
 const LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
-/// Severities that are kept rendered: one slot a number, the unset one included.
+/// Severities that are kept rendered: one slot per number, the unset one included.
 const SLOTS: usize = 32;
 /// Longer texts than this are rendered again each time rather than kept.
 const KEPT_TEXT_BYTES: usize = 64;

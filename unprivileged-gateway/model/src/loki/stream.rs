@@ -1,13 +1,13 @@
-//! Streams that fill up, compressed while they are still warm.
+//! The streams of a push, compressed as they fill.
 //!
-//! A stream's entries are compressed block by block ([`crate::snappy`]) as they are written, while they are in the cache, and appended side by side
-//! at the end under one length: what waits for a push is a quarter of the size and the whole body is never there uncompressed (ADR 0008).
+//! A stream's entries are compressed block by block ([`crate::snappy`]) while they are still in the CPU cache, and concatenated at the end under one
+//! length: buffered entries take a quarter of their size, and the whole body is never in memory uncompressed (ADR 0008).
 
 use crate::snappy::{BLOCK, Snappy};
 use crate::wire::{put_varint, varint_len};
 use std::sync::Arc;
 
-/// Capacity that a stream's buffers may keep between pushes, so that one huge line does not hold its memory for ever.
+/// Capacity that a stream's buffers may keep between pushes, so that one huge line does not hold its memory forever.
 const KEPT_BYTES: usize = 2 * BLOCK;
 
 /// One stream of a push: labels, and entries as `Stream.entries` fields.

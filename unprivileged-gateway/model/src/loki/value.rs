@@ -105,7 +105,7 @@ pub(crate) fn text(out: &mut Vec<u8>, any: Any, max: usize) -> Result<(), Encode
 
 /// Appends compact JSON. `html`: also escape `<`, `>` and `&`, as Go's `json.Marshal` does.
 ///
-/// Again than `max` bytes are written the rest is left out; the caller cuts there anyway.
+/// Once more than `max` bytes are written, the rest is left out; the caller cuts there anyway.
 pub(crate) fn json(out: &mut Vec<u8>, any: Any, max: usize, html: bool) -> Result<(), EncodeError> {
     let stop_at = out.len().saturating_add(max);
     Json { out, stop_at, html }.value(any, NESTING_MAX)

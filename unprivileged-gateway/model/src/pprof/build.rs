@@ -40,7 +40,7 @@ pub struct Tables<'a> {
     pub locations: &'a [Location],
 }
 
-/// One distinct stack and how often it was met.
+/// One distinct stack and how often it was sampled.
 #[derive(Clone, Copy, Debug)]
 pub struct Stack<'a> {
     pub pid: u32,
@@ -51,7 +51,7 @@ pub struct Stack<'a> {
     pub locations: &'a [u32],
 }
 
-/// What holds for the whole window.
+/// The values for the whole window.
 #[derive(Clone, Debug, Default)]
 pub struct ProfileHeader<'a> {
     /// Unix nanoseconds.
@@ -70,7 +70,7 @@ pub struct ProfileHeader<'a> {
 pub struct Limits {
     /// Distinct stacks.
     pub samples: usize,
-    /// Of the profile before compression. A stack that is larger alone makes a profile that is.
+    /// Size before compression. A single larger stack gives a larger profile.
     pub bytes: usize,
 }
 
@@ -85,7 +85,7 @@ impl Default for Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedProfile {
     pub pprof: Vec<u8>,
-    /// How often its stacks were met, all together.
+    /// The total count of its stacks.
     pub samples: u64,
 }
 
@@ -100,8 +100,8 @@ const LOCATION_ID_BYTES_MAX: usize = 5;
 
 /// The stacks of one window as pprofs: normally one, more where one would be too large; none if there is no stack.
 ///
-/// Shape: one sample a stack, in the order given; sample and period type `cpu`/`nanoseconds`, value = count x period. Errors: an index points
-/// nowhere, or the period is 0: a fault of the caller.
+/// One sample per stack, in the order given; sample and period type `cpu`/`nanoseconds`, value = count x period. Errors: an index is out of range, or
+/// the period is 0: a bug in the caller.
 pub fn build<'a>(
     shape: &ProfileHeader<'_>,
     tables: Tables<'_>,
@@ -130,7 +130,7 @@ fn bad(what: &'static str, at: usize) -> Malformed {
     Malformed { part: "stacks", what, at }
 }
 
-/// One pprof while it is written: a buffer a section, because a name is met in the middle of a sample.
+/// One pprof while it is written: one buffer per section, because new names occur in the middle of a sample.
 struct ProfileBuilder<'a> {
     tables: Tables<'a>,
     period_ns: u64,
@@ -143,7 +143,7 @@ struct ProfileBuilder<'a> {
     next_string: u64,
     next_mapping: u64,
     next_location: u64,
-    /// Number in this pprof by index in the tables; 0: not met yet.
+    /// Number in this pprof by index in the tables; 0: not written yet.
     string_ids: Vec<u64>,
     mapping_ids: Vec<u64>,
     location_ids: Vec<u64>,
@@ -209,7 +209,7 @@ impl<'a> ProfileBuilder<'a> {
         sections.iter().map(|s| s.len()).sum()
     }
 
-    /// At most what a stack would add.
+    /// Upper bound of the bytes that a stack would add.
     fn cost(&self, stack: &Stack<'_>, at: usize) -> Result<usize, Malformed> {
         let mut bytes = SAMPLE_BYTES_MAX;
         for &i in stack.locations {

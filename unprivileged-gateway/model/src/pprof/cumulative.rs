@@ -6,14 +6,14 @@
 use super::{ExternalProfile, Limits, bad};
 use crate::Malformed;
 
-/// Types that one profile may have summed up: `alloc_objects` and `alloc_space`, `contentions` and `delay`.
+/// Most cumulative types of one profile: `alloc_objects` and `alloc_space`, `contentions` and `delay`.
 const SUMMED_MAX: usize = 2;
 /// Stacks that are remembered of one profile; of others the summed values are left out.
 const STACKS_MAX: usize = 1 << 18;
 
 type Values = [i64; SUMMED_MAX];
 
-/// What was counted when the last profile of a target was taken.
+/// The totals of a target's last profile.
 #[derive(Clone, Debug, Default)]
 pub struct PreviousProfile {
     /// By hash; none before the first profile.
@@ -24,7 +24,7 @@ impl PreviousProfile {
     /// Writes `profile` with the difference to the last one for the types in `summed` (at most two), and remembers it. Of the first one
     /// these types are 0. Other types stay as they are. No profile if nothing is left.
     ///
-    /// Errors: it is no whole pprof, or lacks a type; what was remembered stays.
+    /// Errors: it is not a valid pprof, or lacks a type; the state is unchanged.
     pub fn difference(
         &mut self,
         profile: &ExternalProfile<'_>,
@@ -48,7 +48,7 @@ impl PreviousProfile {
             now.push((hash, values));
         }
         now.sort_unstable_by_key(|(hash, _)| *hash);
-        // One stack may occur several times; together they are one line.
+        // One stack may occur several times; they are summed into one entry.
         now.dedup_by(|next, kept| {
             let same = next.0 == kept.0;
             if same {
@@ -69,10 +69,10 @@ impl PreviousProfile {
         Ok(written)
     }
 
-    /// What came to each stack since the last profile; nothing for the first one.
+    /// The increase of each stack since the last profile; empty for the first one.
     fn since(&self, now: &[(u64, Values)]) -> Vec<(u64, Values)> {
         let Some(before) = &self.stacks else { return Vec::new() };
-        // Beyond the last line of a full state nothing is known.
+        // If the state is full, nothing is known beyond its last hash.
         let end = before.last().filter(|_| before.len() >= STACKS_MAX).map_or(u64::MAX, |(hash, _)| *hash);
         let known = now.get(..now.partition_point(|(hash, _)| *hash <= end)).unwrap_or_default();
         let total = |all: &[(u64, Values)]| all.iter().fold(0_i64, |sum, (_, values)| sum.saturating_add(values[0]));
@@ -84,7 +84,7 @@ impl PreviousProfile {
                 while before.next_if(|(earlier, _)| earlier < hash).is_some() {}
                 let then =
                     before.peek().filter(|(same, _)| same == hash && !was_reset).map_or(Values::default(), |b| b.1);
-                // A profiler's estimates may decrease by a little; nothing is given back.
+                // A profiler's estimates may decrease a little; the difference is never negative.
                 (*hash, std::array::from_fn(|at| values[at].saturating_sub(then[at]).max(0)))
             })
             .collect()

@@ -2,9 +2,9 @@
 //!
 //! Each part holds only the locations, functions and strings that its samples refer to, renumbered.
 //!
-//! Everything that the form has comes along: mappings, inlined lines, labels, comments. The first mapping is in every part, because
+//! All pprof data is kept: mappings, inlined lines, labels, comments. The first mapping is in every part, because
 //! readers take it for the program itself.
-//! Limitation: a single sample that is larger than the limit makes a part that is.
+//! Limitation: a single sample that is larger than the limit gives a part that is larger too.
 
 use super::{Limits, bad, fault, repeated};
 use crate::Malformed;
@@ -21,7 +21,7 @@ const GROWTH_BYTES_MAX: usize = 48;
 #[derive(Debug, Default)]
 struct Table<'a> {
     entries: Vec<&'a [u8]>,
-    /// Number to place.
+    /// Index by id.
     places: HashMap<u64, u32>,
 }
 
@@ -48,12 +48,12 @@ pub struct ExternalProfile<'a> {
     strings: Vec<&'a [u8]>,
     /// `ValueType`s of the samples' values.
     types: Vec<&'a [u8]>,
-    /// Fields that hold for the whole: times, period, comments.
+    /// Fields of the whole profile: times, period, comments.
     head: Vec<(u32, Value<'a>)>,
 }
 
 impl<'a> ExternalProfile<'a> {
-    /// Errors: it is no pprof, or has more than a million entries of one kind. Takes at most some ten times the memory of `bytes`.
+    /// Errors: it is not a pprof, or has more than a million entries of one kind. Takes at most some ten times the memory of `bytes`.
     pub fn open(bytes: &'a [u8]) -> Result<ExternalProfile<'a>, Malformed> {
         let mut it = ExternalProfile::default();
         for field in Fields(bytes) {
@@ -110,7 +110,7 @@ impl<'a> ExternalProfile<'a> {
         Ok(())
     }
 
-    /// For each location what it hashes to, whatever numbers it has: address, functions and lines.
+    /// The hash of each location, independent of ids: address, functions and lines.
     pub(super) fn location_hashes(&self) -> Result<Vec<u64>, Malformed> {
         let mut function_hashes = Vec::with_capacity(self.functions.entries.len());
         for function in &self.functions.entries {
@@ -130,7 +130,7 @@ impl<'a> ExternalProfile<'a> {
         self.locations.entries.iter().map(hash).collect()
     }
 
-    /// What a stack with its labels hashes to. `locations`: [`ExternalProfile::location_hashes`].
+    /// The hash of a stack with its labels. `locations`: [`ExternalProfile::location_hashes`].
     pub(super) fn stack_hash(&self, sample: usize, locations: &[u64]) -> Result<u64, Malformed> {
         let (mut ids, mut words) = (Vec::new(), Vec::new());
         for field in Fields(self.samples.get(sample).copied().unwrap_or_default()) {
@@ -199,18 +199,18 @@ fn number(message: &[u8], field: u32) -> Result<u64, Malformed> {
     Ok(found)
 }
 
-/// One part while it is written: a buffer a section.
+/// One part while it is written: one buffer per section.
 struct PartWriter<'f, 'a> {
     of: &'f ExternalProfile<'a>,
     samples: usize,
     head: Vec<u8>,
     sections: [Vec<u8>; 5],
-    /// New number by place; 0: not taken along.
+    /// New id by index; 0: not copied.
     locations: Vec<u32>,
     functions: Vec<u32>,
     mappings: Vec<u32>,
     strings: Vec<u32>,
-    /// Taken along so far: locations, functions, mappings, strings.
+    /// Copied so far: locations, functions, mappings, strings.
     taken: [u32; 4],
 }
 
@@ -404,7 +404,7 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         self.head.len() + self.sections.iter().map(Vec::len).sum::<usize>()
     }
 
-    /// At most what a sample would add, but for names in its labels, which are short.
+    /// Upper bound of the bytes that a sample would add, except for names in its labels, which are short.
     fn cost(&self, sample: &[u8]) -> Result<usize, Malformed> {
         let mut ids = Vec::new();
         let mut bytes = sample.len() + 2 * GROWTH_BYTES_MAX;
@@ -472,7 +472,7 @@ fn put_entry(section: &mut Vec<u8>, field: u8, id: u32, renamed: &[u8]) {
     section.extend_from_slice(renamed);
 }
 
-/// 0 is the default. No message of the form has a field beyond 15; one that has is a later version's.
+/// 0 is the default. No pprof message has a field beyond 15; such a field is from a later version.
 fn put_number(out: &mut Vec<u8>, field: u32, value: u64) {
     if value > 0 && field <= 15 {
         out.push((field as u8) << 3 | VARINT);

@@ -28,7 +28,7 @@ pub struct Frame<'a> {
 pub struct Sample {
     /// 0: not set.
     pub pid: u32,
-    /// How often it was met.
+    /// How often it was sampled.
     pub count: u64,
     /// How the stack ended, in the writer's numbers; 0: complete.
     pub end: u32,
@@ -51,8 +51,8 @@ pub struct Profile<'a> {
 
 /// Takes a pprof apart, not compressed.
 ///
-/// Errors: it is no pprof with a period, names what is not there, or is larger than the limits above. Never panics, and takes at most
-/// some sixty times the memory of `bytes`, which the caller has bounded.
+/// Errors: it is not a pprof with a period, has a dangling reference, or is larger than the limits above. Never panics, and takes at most some sixty
+/// times the memory of `bytes`, which the caller has bounded.
 pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
     if bytes.len() > PROFILE_BYTES_MAX {
         return Err(bad("larger than 16 MiB"));
@@ -76,7 +76,7 @@ pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
     }
     let key = |name: &str| raw.strings.iter().position(|s| *s == name.as_bytes()).map(|i| i as u64);
     let keys = (key(PID), key(END));
-    // Go gives samples first and time behind them.
+    // Go writes the sample count first, then the time.
     let value = raw.types.iter().position(|name| *name == raw.period_type).unwrap_or(0);
     for sample in raw.samples {
         out.samples.push(read_sample(sample, &place, keys, (value, raw.period))?);
@@ -89,7 +89,7 @@ fn process(comment: &str) -> Option<(u32, &str)> {
     Some((pid.parse().ok()?, name))
 }
 
-/// The sections as they are there: names come last, so nothing can be looked up before the end.
+/// The unresolved sections: names come last, so nothing can be looked up before the end.
 #[derive(Default)]
 struct Raw<'a> {
     time: u64,

@@ -31,7 +31,7 @@ fn written(any: Any<'_>) -> Result<Vec<u8>, EditError> {
     Ok(out)
 }
 
-/// An `AnyValue` that is a text. Bytes that are no UTF-8 become U+FFFD: the form has no room for them.
+/// An `AnyValue` that is a text. Invalid UTF-8 becomes U+FFFD, since protobuf strings must be valid.
 pub(super) fn any_text(text: &[u8]) -> Vec<u8> {
     let mut any = Vec::with_capacity(text.len() + 4);
     put_bytes(&mut any, 1, String::from_utf8_lossy(text).as_bytes());

@@ -9,10 +9,10 @@ use crate::wire::{Fields, Value, WireError, put_bytes};
 /// Why a request cannot be sent through the stages. Nothing of it was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
-    /// The sender's mistake; what [`crate::otlp::check`] took never fails so.
+    /// The sender's mistake; a request that [`crate::otlp::check`] accepted never fails this way.
     #[error("it cannot be read: {0}")]
     Unreadable(&'static str),
-    /// What is put in place of something makes it grow without measure.
+    /// Replacements make the request grow beyond the limit.
     #[error("the stages of `process` would make it larger than {0} bytes")]
     TooLarge(usize),
 }
@@ -24,8 +24,8 @@ impl From<WireError> for EditError {
 }
 
 impl From<EncodeError> for EditError {
-    fn from(odd: EncodeError) -> EditError {
-        EditError::Unreadable(odd.text())
+    fn from(error: EncodeError) -> EditError {
+        EditError::Unreadable(error.text())
     }
 }
 

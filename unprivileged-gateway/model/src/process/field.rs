@@ -6,7 +6,7 @@ use super::StageSignal;
 use crate::relabel::{Budget, Pattern, Search};
 use std::borrow::Cow;
 
-/// Two names of one thing.
+/// The two spellings of one name.
 const ALSO: [(&str, &str); 5] = [
     ("namespace", "k8s.namespace.name"),
     ("pod", "k8s.pod.name"),
@@ -20,7 +20,7 @@ pub(crate) fn as_attribute(label: &str) -> &str {
     ALSO.iter().find(|(known, _)| *known == label).map_or(label, |(_, attribute)| attribute)
 }
 
-/// Whether a label and an attribute are one thing.
+/// Whether a label and an attribute are the same field.
 pub(crate) fn is_same(label: &str, attribute: &str) -> bool {
     label == attribute || as_attribute(label) == attribute
 }
@@ -100,7 +100,7 @@ impl Conditions {
         Ok(())
     }
 
-    /// Whether all match. `get` is requested a field only if those before it matched.
+    /// Whether all match. `get` is called for a field only if those before it matched.
     pub(super) fn pass<'a, E>(&self, mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>) -> Result<bool, E> {
         for (field, expression) in &self.0 {
             let value = get(field)?;

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 #[derive(Clone, Copy)]
 pub(super) struct Shared<'a> {
     pub(super) resource: &'a [u8],
-    /// Known of the resource at receipt.
+    /// The attributes added to the resource at receipt.
     pub(super) known: &'a [u8],
     pub(super) scope: &'a [u8],
 }
@@ -25,7 +25,7 @@ pub(super) struct Shared<'a> {
 pub(super) struct RecordView<'a> {
     pub(super) signal: StageSignal,
     pub(super) content: &'a [u8],
-    /// The number of its attributes.
+    /// The field number of its attributes.
     pub(super) attributes: u8,
     /// Of a data point: its metric.
     pub(super) metric: &'a [u8],
@@ -60,7 +60,7 @@ impl<'a> RecordView<'a> {
         })
     }
 
-    /// The record's own, else its scope's, else its resource's, else what is known of that.
+    /// The record's own, else its scope's, else its resource's, else that of the enrichment.
     fn attribute(&self, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
         let Shared { resource, known, scope } = self.shared;
         for (message, number) in [(self.content, self.attributes), (scope, 3), (resource, 1), (known, 1)] {
@@ -89,7 +89,7 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// The text of a log record. A body that is there in pieces is one.
+/// The text of a log record. A body that occurs several times is merged.
 fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     let mut parts = all(record, 5);
     match (parts.next(), parts.next()) {
@@ -117,7 +117,7 @@ fn severity(record: &[u8]) -> Result<&'static str, EditError> {
 
 type Visitor<'f> = &'f mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>;
 
-/// Calls the visitor for every record of a `Resource{Logs,Spans,Metrics}`. What is emptied by it goes too.
+/// Calls the visitor for every record of a `Resource{Logs,Spans,Metrics}`. Messages that become empty are removed.
 pub(super) fn walk(
     signal: StageSignal,
     content: &[u8],
@@ -146,7 +146,7 @@ fn change(edited: EditResult) -> FieldEdit {
     }
 }
 
-/// Calls the visitor for the parts of a message that have this number; it goes when the last of them does.
+/// Calls the visitor for the fields with this number; the message is removed with the last of them.
 fn inside(
     message: &[u8],
     wanted: u8,
@@ -169,7 +169,7 @@ fn inside(
     })
 }
 
-/// Where the data points of a metric are, and the number of their attributes.
+/// For a `Metric` field that holds data points: the field number of their attributes.
 fn points(number: u8) -> Option<u8> {
     match number {
         5 | 7 | 11 => Some(7),
@@ -180,7 +180,7 @@ fn points(number: u8) -> Option<u8> {
 }
 
 fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
-    // What came last is what the metric is, together with the run of the same before it.
+    // The last variant decides the metric's kind, together with the run of the same variant before it.
     let (mut chosen, mut run) = (0, 0);
     let requested = Fields(metric).filter_map(|field| match field {
         Ok((number @ 1..16, Value::Bytes(data))) => Some((number as u8, data)),
@@ -221,7 +221,7 @@ fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<Field
     Ok(if gone && !kept { FieldEdit::Drop } else { new.into() })
 }
 
-/// What is left of a metric, and one more for each new name that its points have got.
+/// The rest of a metric, and one further metric for each new name of its points.
 fn renamed(
     metric: &[u8],
     left: Option<Vec<u8>>,

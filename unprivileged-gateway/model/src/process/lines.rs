@@ -16,7 +16,7 @@ use std::cell::OnceCell;
 use std::convert::Infallible;
 use std::ops::Range;
 
-/// Bytes of a file with what is known of them.
+/// Bytes of a file with their metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct FileChunk<'a> {
     pub raw: &'a [u8],
@@ -24,13 +24,13 @@ pub struct FileChunk<'a> {
     pub offset: u64,
     /// Whether its lines are a container runtime's records.
     pub is_pods: bool,
-    /// Labels of its lines, and what else is known of them.
+    /// Labels and metadata of its lines.
     pub known: &'a [(String, String)],
     /// Of the piece before it.
     pub open: ContinuedLines,
 }
 
-/// What was decided of a line that continues in the next piece: the one without a line end, and that of each output of a container.
+/// The decisions for lines that continue in the next piece: the one without a newline, and that of each stream of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContinuedLines {
     raw: Option<LineDecision>,
@@ -38,7 +38,7 @@ pub struct ContinuedLines {
 }
 
 impl ContinuedLines {
-    /// In the file that a rotation puts in the place of this one: a line without its end has none there.
+    /// The state for the next file after a rotation: a line without its newline does not continue there.
     pub fn after_rotation(self) -> ContinuedLines {
         ContinuedLines { raw: None, ..self }
     }
@@ -56,12 +56,12 @@ enum LineDecision {
     Dropped(usize),
 }
 
-/// What a piece has become.
+/// The result for one piece.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedLines {
-    /// None: the bytes that came. Empty: nothing is left.
+    /// None: unchanged. Empty: nothing is left.
     pub body: Option<Vec<u8>>,
-    /// What the stages wrote on all lines: a name with an empty value is a label that they are not to have.
+    /// The labels that the stages set on all lines; an empty value removes a label.
     pub labels: Pairs,
     pub dropped: DropCounts,
     pub open: ContinuedLines,
@@ -76,7 +76,7 @@ struct Record {
     text: Range<usize>,
 }
 
-/// What to do with a stretch of the piece.
+/// A range of the piece and its replacement.
 type Edit = (Range<usize>, Vec<u8>);
 
 impl StagePipeline {
@@ -110,7 +110,7 @@ impl StagePipeline {
         Ok(passed)
     }
 
-    /// What each stage sees above the lines, and what all of them wrote there.
+    /// The file's labels as each stage sees them, and the changes of all stages together.
     fn labels_by_stage(&self, known: &[(String, String)]) -> (Vec<Pairs>, Pairs) {
         let (mut now, mut written) = (known.to_vec(), Pairs::new());
         let mut views = Vec::with_capacity(self.stages.len());
@@ -182,14 +182,14 @@ pub(super) enum LineEdit {
 struct LineProcessor<'a> {
     chain: &'a StagePipeline,
     piece: &'a FileChunk<'a>,
-    /// By stage: what is known of all lines.
+    /// By stage: the labels and metadata of all lines.
     views: Vec<Pairs>,
     max: usize,
     edits: Vec<Edit>,
     passed: ProcessedLines,
     /// By stage, for stdout, stderr and lines without a stream.
     is_stream_kept: Vec<[OnceCell<bool>; 3]>,
-    /// Bytes of what was put in.
+    /// Bytes of the replacements.
     grown: usize,
 }
 

@@ -27,7 +27,7 @@ pub(crate) use field::{as_attribute, is_same};
 use kinds::Kind;
 use std::sync::Arc;
 
-/// Whose records a stage is for.
+/// The signal that a stage is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StageSignal {
     Logs,
@@ -62,7 +62,7 @@ pub struct Stage {
 pub enum Action {
     /// Drops records that match all of these.
     Drop(Pairs),
-    /// Puts something else where these match.
+    /// Replaces the matches of these.
     Redact(Pairs, Replacement),
     Set(Pairs),
     Delete(Vec<String>),
@@ -102,11 +102,11 @@ struct Compiled {
     kind: Arc<dyn Kind>,
 }
 
-/// Records that fell into the bins: by number of the stage, in order of the stages.
+/// Dropped records by index of the stage, in order of the stages.
 pub type DropCounts = Vec<(usize, u32)>;
 
 impl StagePipeline {
-    /// Everything that is wrong with the stages is the error.
+    /// Errors: all mistakes of the stages.
     pub fn new(stages: &[Stage]) -> Result<StagePipeline, Vec<StageError>> {
         check::compile(stages).map(|stages| StagePipeline { stages })
     }

@@ -11,17 +11,17 @@ use crate::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-/// What a request has become.
+/// The result for one request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedRequest {
-    /// None: the bytes that came. Empty: nothing is left.
+    /// None: unchanged. Empty: nothing is left.
     pub body: Option<Vec<u8>>,
-    /// What is known of its resources, if that changed too.
+    /// The enrichment of its resources, if that changed too.
     pub resources: Option<ResourceAttributes>,
     pub dropped: DropCounts,
 }
 
-/// One `Resource{Logs,Spans,Metrics}` with what is known of it.
+/// One `Resource{Logs,Spans,Metrics}` with its enrichment.
 #[derive(Clone)]
 struct ResourceGroup<'a> {
     content: Cow<'a, [u8]>,
@@ -29,7 +29,7 @@ struct ResourceGroup<'a> {
 }
 
 impl StagePipeline {
-    /// Sends an `Export{Logs,Trace,Metrics}ServiceRequest` that [`crate::otlp::check`] found good through the stages of its signal.
+    /// Sends an `Export{Logs,Trace,Metrics}ServiceRequest` that [`crate::otlp::check`] accepted through the stages of its signal.
     /// Errors: it would grow beyond `max` bytes.
     pub fn otlp(
         &self,
@@ -41,7 +41,7 @@ impl StagePipeline {
         let mut passed = ProcessedRequest::default();
         let (mut fields, mut copied, mut resource) = (Fields(request), 0, 0);
         let mut out: Option<Vec<u8>> = None;
-        // Of each resource that continues, what is known of it.
+        // The enrichment of each remaining resource.
         let mut sets: Vec<Cow<'_, [u8]>> = Vec::new();
         loop {
             let from = request.len() - fields.0.len();
@@ -106,7 +106,7 @@ impl StagePipeline {
     }
 }
 
-/// The table of what is known of each resource, every set of attributes once.
+/// The enrichment table of the resources, with every set of attributes once.
 fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
     let (mut writer, mut numbers) = (ResourceAttributesBuilder::default(), HashMap::new());
     for set in sets {

@@ -10,10 +10,10 @@ use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, put_label};
 use crate::wire::{Fields, Value};
 use std::borrow::Cow;
 
-/// What a request of remote write has become.
+/// The result for one remote-write request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedSeries {
-    /// None: the bytes that came. Empty: nothing is left.
+    /// None: unchanged. Empty: nothing is left.
     pub body: Option<Vec<u8>>,
     pub dropped: DropCounts,
 }

@@ -1,7 +1,7 @@
 //! Upper and lower case of single characters, one for one.
 //!
 //! Go maps each character to one other, where there is one; Rust follows the full mappings of Unicode, in which `ß` becomes `SS`. So where
-//! Rust answers with several, the simple mapping is used: a few Greek letters have one, the others stay as they are.
+//! Rust returns several, the simple mapping is used: a few Greek letters have one, the others stay as they are.
 
 pub(super) fn lower(c: char) -> char {
     let mut mapped = c.to_lowercase();

@@ -37,8 +37,10 @@ pub(super) fn check(rule: &Rule) -> Result<(), String> {
     let usual = Rule::default();
     let action = rule.action.name();
     let target = rule.target_label.as_str();
-    if let Some(odd) = rule.source_labels.iter().find(|name| !is_label_name(name)) {
-        return Err(format!("`{odd}` in `source_labels` cannot be a label; its name is made of letters, digits and _"));
+    if let Some(invalid) = rule.source_labels.iter().find(|name| !is_label_name(name)) {
+        return Err(format!(
+            "`{invalid}` in `source_labels` cannot be a label; its name is made of letters, digits and _"
+        ));
     }
     let by_name = matches!(rule.action, Action::LabelMap | Action::LabelDrop | Action::LabelKeep);
     let writes = !by_name && !matches!(rule.action, Action::Keep | Action::Drop);

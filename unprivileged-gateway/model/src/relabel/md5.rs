@@ -63,7 +63,7 @@ mod tests {
 
     /// Made with Python's hashlib; the lengths are those around which padding changes.
     #[test]
-    fn digests_are_those_of_other_programs() {
+    fn digests_match_hashlib() {
         assert_eq!(tail(b""), 0xe9800998ecf8427e);
         assert_eq!(tail(b"10.0.0.1:9100"), 0x4cfeac4083628b3d);
         let wanted = [

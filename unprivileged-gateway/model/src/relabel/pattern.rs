@@ -3,19 +3,19 @@
 //! Lists of words, prefixes and suffixes are matched directly; all others are translated ([`re2`]) and compiled, for time
 //! linear in the text.
 //!
-//! Limitation: what is compiled cannot be weighed, only refused above a limit. So it is tried with small limits first, and the smallest
-//! that it fits is taken off the [`Budget`] of its list.
+//! Limitation: the size of a compiled expression cannot be measured, only limited. So it is tried with small limits first, and the smallest that it
+//! fits is charged to the [`Budget`] of its list.
 
 use super::re2;
 use regex::{Captures, Regex, RegexBuilder};
 
-/// Longest expression that is compiled. Unit: bytes. A list of plain words may be as long as it likes.
+/// Longest expression that is compiled. Unit: bytes. A list of plain words has no limit.
 const EXPRESSION_BYTES_MAX: usize = 64 * 1024;
 
 /// Sizes of a compiled expression that are tried, in bytes.
 const SIZES: [usize; 4] = [16 << 10, 128 << 10, 1 << 20, 8 << 20];
 
-/// What the expressions of one list may weigh together when compiled.
+/// The total compiled size that the expressions of one list may have.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     bytes: usize,
@@ -28,7 +28,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Tries small limits first and takes the smallest that the expression fits off what is left.
+    /// Tries small limits first and charges the smallest that the expression fits.
     fn compile<T>(&mut self, build: impl Fn(usize) -> Result<T, regex::Error>) -> Result<T, String> {
         for size in SIZES {
             match build(size) {
@@ -50,7 +50,7 @@ impl Budget {
     }
 }
 
-/// An expression that is looked for anywhere in a text, whose bytes may be no UTF-8. RE2's syntax; `.` does not match a line end.
+/// An unanchored expression for text that may be invalid UTF-8. RE2's syntax; `.` does not match a newline.
 #[derive(Clone, Debug)]
 pub struct Search(regex::bytes::Regex);
 
@@ -71,7 +71,7 @@ impl Search {
         self.0.is_match(text)
     }
 
-    /// Where it matches, from left to right and without overlap; a match of nothing is none.
+    /// Where it matches, from left to right and without overlap; empty matches are skipped.
     pub fn matches(&self, text: &[u8]) -> impl Iterator<Item = std::ops::Range<usize>> {
         self.0.find_iter(text).map(|found| found.range()).filter(|range| !range.is_empty())
     }
@@ -178,7 +178,7 @@ fn middle<'t>(text: &'t str, prefix: &str, suffix: &str, least: usize) -> Option
     text.strip_prefix(prefix)?.strip_suffix(suffix).filter(|middle| middle.len() >= least)
 }
 
-/// Characters that stand for themselves.
+/// Whether all characters are literals.
 fn plain(text: &str) -> bool {
     text.chars().all(|c| !c.is_ascii() || c.is_ascii_alphanumeric() || "_:;-/,=@ ".contains(c))
 }
@@ -252,8 +252,8 @@ mod tests {
         }
 
         #[test]
-        fn no_expression_panics(expression in any::<String>(), odd in r"[\\(\[{|^$.*+?})\]:Qpx0-9P<>iE-]{0,12}", text in any::<String>()) {
-            for expression in [expression, odd] {
+        fn no_expression_panics(expression in any::<String>(), special in r"[\\(\[{|^$.*+?})\]:Qpx0-9P<>iE-]{0,12}", text in any::<String>()) {
+            for expression in [expression, special] {
                 if let Ok(pattern) = Pattern::new(&expression, &mut Budget::default()) {
                     let _ = (pattern.is_match(&text), pattern.groups(&text, true));
                 }

@@ -3,7 +3,7 @@
 //! One pass over the text; whatever means the same is copied, the rest is spelled out:
 //!
 //! - `\d \w \s \b` and `[[:alpha:]]` know ASCII only, and `\s` has no vertical tab.
-//! - `[a&&b]`, `[[a]`, `[a--b]` have no set operations: all characters stand for themselves.
+//! - `[a&&b]`, `[[a]`, `[a--b]` have no set operations: all characters are literals.
 //! - `\Q...\E`, octal `\077`, `a{,5}` (plain text), `(?)`, `(?ii)` are taken, as are group names that begin with a digit.
 //! - `a**`, `a{1001}` and `(a{100}){11}` are refused.
 //!
@@ -15,7 +15,7 @@ use std::fmt::Write;
 /// Most repetitions, nested ones multiplied.
 const REPEAT_MAX: u32 = 1000;
 
-/// Deepest nesting of groups; the compiler behind us calls itself for each.
+/// Deepest nesting of groups; the `regex` compiler recurses for each.
 const DEPTH_MAX: usize = 200;
 
 /// An expression in the dialect of the crate `regex`.
@@ -31,7 +31,7 @@ pub(super) struct Translated {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
     Nothing,
-    /// Something, in which repetitions multiply to this.
+    /// An atom, with the product of the repetitions within it.
     Atom(u32),
     /// The same, but it is a repetition itself.
     Repeated(u32),
@@ -187,7 +187,7 @@ impl PatternTranslator<'_> {
             self.out.names.push(Some(name.to_owned()));
             self.out.text.push('(');
         } else if !self.flags()? {
-            // What follows repeats nothing that is before the flags: Go would, but who would read it so?
+            // A repetition after the flags does not apply to what precedes them: Go allows that, but it is misleading.
             self.note(Last::Nothing);
             return Ok(());
         }
@@ -397,7 +397,7 @@ impl PatternTranslator<'_> {
         }
     }
 
-    /// `[:alpha:]`; false if it is no such thing but a bracket and a colon.
+    /// `[:alpha:]`; false if it is only a bracket and a colon.
     fn posix(&mut self) -> Done<bool> {
         let Some((name, rest)) = self.rest.get(2..).and_then(|rest| rest.split_once(":]")) else { return Ok(false) };
         let word = name.strip_prefix('^').unwrap_or(name);

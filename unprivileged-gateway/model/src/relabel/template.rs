@@ -5,7 +5,7 @@
 
 use super::pattern::{Groups, Pattern};
 
-/// Longest value that a rule writes; a text may name its groups as often as it likes, and the next rule may do so again. Unit: bytes.
+/// Longest value that a rule writes; a template may repeat its groups without limit, and the next rule may do so again. Unit: bytes.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Template {
         Template(pieces)
     }
 
-    /// The text, if there is no gap in it.
+    /// The text, if it has no references.
     pub(super) fn fixed(&self) -> Option<&str> {
         match self.0.as_slice() {
             [] => Some(""),
@@ -56,7 +56,7 @@ impl Template {
         }
     }
 
-    /// True if a gap is for more than the whole match.
+    /// True if it refers to a group other than the whole match.
     pub(super) fn wants_groups(&self) -> bool {
         self.0.iter().any(|piece| matches!(piece, Piece::Group(groups) if *groups != [0]))
     }

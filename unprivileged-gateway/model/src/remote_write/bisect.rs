@@ -20,11 +20,11 @@ impl Part {
         let mut message = Vec::with_capacity(self.packed.len() + 10);
         wire::put_varint(&mut message, self.raw_bytes as u64);
         message.extend_from_slice(&self.packed);
-        // It is our own work of a moment ago; if it cannot be read, there is nothing in it.
+        // This process compressed it a moment ago; if it cannot be read, it counts as empty.
         snap::raw::Decoder::new().decompress_vec(&message).unwrap_or_default()
     }
 
-    /// Two parts that hold the series of this one, the first ones first. None: it holds one series.
+    /// Two parts that hold the series of this one, in order. None: it holds one series.
     pub fn bisect(&self, protocol: Protocol) -> Option<[Part; 2]> {
         let raw = self.raw();
         let series = series(&raw, protocol);
@@ -32,7 +32,7 @@ impl Part {
         (series > 1).then(|| [half(0..series / 2), half(series / 2..series)])
     }
 
-    /// A part with one series of this one: number `nth`, counted round and round. None: it holds none.
+    /// A part with one series of this one: number `nth`, modulo their count. None: it holds none.
     pub fn one(&self, protocol: Protocol, nth: usize) -> Option<Part> {
         let raw = self.raw();
         let nth = nth.checked_rem(series(&raw, protocol))?;

@@ -1,4 +1,4 @@
-//! Descriptions of metric families for protocol 1, which has them beside the series: type, help and unit.
+//! Descriptions of metric families for protocol 1, which sends them separately from the series: type, help and unit.
 //!
 //! Every record brings those of its families. [`Families`] keeps each once until [`Families::take`], which a sender calls about once a
 //! minute, as agents do. Parts hold at most [`REQUEST_MAX`] descriptions and no series, so that a receiver that does not want them refuses
@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 8 << 20;
 #[derive(Default)]
 pub(super) struct Families {
     known: HashSet<u64>,
-    /// Encoded, one behind the other, as fields of a `WriteRequest`.
+    /// Encoded and concatenated, as fields of a `WriteRequest`.
     written: Vec<u8>,
     /// Where each ends in `written`.
     ends: Vec<usize>,

@@ -186,7 +186,7 @@ fn bits(series: &[Series]) -> Vec<Vec<u8>> {
 
 proptest! {
     #[test]
-    fn what_goes_in_comes_out_bit_by_bit_whatever_the_protocol_and_the_size_of_a_part(
+    fn series_round_trip_bit_exactly_with_any_protocol_and_part_size(
         all in prop::collection::vec(series(), 0..20),
         samples_max in 1..20u32,
         rewritten in any::<bool>(),
@@ -267,7 +267,7 @@ fn the_series_wins_over_an_external_label_and_rules_come_after_both() {
 }
 
 #[test]
-fn histograms_go_where_they_are_wanted_and_understood() {
+fn histograms_are_sent_only_where_enabled_and_supported() {
     let histogram = |schema| Series {
         histograms: vec![Histogram { count: 3, schema, at_ms: 5 }],
         samples: vec![],
@@ -285,7 +285,7 @@ fn histograms_go_where_they_are_wanted_and_understood() {
 }
 
 #[test]
-fn families_go_by_themselves_in_1_and_with_each_series_in_2() {
+fn families_are_sent_separately_in_v1_and_with_each_series_in_v2() {
     let family = Family { kind: 3, name: "lat".into(), help: "how long".into() };
     let record =
         Request { series: vec![one("lat_bucket", "a", 1.0), one("x", "a", 1.0)], families: vec![family.clone()] };
@@ -336,7 +336,7 @@ fn exemplars_of_a_histogram_that_is_left_out_are_left_out_too() {
 }
 
 #[test]
-fn series_that_were_refused_before_and_late_ones_go_apart_from_the_others() {
+fn previously_refused_and_late_series_get_separate_parts() {
     let record = Request { series: ["a", "b", "c"].map(|name| one(name, "j", 1.0)).into(), families: vec![] };
     let record = record.encode_to_vec();
     for (protocol, zone) in [(Protocol::One, ""), (Protocol::One, "z1"), (Protocol::Two, ""), (Protocol::Two, "z1")] {

@@ -1,4 +1,4 @@
-//! Remote write 2.0: every text once, then its number.
+//! Remote write 2.0: each text is written once and referred to by its number.
 //!
 //! The symbol table is filled while the series are written, and put in front at the end. Each series carries its family's metadata.
 
@@ -6,17 +6,17 @@ use super::{Options, fits, read_label, text};
 use crate::wire::{self, Fields, Value, WireError};
 use std::collections::HashMap;
 
-/// Endings that series have beyond the name of their family.
+/// Suffixes that series add to the name of their family.
 const ENDINGS: [&str; 6] = ["_bucket", "_count", "_sum", "_total", "_created", "_info"];
 
-/// What the series of a name are.
+/// The metadata of a family.
 struct Family {
     kind: u64,
     help: String,
     unit: String,
 }
 
-/// The corner of one part, and the families of one record.
+/// The symbol table of one part, and the families of one record.
 #[derive(Default)]
 pub(super) struct Symbols {
     numbers: HashMap<String, u32>,
@@ -27,7 +27,7 @@ pub(super) struct Symbols {
 }
 
 impl Symbols {
-    /// Learns the families of a record. What cannot be read here is met again, and reported, when the record is cut.
+    /// Reads the families of a record. Errors are ignored here, and reported when the record is split.
     pub(super) fn begin(&mut self, record: &[u8]) {
         self.families.clear();
         self.by_name.clear();
@@ -41,19 +41,19 @@ impl Symbols {
         }
     }
 
-    /// The family of a series: by its own name, or without its ending.
+    /// The family of a series: by its own name, or without its suffix.
     pub(super) fn family_of(&self, labels: &[(&str, &str)]) -> Option<usize> {
         let (_, name) = labels.iter().find(|(label, _)| *label == crate::labels::NAME)?;
         let shorter = ENDINGS.iter().filter_map(|ending| name.strip_suffix(ending));
         std::iter::once(*name).chain(shorter).find_map(|name| self.by_name.get(name)).copied()
     }
 
-    /// Encoded bytes of the corner so far.
+    /// Encoded bytes of the symbol table so far.
     pub(super) fn bytes(&self) -> usize {
         self.written.len()
     }
 
-    /// The corner of the part that ends; the next one begins with an empty corner.
+    /// The symbol table of the finished part; the next one begins with an empty table.
     pub(super) fn take(&mut self) -> Vec<u8> {
         self.numbers.clear();
         std::mem::take(&mut self.written)

@@ -1,7 +1,7 @@
 //! From what a target wrote to what is sent, once per series.
 //!
-//! The target's labels ([`TargetLabels`]) are encoded once a scrape; a series remembers its own labels and, where the target's belong between them, a
-//! mark that specifies which ([`encode`]). [`TargetLabels::write`] puts both together.
+//! The target's labels ([`TargetLabels`]) are encoded once per scrape; a series caches its own labels and, where the target's belong between them, a
+//! placeholder that specifies which ([`encode`]). [`TargetLabels::write`] puts both together.
 
 use super::{Limits, ScrapeError, ScrapeOptions};
 use crate::labels::{Labels, LabelsBuilder, NAME};
@@ -9,7 +9,7 @@ use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, put_label};
 use crate::wire;
 use std::borrow::Cow;
 
-/// A placeholder for labels of the target; two bytes follow: from which to before which. No encoded label begins with it.
+/// A placeholder for labels of the target; two bytes follow: start and exclusive end. No encoded label begins with it.
 const FORM: u8 = 0;
 /// Labels of a target that one byte can count; further ones are written out for every series.
 const FORM_LABELS_MAX: usize = 255;
@@ -57,7 +57,7 @@ impl TargetLabels {
         out.extend_from_slice(&labels[from..]);
     }
 
-    /// Labels of a series that has nothing but a name beside the target's.
+    /// Labels of a series that has only a name and the target's labels.
     pub(super) fn named(&self, name: &str) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         let all = (self.begins.len() - 1) as u8;
@@ -72,7 +72,7 @@ impl TargetLabels {
     }
 }
 
-/// A label set as bytes, with marks in place of the target's labels.
+/// A label set as bytes, with placeholders for the target's labels.
 fn encode(labels: &LabelsBuilder, target: &Labels) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     let mut form = target.iter().take(FORM_LABELS_MAX).enumerate().peekable();
@@ -86,7 +86,7 @@ fn encode(labels: &LabelsBuilder, target: &Labels) -> Vec<u8> {
         };
         let end = index as u8 + 1;
         match mark {
-            // The label before this one was the target's, too, and its neighbour.
+            // The previous label was the target's too, and adjacent: extend the placeholder.
             Some(at) if out[at] == index as u8 => out[at] = end,
             _ => {
                 out.extend([FORM, index as u8, end]);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_see_the_labels_of_the_target_and_limits_what_rules_leave() {
+    fn rules_see_target_labels_and_limits_apply_after_rules() {
         let target = Labels::new([("job", "j"), ("pod", "p")]);
         let rule = |action, source: &str, regex: &str| Rule {
             action,
@@ -259,7 +259,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_form_changes_nothing_but_the_size(
+        fn placeholders_change_only_the_size(
             target in prop::collection::vec(("[a-dA]{1,2}", "(x{120,130})?[xy]{1,2}"), 0..6),
             series in prop::collection::btree_map("[a-dA]{1,2}", "(x{120,130}|x{16380,16383})?[xy]{0,2}", 0..6),
         ) {

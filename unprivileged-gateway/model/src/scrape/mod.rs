@@ -1,7 +1,7 @@
-//! One scraped body becomes one record of the log.
+//! Turns one scraped body into one WAL record.
 //!
 //! [`TargetCache`] holds a target's series in the order of its last body. While the next body repeats that order, a series costs one hash, a
-//! copy of its labels and the number behind it. A new series is parsed, relabelled and cached; a missing one gets a staleness marker.
+//! copy of its labels and parsing its value. A new series is parsed, relabelled and cached; a missing one gets a staleness marker.
 //! As in Prometheus, a scrape succeeds or fails as a whole.
 //!
 //! Limitation: a target that shuffles its series at every scrape is looked up through a table that has to be built again each time,
@@ -22,13 +22,13 @@ use std::time::Duration;
 pub use frames::{Frame, frames};
 pub use scrape_pass::{AHEAD_MAX_MS, REPORT};
 
-/// Added to a key, it finds nothing any more, however often.
+/// Added to a cache key to invalidate it; repeated additions never restore it.
 const RENEWED: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// How a body is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Messages `io.prometheus.client.MetricFamily`, each behind its length.
+    /// Length-prefixed `io.prometheus.client.MetricFamily` messages.
     Protobuf,
     /// 0.0.1 and 1.0.0.
     OpenMetrics,
@@ -36,7 +36,7 @@ pub enum Format {
     Text,
 }
 
-/// What becomes of a job's bodies.
+/// How a job's bodies are processed.
 #[derive(Clone, Debug)]
 pub struct ScrapeOptions {
     /// Metric relabelling.
@@ -51,7 +51,7 @@ pub struct ScrapeOptions {
     pub native_histograms: bool,
     /// Keep the classic buckets of a histogram that has native ones.
     pub classic_histograms: bool,
-    /// Send with each value when counting began, if the target does: a field that only remote write 2.0 knows.
+    /// Send the target's created timestamp with each value: a field that only remote write 2.0 has.
     pub beginnings: bool,
 }
 
@@ -70,7 +70,7 @@ impl Default for ScrapeOptions {
     }
 }
 
-/// Beyond these a whole scrape fails; 0: no limit but the program's own.
+/// Beyond these a whole scrape fails; 0: only the built-in limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// After relabelling.
@@ -116,7 +116,7 @@ pub struct ScrapeCounts {
     pub too_far_ahead: u32,
 }
 
-/// Why a scrape is none.
+/// Why a scrape failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ScrapeError {
@@ -126,22 +126,22 @@ pub struct ScrapeError {
     pub text: String,
 }
 
-/// What is remembered of a target between scrapes: some thirty bytes a series. Belongs to one label set; a target whose labels change
-/// has [`TargetCache::end_series`] and begins with a new one.
+/// A target's state between scrapes: some thirty bytes per series. Belongs to one label set; when a target's labels change, call
+/// [`TargetCache::end_series`] and begin with a new one.
 #[derive(Debug, Default)]
 pub struct TargetCache {
-    /// Keeps untrusted targets from making up two series that look alike.
+    /// Keeps untrusted targets from crafting hash collisions.
     seed: u64,
     cache: SeriesCache,
     /// Times and exemplars of the cached series; empty as long as the target has neither.
     extra: Vec<SeriesTimestamps>,
-    /// The trailing cache entries that were not in the last body: kept in case the log refuses its record.
+    /// The trailing cache entries that were not in the last body: kept in case the WAL refuses its record.
     gone: usize,
-    /// What the labels were made with: other rules, other labels.
+    /// The settings that the cached labels were made with.
     made_with: Option<(Arc<Rules>, Limits, bool)>,
     /// Time of the last record, Unix milliseconds.
     last_ms: Option<i64>,
-    /// The report series are there; and were before the last record.
+    /// Whether the report series are live: now, and before the last record.
     reported: (bool, bool),
     /// Series scraped, kept and added by a scrape that failed, for its report.
     tried: [u32; 3],
@@ -154,7 +154,7 @@ impl TargetCache {
     }
 
     /// Appends `prometheus.WriteRequest` bytes to `out`: samples, histograms, exemplars, metadata, staleness markers, the report series.
-    /// `target`: what every series of it carries. On errors nothing was written and the memory is as before: call [`TargetCache::failed`].
+    /// `target`: the labels of all its series. On errors nothing was written and the cache is unchanged: call [`TargetCache::failed`].
     pub fn scraped(
         &mut self,
         how: &ScrapeOptions,
@@ -216,7 +216,7 @@ impl TargetCache {
     /// The target is gone: markers for all its series and the report series.
     pub fn end_series(&mut self, how: &ScrapeOptions, target: &Labels, at_ms: i64, out: &mut Vec<u8>) -> ScrapeCounts {
         self.settle();
-        // Nothing may end before its last sample.
+        // A staleness marker must be later than the last sample.
         let at_ms = self.last_ms.map_or(at_ms, |last| at_ms.max(last.saturating_add(1)));
         let mut round = ScrapePass::new(self, how, target, ScrapeTime { at_ms, duration: Duration::ZERO }, out);
         round.end_series();
@@ -224,12 +224,12 @@ impl TargetCache {
         round.sums()
     }
 
-    /// The log refused the last record: what was written has neither begun nor ended.
+    /// The WAL refused the last record: no series has begun or ended.
     pub fn roll_back(&mut self) {
         self.cache.marks.iter_mut().for_each(|mark| *mark = scrape_pass::before(*mark));
         self.gone = 0;
         self.reported.0 = self.reported.1;
-        // When the series were last written is not known any more; a time repeated is better than one lost.
+        // When the series were last written is no longer known; repeating a sample is better than losing one.
         self.extra.fill(SeriesTimestamps::default());
     }
 
@@ -243,7 +243,7 @@ impl TargetCache {
         size_of::<TargetCache>() + self.cache.bytes() + self.extra.capacity() * size_of::<SeriesTimestamps>()
     }
 
-    /// The last record is safe: forgets what only an undo would need.
+    /// The last record was accepted: discards what only a rollback would need.
     fn settle(&mut self) {
         if self.gone > 0 {
             self.cache.drop_last(self.gone);
@@ -255,7 +255,7 @@ impl TargetCache {
         self.reported.1 = self.reported.0;
     }
 
-    /// Labels made under other rules are made again as their series come by.
+    /// Invalidates labels made under other settings; they are rebuilt as their series are scraped.
     fn renew(&mut self, how: &ScrapeOptions) {
         let same = self.made_with.as_ref().is_some_and(|(rules, limits, honor)| {
             let rules = Arc::ptr_eq(rules, &how.rules) || (rules.is_empty() && how.rules.is_empty());
@@ -269,7 +269,7 @@ impl TargetCache {
     }
 }
 
-/// A page without a byte order mark, carriage returns at line ends and blanks behind a type. None: it has none of them.
+/// The body without a byte order mark, carriage returns at line ends and blanks after a type. None: it has none of them.
 fn tidied(body: &[u8]) -> Option<Vec<u8>> {
     let lines = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).split(|byte| *byte == b'\n');
     let lines = lines.map(|line| match line.starts_with(b"# TYPE") {

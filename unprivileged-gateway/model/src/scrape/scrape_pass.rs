@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Samples further ahead of the scrape are dropped, as Prometheus does. Unit: milliseconds.
 pub const AHEAD_MAX_MS: i64 = 10 * 60 * 1000;
-/// The series of a scrape may take so many times the size of its body, or [`OUT_BYTES_MIN`]: each carries the labels of its target.
+/// The series of a scrape may take this many times the size of its body, or [`OUT_BYTES_MIN`]: each carries the labels of its target.
 const GROWTH_MAX: usize = 6;
 const OUT_BYTES_MIN: usize = 60 << 20;
 /// What is reported of every scrape, in addition to the target's series.
@@ -38,28 +38,28 @@ pub const REPORT: [&str; 5] = [
 /// An exemplar's names and values together; longer ones are left out, as OpenMetrics has it. Unit: characters.
 const EXEMPLAR_CHARS_MAX: usize = 128;
 
-/// Flags of a cache entry. The series has a value in the log and needs a staleness marker when it is gone; and had so before this record.
+/// Flags of a cache entry. The series has a value in the WAL and needs a staleness marker when it is gone; and the same before this record.
 const LIVE: u8 = 1;
 const WAS_LIVE: u8 = 2;
 /// A rule drops it.
 const DROPPED: u8 = 4;
 /// Another series of the same body has the same labels after relabelling, and comes first.
 const DUPLICATE: u8 = 8;
-/// Its samples are native histograms, of whole numbers or of fractions.
+/// Its samples are native histograms, with integer or float counts.
 const NATIVE: u8 = 16;
 const FRACTIONS: u8 = 32;
 
-/// The mark before the last record.
+/// The flags before the last record.
 pub(super) fn before(mark: u8) -> u8 {
     (mark & !LIVE) | (mark & WAS_LIVE) >> 1
 }
 
-/// The mark once the last record is safe.
+/// The flags once the last record is accepted.
 pub(super) fn settled(mark: u8) -> u8 {
     (mark & !WAS_LIVE) | (mark & LIVE) << 1
 }
 
-/// What only some targets need to remember of a series.
+/// Per-series state that only some targets need.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SeriesTimestamps {
     /// Time of the last sample, Unix milliseconds.
@@ -92,7 +92,7 @@ impl Hasher for PassthroughHasher {
 
 type ByHash = BuildHasherDefault<PassthroughHasher>;
 
-/// The table of faces.
+/// The index of the cache entries, for a body whose order has changed.
 struct SeriesLookup {
     places: HashMap<u64, u32, ByHash>,
     /// Of each cache entry: it was in this body.
@@ -101,7 +101,7 @@ struct SeriesLookup {
     order: Vec<u32>,
     /// Hashes of the label sets that this record has.
     written: HashSet<u64, ByHash>,
-    /// Marks as they were.
+    /// The flags before this pass.
     marks: Vec<u8>,
     /// The labels of the last cache entry.
     last: Vec<u8>,
@@ -120,7 +120,7 @@ pub(super) struct ScrapePass<'a> {
     form: TargetLabels,
     stamp: ScrapeTime,
     out: &'a mut Vec<u8>,
-    /// Where this record begins in `out`, and the cache ended.
+    /// Where this record begins in `out`, and the length of the cache before it.
     begin: usize,
     out_max: usize,
     end: CacheLength,
@@ -128,7 +128,7 @@ pub(super) struct ScrapePass<'a> {
     walk: CacheCursor,
     /// The cache entry that should come next.
     next: usize,
-    loose: Option<SeriesLookup>,
+    lookup: Option<SeriesLookup>,
     /// Samples that rules and order let through.
     passed: u64,
     /// The clock went back: nothing of this scrape can be written.
@@ -165,7 +165,7 @@ impl<'a> ScrapePass<'a> {
             extra: memory.extra.clone(),
             walk: CacheCursor::default(),
             next: 0,
-            loose: None,
+            lookup: None,
             passed: 0,
             late: memory.last_ms.is_some_and(|last| stamp.at_ms <= last),
             sums: ScrapeCounts::default(),
@@ -193,23 +193,23 @@ impl<'a> ScrapePass<'a> {
     #[inline]
     fn predict_next(&self) -> Option<(usize, u64)> {
         let length = *self.memory.cache.lengths.get(self.next)?;
-        let seen = self.loose.as_ref().is_some_and(|loose| loose.seen[self.next]);
+        let seen = self.lookup.as_ref().is_some_and(|lookup| lookup.seen[self.next]);
         (length > 0 && !seen).then(|| (usize::from(length), self.memory.cache.keys[self.next]))
     }
 
     /// The cache entry of a series, if there is one.
     fn find(&mut self, key: u64) -> Option<usize> {
         if self.memory.cache.keys.get(self.next) == Some(&key)
-            && self.loose.as_ref().is_none_or(|loose| !loose.seen[self.next])
+            && self.lookup.as_ref().is_none_or(|lookup| !lookup.seen[self.next])
         {
             return Some(self.next);
         }
         self.build_lookup().places.get(&key).map(|place| *place as usize)
     }
 
-    /// The table of faces; made if there is none yet.
+    /// The lookup table; built on first use.
     fn build_lookup(&mut self) -> &mut SeriesLookup {
-        self.loose.get_or_insert_with(|| {
+        self.lookup.get_or_insert_with(|| {
             let (cache, next) = (&self.memory.cache, self.next);
             let mut walk = CacheCursor::default();
             let mut written: HashSet<u64, ByHash> = REPORT.iter().map(|name| xxh3_64(&self.form.named(name))).collect();
@@ -241,28 +241,28 @@ impl<'a> ScrapePass<'a> {
         let labels = resolve(self.how, self.target, scraped)?;
         self.build_lookup();
         let slot = self.memory.cache.len();
-        let Some(loose) = &mut self.loose else { return Ok(slot) };
+        let Some(lookup) = &mut self.lookup else { return Ok(slot) };
         let mark = if labels.is_some() { 0 } else { DROPPED };
         // A dropped one repeats the previous entry's labels, which costs two bytes.
-        let labels = labels.unwrap_or_else(|| loose.last.clone());
+        let labels = labels.unwrap_or_else(|| lookup.last.clone());
         let length = u16::try_from(length).unwrap_or_default();
-        self.memory.cache.push(key, length, mark, &labels, &mut loose.last);
+        self.memory.cache.push(key, length, mark, &labels, &mut lookup.last);
         if !self.memory.extra.is_empty() {
             self.memory.extra.push(SeriesTimestamps::default());
         }
-        loose.places.insert(key, slot as u32);
-        loose.seen.push(false);
+        lookup.places.insert(key, slot as u32);
+        lookup.seen.push(false);
         Ok(slot)
     }
 
-    /// Writes the labels of a series that has a sample at `at_ms`, or now. None: the sample is left out, and counted if that is wrong.
+    /// Writes the labels of a series that has a sample at `at_ms`, or now. None: the sample is left out, and counted if that is an error.
     #[inline]
     fn open(&mut self, slot: usize, at_ms: Option<i64>) -> Option<Opened> {
         let at_ms = at_ms.filter(|_| self.how.honor_timestamps);
         self.sums.scraped += 1;
         self.next = slot + 1;
         self.memory.cache.read(&mut self.walk, slot);
-        let again = self.loose.is_some() && self.mark_seen(slot);
+        let again = self.lookup.is_some() && self.mark_seen(slot);
         let mark = self.memory.cache.marks[slot];
         if mark & DROPPED != 0 {
             return None;
@@ -298,22 +298,22 @@ impl<'a> ScrapePass<'a> {
         wire::close(self.out, opened.message);
     }
 
-    /// Marks a cache entry as seen, once the order has deviated. True: it was marked as delivered already.
+    /// Marks a cache entry as seen, once the order has deviated. True: it was seen already.
     fn mark_seen(&mut self, slot: usize) -> bool {
-        let Some(loose) = &mut self.loose else { return false };
-        if std::mem::replace(&mut loose.seen[slot], true) {
+        let Some(lookup) = &mut self.lookup else { return false };
+        if std::mem::replace(&mut lookup.seen[slot], true) {
             return true;
         }
-        loose.order.push(slot as u32);
+        lookup.order.push(slot as u32);
         let mark = &mut self.memory.cache.marks[slot];
         if *mark & DROPPED == 0 {
-            let first = loose.written.insert(xxh3_64(&self.walk.labels));
+            let first = lookup.written.insert(xxh3_64(&self.walk.labels));
             *mark = if first { *mark & !DUPLICATE } else { *mark | DUPLICATE };
         }
         false
     }
 
-    /// Is this newer than what was written of the series, and not of the future?
+    /// Whether this is newer than the series' last sample, and not too far ahead.
     fn in_time(&mut self, slot: usize, when: i64) -> bool {
         if when > self.stamp.at_ms.saturating_add(AHEAD_MAX_MS) {
             self.sums.too_far_ahead += 1;
@@ -324,7 +324,7 @@ impl<'a> ScrapePass<'a> {
             *before = when;
             return true;
         }
-        // The same time again is the same sample again: a target that counts less often than it is scraped.
+        // The same time again is the same sample: the target updates less often than it is scraped.
         self.sums.out_of_order += u32::from(when < *before);
         false
     }

@@ -5,7 +5,7 @@
 
 use crate::wire;
 
-/// Entries between two that are written out.
+/// Distance between two complete entries.
 const BLOCK: usize = 16;
 /// Length of the prefix that an entry may share with the previous one; it is stored in one byte.
 const SHARED_MAX: usize = u8::MAX as usize;
@@ -15,7 +15,7 @@ const SHARED_MAX: usize = u8::MAX as usize;
 pub(super) struct SeriesCache {
     /// Hash of the series as it was written.
     pub(super) keys: Vec<u64>,
-    /// How long it was; 0: no text, or too long to be worth guessing.
+    /// The length of its text; 0: no text, or too long to be worth predicting.
     pub(super) lengths: Vec<u16>,
     pub(super) marks: Vec<u8>,
     /// A byte for what is shared, a varint for the length of the rest, the rest.
@@ -24,7 +24,7 @@ pub(super) struct SeriesCache {
     blocks: Vec<u32>,
 }
 
-/// A reader in front of the cache.
+/// A read position in the cache.
 #[derive(Debug, Default)]
 pub(super) struct CacheCursor {
     /// The entry to be read next, and where it begins.
@@ -34,7 +34,7 @@ pub(super) struct CacheCursor {
     pub(super) labels: Vec<u8>,
 }
 
-/// Where the cache ended once.
+/// An earlier length of the cache.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CacheLength {
     pub(super) slots: usize,
@@ -113,7 +113,7 @@ impl SeriesCache {
         }
     }
 
-    /// Takes away what was put behind `end`.
+    /// Removes the entries after `end`.
     pub(super) fn truncate(&mut self, end: CacheLength) {
         self.keys.truncate(end.slots);
         self.lengths.truncate(end.slots);
@@ -122,7 +122,7 @@ impl SeriesCache {
         self.blocks.truncate(end.slots.div_ceil(BLOCK));
     }
 
-    /// Takes away the last `count` entries.
+    /// Removes the last `count` entries.
     pub(super) fn drop_last(&mut self, count: usize) {
         let slots = self.len() - count;
         let mut walk = CacheCursor::default();
@@ -132,7 +132,7 @@ impl SeriesCache {
         self.truncate(CacheLength { slots, coded: walk.offset });
     }
 
-    /// Gives back what was reserved for growth.
+    /// Releases spare capacity.
     pub(super) fn shrink(&mut self) {
         self.keys.shrink_to_fit();
         self.lengths.shrink_to_fit();
@@ -149,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_card_says_what_was_written_from_wherever_one_comes(
+        fn every_entry_reads_back_from_any_cursor_position(
             slots in prop::collection::vec("[ab]{0,6}(x{250,300})?[ab]{0,3}", 1..60),
             path in prop::collection::vec(any::<prop::sample::Index>(), 1..40),
             cut in any::<prop::sample::Index>(),
@@ -168,7 +168,7 @@ mod tests {
             let mut walk = CacheCursor::default();
             for index in path.iter().map(|index| index.index(slots.len())) {
                 cache.read(&mut walk, index);
-                prop_assert_eq!(&walk.labels[..], slots[index].as_bytes(), "card {}", index);
+                prop_assert_eq!(&walk.labels[..], slots[index].as_bytes(), "entry {}", index);
             }
             // Cut and written again, it is the same cache.
             let whole = cache.clone();

@@ -1,10 +1,10 @@
-//! What a target's bodies leave in the log, scrape after scrape.
+//! The records that a target's bodies produce, scrape after scrape.
 
 use super::*;
 use crate::series::{Part, STALE, parts};
 use crate::wire::{self, Fields, Value};
 
-/// A target and its log. Each call is a scrape, ten seconds after the one before.
+/// A target and its cache. Each call is a scrape, ten seconds after the one before.
 struct Target {
     memory: TargetCache,
     how: ScrapeOptions,
@@ -106,7 +106,7 @@ fn series_come_go_and_come_again() {
 }
 
 #[test]
-fn a_failed_scrape_ends_all_series_and_says_how_far_it_came() {
+fn failed_scrape_marks_all_series_stale_and_reports_its_counts() {
     let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 2\n");
     let failure = target.scrape("a 1\nc 3\nb x\n").unwrap_err();
@@ -121,12 +121,12 @@ fn a_failed_scrape_ends_all_series_and_says_how_far_it_came() {
 }
 
 #[test]
-fn what_the_log_refused_has_neither_begun_nor_ended() {
+fn record_that_the_wal_refused_is_rolled_back() {
     let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 1\nc 1\n");
     assert_eq!(target.rows("a 2\nd 2\n")[..4], ["a{} 2", "d{} 2", "b{} stale", "c{} stale"]);
     target.memory.roll_back();
-    // b is still there for the log, c needs its marker yet, d has never been.
+    // For the WAL, b is still live, c still needs its marker, and d never existed.
     assert_eq!(target.rows("a 3\nb 3\n")[..3], ["a{} 3", "b{} 3", "c{} stale"]);
     target.failed();
     target.memory.roll_back();
@@ -143,12 +143,12 @@ fn order_does_not_matter_and_a_series_counts_once() {
     let (sums, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
     assert_eq!(rows, with(&["c{} 3", "a{} 3", "b{x=1,y=2} 3"], 1, [5, 5, 1]));
     assert_eq!((sums.duplicates, sums.items), (2, 8));
-    // The same body again takes the short way and must yield the same.
+    // The same body again takes the fast path and must yield the same.
     let (sums, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
     assert_eq!((sums.duplicates, &rows[2]), (2, &"b{x=1,y=2} 3".to_owned()));
-    // The first of the twins is gone: the other takes over, and nothing ends.
+    // The first of the duplicates is gone: the other takes over, and nothing is marked stale.
     assert_eq!(target.rows("c 5\na 5\nb{x=\"1\",y=\"2\"} 5\n")[..4], ["c{} 5", "a{} 5", "b{x=1,y=2} 5", "up{} 1"]);
-    // A target that claims to be up itself is not believed.
+    // A target's own `up` series does not override the report.
     let (sums, rows) = target.scrape("c 6\nup 0\n").unwrap();
     assert_eq!((sums.duplicates, rows.iter().filter(|row| row.starts_with("up{}")).count()), (1, 1));
 }
@@ -205,7 +205,7 @@ fn limits_fail_the_whole_scrape() {
 }
 
 #[test]
-fn new_rules_hold_for_series_that_are_known() {
+fn new_rules_apply_to_cached_series() {
     use crate::relabel::{Action, Rule};
     let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 2\nc 3\n");
@@ -248,7 +248,7 @@ fn a_series_costs_some_thirty_bytes() {
     target.rows(&body);
     let each = target.memory.bytes() as f64 / 1000.0;
     assert!(each < 40.0, "{each} bytes a series");
-    // What is gone leaves nothing behind once the next scrape is there.
+    // Vanished series are freed by the next scrape.
     target.rows("a 1\n");
     target.rows("a 1\n");
     assert!(target.memory.bytes() < 1000, "{} bytes", target.memory.bytes());
@@ -267,7 +267,7 @@ fn family(name: &str, kind: u8, field: u8, value: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_time_at_which_counting_began_is_written_where_requested() {
+fn created_timestamp_is_written_where_requested() {
     let mut began = vec![1 << 3 | wire::VARINT];
     wire::put_varint(&mut began, 1_600_000_000);
     began.push(2 << 3 | wire::VARINT);
@@ -300,7 +300,7 @@ fn the_time_at_which_counting_began_is_written_where_requested() {
 }
 
 #[test]
-fn pages_from_windows_mean_the_same() {
+fn bodies_from_windows_give_the_same_series() {
     let page = "# HELP a_total Help.\n# TYPE a_total counter\na_total{b=\"c\"} 1\n";
     let expected = Target::new(ScrapeOptions::default()).rows(page);
     for page in [page.replace('\n', "\r\n"), format!("\u{feff}{page}"), page.replace("counter", "counter ")] {
@@ -309,7 +309,7 @@ fn pages_from_windows_mean_the_same() {
 }
 
 #[test]
-fn a_scrape_larger_than_a_wal_record_is_several_frames_that_each_know_their_family() {
+fn scrape_larger_than_a_wal_record_is_split_into_frames_with_their_metadata() {
     let series: String = (0..32_000).map(|n| format!("a{{n=\"{n}\",pad=\"{}\"}} 1\n", "x".repeat(2_000))).collect();
     let (mut target, mut out) = (Target::new(ScrapeOptions::default()), Vec::new());
     let (body, stamp) = (format!("# HELP a Its help.\n{series}"), target.stamp());

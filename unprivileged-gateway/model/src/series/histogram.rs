@@ -17,7 +17,7 @@ const SCHEMA_DEFINED_MAX: i32 = 52;
 /// Buckets, spans or bounds of one histogram that are read.
 const PARTS_MAX: usize = 1 << 16;
 
-/// Observations; fractions come from rates and gauges.
+/// Observations; float counts come from rates and gauges.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Count {
     Whole(u64),
@@ -47,7 +47,7 @@ pub struct Span {
     pub length: u32,
 }
 
-/// The buckets of one sign. One of the two lists is in use: whole counts are encoded as differences, fractions as they are.
+/// The buckets of one sign. One of the two lists is in use: integer counts are encoded as deltas, float counts as they are.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Buckets {
     pub spans: Vec<Span>,
@@ -55,7 +55,7 @@ pub struct Buckets {
     pub counts: Vec<f64>,
 }
 
-/// Whether counting began again since the sample before.
+/// Whether the counter was reset since the previous sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Reset {
@@ -63,7 +63,7 @@ pub enum Reset {
     Unknown = 0,
     Yes = 1,
     No = 2,
-    /// Goes up and down, so that the question has no sense.
+    /// A gauge histogram, which has no resets.
     Gauge = 3,
 }
 
@@ -72,7 +72,7 @@ pub enum Reset {
 pub struct Histogram {
     /// Unix milliseconds.
     pub at_ms: i64,
-    /// Zero buckets included. Decides whether the other counts are whole.
+    /// Zero buckets included. Decides whether the other counts are integers.
     pub count: Count,
     /// Of all observations; with the bits of a staleness marker: the series has ended.
     pub sum: f64,
@@ -105,7 +105,7 @@ impl Buckets {
         self.counts.clear();
     }
 
-    /// Pours 2^`shift` neighbours together and drops empty buckets. The spans must describe the lists ([`Histogram::check`]).
+    /// Merges each 2^`shift` adjacent buckets and drops empty ones. The spans must describe the lists ([`Histogram::check`]).
     fn regroup(&mut self, shift: u32) {
         if self.deltas.is_empty() {
             let counts = std::mem::take(&mut self.counts);
@@ -127,7 +127,7 @@ impl Buckets {
         });
     }
 
-    /// Errors: why these spans and counts do not make buckets. Gives their sum.
+    /// Returns the sum of the counts. Errors: why these spans and counts are invalid.
     fn check(&self, float: bool) -> Result<f64, &'static str> {
         let length: u64 = self.spans.iter().map(|span| u64::from(span.length)).sum();
         let held = if float { self.counts.len() } else { self.deltas.len() };
@@ -204,7 +204,7 @@ impl Histogram {
         self.positive.regroup(0);
     }
 
-    /// Halves the number of buckets a doubling. False: it is as coarse as can be, and unchanged.
+    /// Halves the resolution. False: it is as coarse as can be, and unchanged.
     pub fn coarser(&mut self) -> bool {
         if self.schema <= SCHEMA_MIN {
             return false;
@@ -215,7 +215,7 @@ impl Histogram {
         true
     }
 
-    /// Would Prometheus take it? Errors: why not.
+    /// Checks that Prometheus would accept it. Errors: why not.
     pub fn check(&self) -> Result<(), &'static str> {
         if self.schema != CUSTOM_BUCKETS && !(SCHEMA_MIN..=SCHEMA_DEFINED_MAX).contains(&self.schema) {
             return Err("a histogram has a schema that does not exist");
@@ -226,7 +226,7 @@ impl Histogram {
         if count < 0.0 || self.zero_count.value() < 0.0 {
             return Err("a histogram has a count below zero");
         }
-        // Observations that are no number count, but are in no bucket.
+        // NaN observations are counted, but are in no bucket.
         let fits = float || if self.sum.is_nan() { buckets <= count } else { buckets == count };
         if fits { Ok(()) } else { Err("a histogram's buckets do not add up to its count") }
     }
@@ -264,7 +264,7 @@ impl Histogram {
         wire::close(out, message);
     }
 
-    /// Reads one message. Errors: bytes that are none.
+    /// Reads one message. Errors: it is malformed.
     pub fn read(raw: &[u8]) -> Result<Histogram, Malformed> {
         let wrong = |what| Malformed { part: "native histogram", what, at: 0 };
         let mut it = Histogram::default();
@@ -339,7 +339,7 @@ fn put_buckets(out: &mut Vec<u8>, field: u8, buckets: &Buckets) {
     }
 }
 
-/// Small numbers of either sign as small numbers (`sint64`).
+/// Zigzag encoding (`sint64`).
 fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_poured_together_and_empty_buckets_go() {
+    fn adjacent_buckets_are_merged_and_empty_ones_dropped() {
         // Buckets 1, 2, 3, 4 hold 1, 2, 0, 4; bucket 9 holds 5.
         let positive = whole(&[(1, 4), (4, 1), (3, 0)], &[1, 2, 0, 4, 5]);
         let mut it = Histogram { count: Count::Whole(12), schema: 0, positive, ..Histogram::default() };
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_are_poured_as_well() {
+    fn float_buckets_are_merged_too() {
         let spans = vec![Span { offset: -1, length: 3 }];
         let negative = Buckets { spans, counts: vec![0.5, 0.25, 1.0], ..Buckets::default() };
         let mut it = Histogram { count: Count::Float(1.75), schema: 3, negative, ..Histogram::default() };
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_add_up_is_refused() {
+    fn inconsistent_histogram_is_refused() {
         let fine = Histogram { count: Count::Whole(3), positive: whole(&[(0, 2)], &[1, 2]), ..Histogram::default() };
         assert_eq!(fine.check(), Ok(()));
         let cases = [

@@ -1,4 +1,4 @@
-//! The train, read from beside the track: see [`super`].
+//! Reads a remote-write request in place: see [`super`].
 
 use super::{Histogram, LABEL_BYTES_MAX, LABELS_MAX, NAME, SERIES_SAMPLES_MAX, Type, double, unzigzag, varint};
 use crate::Malformed;
@@ -14,7 +14,7 @@ pub enum Part<'a> {
     Series(Series<'a>),
 }
 
-/// What the series of a name are.
+/// The metadata of a family.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Family<'a> {
     pub name: &'a str,
@@ -24,7 +24,7 @@ pub struct Family<'a> {
     pub unit: &'a str,
 }
 
-/// One series with what was seen of it.
+/// One series with its samples, histograms and exemplars.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Series<'a> {
     /// Sorted by name, [`NAME`] among them; no name twice.
@@ -44,7 +44,7 @@ pub struct Exemplar<'a> {
     pub value: f64,
 }
 
-/// A native histogram as it is written: a caller that only passes it on has no need to look into it.
+/// An encoded native histogram: a caller that only forwards it need not decode it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct NativeHistogram<'a> {
     /// A `prometheus.Histogram` of remote write 1.0; 2.0 has the same fields.
@@ -58,7 +58,7 @@ pub struct NativeHistogram<'a> {
 }
 
 impl NativeHistogram<'_> {
-    /// With its buckets. Errors: bytes that are no histogram.
+    /// Decodes it with its buckets. Errors: it is malformed.
     pub fn open(&self) -> Result<Histogram, Malformed> {
         Histogram::read(self.raw)
     }
@@ -159,7 +159,7 @@ fn read_exemplar(raw: &[u8]) -> Result<Exemplar<'_>, &'static str> {
     Ok(exemplar)
 }
 
-/// What is requested most; the buckets are left alone.
+/// Reads the most used fields, without the buckets.
 fn read_histogram(raw: &[u8]) -> Result<NativeHistogram<'_>, &'static str> {
     let mut it = NativeHistogram { raw, at_ms: 0, count: 0.0, sum: 0.0, schema: 0 };
     for field in Fields(raw) {

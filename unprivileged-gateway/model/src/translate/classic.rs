@@ -13,9 +13,9 @@ pub(super) const BOUNDS_MAX: usize = 16 << 10;
 pub(super) struct ExplicitHistogram {
     pub(super) count: u64,
     pub(super) sum: Option<f64>,
-    /// Upper ones, rising; each counts for its bucket.
+    /// Inclusive upper bounds, ascending.
     pub(super) bounds: Vec<f64>,
-    /// Of each bucket alone; the last one has no bound.
+    /// Not cumulative; the last bucket has no bound.
     pub(super) counts: Vec<u64>,
 }
 
@@ -26,7 +26,7 @@ impl ExplicitHistogram {
         self.counts.clear();
     }
 
-    /// Adds another histogram. False: its bounds are others, so the two cannot be added.
+    /// Adds another histogram. False: its bounds differ, so the two cannot be added.
     pub(super) fn add(&mut self, other: &ExplicitHistogram) -> bool {
         if self.bounds != other.bounds || self.counts.len() != other.counts.len() {
             return false;

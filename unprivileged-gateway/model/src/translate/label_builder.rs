@@ -20,21 +20,21 @@ struct Pair {
 pub(super) struct LabelBuilder {
     text: Vec<u8>,
     pairs: Vec<Pair>,
-    /// What counts of `pairs`, by name.
+    /// The effective `pairs`, sorted by name.
     settled: Vec<Pair>,
     /// The same as labels of a series, and where each ends: series of one point differ in two labels at most.
     written: Vec<u8>,
     ends: Vec<usize>,
 }
 
-/// A layer's upper edge.
+/// The end of a layer of labels: resource, scope or point.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LayerEnd {
     text: usize,
     pairs: usize,
 }
 
-/// Metric names come in two parts, so that `_bucket` is not glued on for each series.
+/// Metric names come in two parts, so that `_bucket` need not be concatenated for each series.
 pub(super) type Name<'a> = (&'a str, &'static str);
 
 impl LabelBuilder {
@@ -42,7 +42,7 @@ impl LabelBuilder {
         LayerEnd { text: self.text.len(), pairs: self.pairs.len() }
     }
 
-    /// Sweeps off everything above the mark.
+    /// Removes everything added after the mark.
     pub(super) fn back_to(&mut self, mark: LayerEnd) {
         self.text.truncate(mark.text);
         self.pairs.truncate(mark.pairs);
@@ -96,12 +96,12 @@ impl LabelBuilder {
         self.text.get(pair.value as usize..pair.end as usize).unwrap_or_default()
     }
 
-    /// Sorts, and lets the upper of two equal names count. False: no receiver takes so many labels, or so long a one.
+    /// Sorts; of two equal names the later one wins. False: there are more or longer labels than receivers take.
     pub(super) fn sort_and_dedup(&mut self) -> bool {
         let mut settled = std::mem::take(&mut self.settled);
         settled.clear();
         settled.extend_from_slice(&self.pairs);
-        // Stable: of equal names the one appended last stays behind the others.
+        // Stable: of equal names the one appended last stays last.
         settled.sort_by(|a, b| self.name(*a).cmp(self.name(*b)));
         let mut kept = 0;
         for at in 0..settled.len() {
@@ -127,13 +127,13 @@ impl LabelBuilder {
         !long && kept + 2 <= LABELS_MAX
     }
 
-    /// Bytes that [`LabelBuilder::put`] writes beside the name and the one label more.
+    /// Bytes that [`LabelBuilder::put`] writes, without the name and the extra label.
     pub(super) fn bytes(&self) -> usize {
         self.written.len()
     }
 
-    /// Writes what [`LabelBuilder::sort_and_dedup`] left as labels (field 1), the metric's name and one more in their places. `more` stands for a label of
-    /// its name, and its name comes behind `__name__`.
+    /// Writes the result of [`LabelBuilder::sort_and_dedup`] as labels (field 1), with the metric's name and `more` in sorted order. `more` replaces
+    /// a label of its name, which must sort after `__name__`.
     pub(super) fn put(&self, out: &mut Vec<u8>, (first, second): Name<'_>, more: Option<(&str, &str)>) {
         let place = |name: &str| self.settled.partition_point(|pair| self.name(*pair) < name.as_bytes());
         let end = |pairs: usize| pairs.checked_sub(1).and_then(|last| self.ends.get(last)).copied().unwrap_or(0);
@@ -149,7 +149,7 @@ impl LabelBuilder {
         out.extend_from_slice(labels(at + usize::from(covered), self.settled.len()));
     }
 
-    /// Writes what [`LabelBuilder::sort_and_dedup`] left as labels, and nothing else.
+    /// Writes only the result of [`LabelBuilder::sort_and_dedup`] as labels.
     pub(super) fn put_bare(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.written);
     }

@@ -2,15 +2,15 @@
 //!
 //! The mapping is that of the collector's Prometheus exporter. Deltas become running sums ([`series_state`]).
 //!
-//! **Deltas.** A running sum must survive a restart, or the receiver sees a reset that never was; and a request that is made a second time must have
-//! the same bytes. So the state is a function of the records read, in their order, and of nothing else: no clock, no answer of the backend, no
-//! chance. A reader of the WAL follows three rules:
-//! 1. each record goes through [`Translator::request`] once and in log order, sent or not; what is sent again is the bytes made then;
-//! 2. in front of the first record of a segment, [`Translator::checkpoint`] is written to the disk together with that record's number,
-//!    before the cursor may enter the segment; older ones go when the synced cursor has passed that number;
+//! **Deltas.** A running sum must survive a restart, or the receiver sees a false reset; and a request that is made a second time must have the same
+//! bytes. So the state depends only on the records read and their order: not on a clock, the backend's responses, or randomness. A reader of the WAL
+//! follows three rules:
+//! 1. each record goes through [`Translator::request`] once and in WAL order, sent or not; a retry sends the bytes made then;
+//! 2. before the first record of a segment, [`Translator::checkpoint`] is written to disk together with that record's number,
+//!    before the cursor may enter the segment; older ones are deleted when the synced cursor has passed that number;
 //! 3. a start takes the newest checkpoint that is not beyond the cursor, reads from there to the cursor, and sends nothing of it.
 //!
-//! The log holds every segment from the cursor's on, so what rule 3 reads is always there. Without a checkpoint sums begin at zero, which
+//! The WAL holds every segment from the cursor's on, so what rule 3 reads is always there. Without a checkpoint sums begin at zero, which
 //! is a counter reset to every receiver: rates stay right but for the first interval.
 //!
 //! Limitation: a request can become much larger than it was, since labels of the resource go out with each series. So output comes in rounds
@@ -44,7 +44,7 @@ pub const POINT_BYTES_MAX: usize = 4 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint(u64);
 
-/// What became of a round.
+/// The counts of one round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TranslateCounts {
     /// Samples and native histograms written, those of `target_info` included.
@@ -52,28 +52,27 @@ pub struct TranslateCounts {
     /// Data points translated.
     pub points: u32,
     pub exemplars: u32,
-    /// Points that were there before, and deltas of a request that was sent again. Nothing of them was written.
+    /// Duplicate points, and deltas of a request that was sent again. Nothing of them was written.
     pub repeated: u32,
     /// Points with a time more than ten minutes after their receipt, as with scraped samples. Nothing of them was written.
     pub too_far_ahead: u32,
-    /// Bytes at the end of the output with the series of points that are older than the last one of their series, but no deltas. A receiver
-    /// may refuse them, so they belong into requests of their own.
+    /// Bytes at the end of the output with the series of non-delta points that are older than the last one of their series. A receiver may reject
+    /// them, so they belong in requests of their own.
     pub late_bytes: usize,
     /// Points that no series can express. Nothing of them was written: the caller quarantines the record.
     pub unfit: u32,
     /// Of the first of them.
     pub why: Option<&'static str>,
-    /// Running sums that had to go for others, or began again because bounds changed: receivers see a counter reset.
+    /// Running sums that were evicted, or restarted because bounds changed: receivers see a counter reset.
     pub restarted: u32,
     /// There is more of the request.
     pub next: Option<ResumePoint>,
 }
 
-/// What a reader that sends remembers: some 130,000 series, and beside them 130,000 counters that come as deltas or 25,000 histograms.
-/// Unit: bytes.
-pub const ROOM: usize = 48 << 20;
+/// Default size of a translator's state: some 130,000 series, plus 130,000 delta counters or 25,000 delta histograms. Unit: bytes.
+pub const STATE_BYTES_MAX: usize = 48 << 20;
 
-/// Translates the requests of one log for one reader of it.
+/// Translates the requests of one WAL for one of its readers.
 #[derive(Debug)]
 pub struct Translator {
     memory: SeriesState,
@@ -84,7 +83,7 @@ pub struct Translator {
     native: ExponentialHistogram,
     /// Series of late points, until the round ends.
     late: Vec<u8>,
-    /// Whether the request at hand came before, computed at the first delta; kept from round to round.
+    /// Whether the current request is a repeat, computed at the first delta; kept from round to round.
     is_retry: Option<bool>,
 }
 
@@ -93,24 +92,32 @@ const CHECKPOINT: &[u8; 8] = b"bhsums\x00\x01";
 
 impl Default for Translator {
     fn default() -> Translator {
-        Translator::new(ROOM)
+        Translator::new(STATE_BYTES_MAX)
     }
 }
 
 impl Translator {
-    /// Remembers nothing yet, and never more than `room` bytes; see [`ROOM`].
-    pub fn new(room: usize) -> Translator {
+    /// An empty translator whose state never exceeds `capacity` bytes; see [`STATE_BYTES_MAX`].
+    pub fn new(capacity: usize) -> Translator {
         let (row, beside) = (LabelBuilder::default(), LabelBuilder::default());
         let (classic, native) = (ExplicitHistogram::default(), ExponentialHistogram::default());
-        Translator { memory: SeriesState::new(room), row, beside, classic, native, late: Vec::new(), is_retry: None }
+        Translator {
+            memory: SeriesState::new(capacity),
+            row,
+            beside,
+            classic,
+            native,
+            late: Vec::new(),
+            is_retry: None,
+        }
     }
 
     /// Appends one round of a request to `out`, as `prometheus.WriteRequest`: series with sorted labels, and the metadata of their families.
     ///
-    /// `intake_meta`: what was known at receipt of a resource counts as its attributes, but never over the sender's; the time of receipt is that
-    /// of `target_info` and of points without one. `from`: the default, then what the last round gave as `next`.
+    /// `intake_meta`: a resource's enrichment counts as its attributes, but never overrides the sender's; the receive time is that of `target_info`
+    /// and of points without one. `from`: the default, then the last round's `next`.
     ///
-    /// Errors: the bytes are no such request; `out` is as it was, and they will not get better.
+    /// Errors: the request is malformed; `out` is unchanged, and a retry will not help.
     pub fn request(
         &mut self,
         raw: &[u8],

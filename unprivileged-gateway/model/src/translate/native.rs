@@ -18,7 +18,7 @@ const ZERO_THRESHOLD: f64 = 1e-128;
 const BUCKETS_MAX: usize = 16 << 10;
 /// Filled buckets of one side of a running sum; with more, pairs of them are put together.
 const SUMMED_MAX: usize = 640;
-/// No 64-bit number is in a bucket further out, at any schema.
+/// No 64-bit float falls into a bucket beyond this index, at any schema.
 const INDEX_MAX: i64 = 1100 << SCHEMA_MAX;
 /// Empty buckets that are written as zeros rather than by a new span.
 const GAP_MAX: i64 = 2;
@@ -42,7 +42,7 @@ pub(super) struct ExponentialHistogram {
 }
 
 impl ExponentialHistogram {
-    /// Takes the buckets of a point: `Buckets` messages, of which several are one. Inner error: why Prometheus cannot have it.
+    /// Reads the buckets of a point; several `Buckets` messages are merged. Inner error: why Prometheus cannot represent it.
     pub(super) fn read(
         &mut self,
         scale: i32,
@@ -61,7 +61,7 @@ impl ExponentialHistogram {
         Ok(fine.then_some(()).ok_or("a histogram has more than 16,384 filled buckets, or one beyond all numbers"))
     }
 
-    /// Adds another histogram. False: it counts other things as zero, so the two cannot be added.
+    /// Adds another histogram. False: its zero threshold differs, so the two cannot be added.
     pub(super) fn add(&mut self, other: &ExponentialHistogram) -> bool {
         if self.zero_threshold != other.zero_threshold {
             return false;
@@ -80,7 +80,7 @@ impl ExponentialHistogram {
         true
     }
 
-    /// Puts `2^levels` neighbours into one bucket; none if `levels` is below 1.
+    /// Merges each `2^levels` adjacent buckets; none if `levels` is below 1.
     fn coarsen(&mut self, levels: i32) {
         if levels <= 0 {
             return;
@@ -96,7 +96,7 @@ impl ExponentialHistogram {
         }
     }
 
-    /// Everything counted: what a receiver demands of `count`.
+    /// The sum of all buckets, which receivers require `count` to equal.
     fn count(&self) -> u64 {
         self.positive.iter().chain(&self.negative).fold(self.zero, |sum, bucket| sum.saturating_add(bucket.1))
     }
@@ -182,7 +182,7 @@ fn merge(out: &mut Vec<(i32, u64)>, own: &[(i32, u64)], more: impl Iterator<Item
     }
 }
 
-/// Spans as field `field`, differences of counts as the field behind it.
+/// Spans as field `field`, deltas of counts as the next field.
 fn put_side(out: &mut Vec<u8>, side: &[(i32, u64)], field: u8) {
     let Some(first) = side.first() else { return };
     let gap = |at: usize| match at {

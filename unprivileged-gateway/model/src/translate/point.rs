@@ -1,4 +1,4 @@
-//! Data points, one function a kind: read in place, compared with what is remembered of their series, written.
+//! Data points, one function per kind: read in place, compared with the state of their series, and written.
 
 use super::classic::{ExplicitHistogram, numbers};
 use super::native::{ExponentialHistogram, Reset, unzigzag};
@@ -24,14 +24,14 @@ pub(super) struct Family<'a> {
     pub(super) exemplars: bool,
 }
 
-/// What is read of every kind of point.
+/// The fields that every kind of point has.
 pub(super) struct Common<'a> {
     pub(super) at_ms: i64,
     pub(super) ended: bool,
     pub(super) exemplars: Vec<Exemplar<'a>>,
 }
 
-/// Numbers of the fields that all kinds have, each elsewhere.
+/// The numbers of the common fields, which differ by kind.
 struct Places {
     attributes: u32,
     exemplars: u32,
@@ -39,8 +39,8 @@ struct Places {
 }
 
 impl Walk<'_, '_> {
-    /// Puts the point's attributes on the row and hands the fields of its kind to `other`. None: no receiver takes its labels, its time is too far
-    /// ahead, or it is a delta that was added before.
+    /// Adds the point's attributes to the labels and passes the fields of its kind to `other`. None: no receiver takes its labels, its time is too
+    /// far ahead, or it is a delta that was added before.
     fn common<'a>(
         &mut self,
         family: &Family<'_>,
@@ -80,7 +80,7 @@ impl Walk<'_, '_> {
         Ok(Some(common))
     }
 
-    /// What the point's series are remembered by.
+    /// The key of the state of the point's series.
     fn key(&mut self, family: &Family<'_>) -> Key {
         let begun = self.writer.begin((family.name, ""), None);
         let key = self.writer.key(&begun, family.kind);
@@ -88,14 +88,14 @@ impl Walk<'_, '_> {
         key
     }
 
-    /// Whether a point that is not a delta is to be written: a late one is, apart from the others; one that was there before is not.
+    /// Whether a non-delta point is to be written: a late one is, separately from the others; a duplicate is not.
     fn is_new(&mut self, key: Key, at_ms: i64) -> bool {
         let order = self.memory.meet(key, at_ms);
         self.writer.is_late = order == Order::Late;
         order != Order::Repeated
     }
 
-    /// A point gives no sample: a delta is in the next one of its sum, any other was there before.
+    /// Counts a point that gives no sample: a delta is included in the next sample of its sum, any other is a duplicate.
     fn unwritten(&mut self, family: &Family<'_>) -> Result<(), EncodeError> {
         self.writer.sums.points += u32::from(family.delta);
         if family.delta { Ok(()) } else { self.writer.repeated() }
@@ -146,7 +146,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Histograms with bounds of their own.
+    /// Histograms with explicit bounds.
     pub(super) fn classic(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let mut now = std::mem::take(self.classic);
         now.clear();
@@ -228,7 +228,7 @@ impl Walk<'_, '_> {
                 (5, Value::Fixed64(bits)) => now.sum = f64::from_bits(bits),
                 (6, Value::Varint(zigzagged)) => scale = unzigzag(zigzagged),
                 (7, Value::Fixed64(count)) => now.zero = count,
-                // Two messages appended end to end are one.
+                // Repeated messages are merged.
                 (8, Value::Bytes(buckets)) => positive.push(buckets),
                 (9, Value::Bytes(buckets)) => negative.push(buckets),
                 (14, Value::Fixed64(bits)) => now.zero_threshold = f64::from_bits(bits),

@@ -1,10 +1,10 @@
-//! What is remembered of series between requests: when each was last written, and the running sums of those that come as deltas.
+//! The state of series between requests: when each was last written, and the running sums of those that come as deltas.
 //!
 //! There are two generations. A used series moves to the new one; when that is full or an hour old, the old one is discarded. This
 //! bounds memory without a search for the oldest entry.
 //!
-//! Everything here follows from the records read so far and from nothing else: times are those of receipt, not of a clock. That is what
-//! lets a checkpoint and the records since then give the same memory again.
+//! The state depends only on the records read so far: times are receive times, never read from a clock. So a checkpoint and the records since then
+//! give the same state again.
 //! Limitation: names are 128-bit hashes of the label sets; two sets with one hash would be one series.
 
 use super::classic::ExplicitHistogram;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// A generation is closed after this much time, so a silent series is forgotten after one to two of it. Unit: milliseconds.
+/// A generation is closed after this time, so an idle series is evicted after one to two such periods. Unit: milliseconds.
 const IDLE_MS: i64 = 3_600_000;
 
 /// How far the samples of a sum may run ahead of its deltas when more than one comes in a millisecond.
@@ -36,7 +36,7 @@ impl Hash for Key {
     }
 }
 
-/// What an entry takes in a generation.
+/// The bytes that an entry takes in a generation.
 trait Weight {
     fn weight(&self) -> usize;
 }
@@ -70,7 +70,7 @@ impl<V: Weight> TwoGenerationMap<V> {
         }
     }
 
-    /// Entries that are gone with the last generation.
+    /// Starts a new generation; returns how many entries were evicted with the old one.
     fn close(&mut self) -> usize {
         let gone = std::mem::replace(&mut self.last, std::mem::take(&mut self.new)).len();
         self.new_bytes = 0;
@@ -85,10 +85,10 @@ impl<V: Weight> TwoGenerationMap<V> {
         self.last.remove(&key)
     }
 
-    /// Returns how many entries had to go for it.
-    fn put(&mut self, key: Key, value: V, room: usize) -> usize {
+    /// Returns how many entries were evicted for it.
+    fn put(&mut self, key: Key, value: V, capacity: usize) -> usize {
         let weight = value.weight();
-        let full = !self.new.is_empty() && self.new_bytes + weight > room;
+        let full = !self.new.is_empty() && self.new_bytes + weight > capacity;
         let gone = if full { self.close() } else { 0 };
         self.new_bytes += weight;
         self.new.insert(key, value);
@@ -106,7 +106,7 @@ pub(super) enum Order {
     Repeated,
 }
 
-/// Earlier times that are remembered beside the last one.
+/// Earlier times that are kept in addition to the last one.
 const EARLIER: usize = 2;
 
 /// Times of the last points of a series. Unix milliseconds.
@@ -171,7 +171,7 @@ impl Weight for Times {
     }
 }
 
-/// What a series that comes as deltas has added up to.
+/// The running sum of a delta series.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum CumulativeSum {
     /// A stale marker was the last that was written.
@@ -207,22 +207,22 @@ pub(super) struct SeriesState {
 }
 
 impl SeriesState {
-    /// `room`: bytes, of which a third is for times, and half of each third for the generation before.
-    pub(super) fn new(room: usize) -> SeriesState {
+    /// `capacity`: bytes, a third for times and the rest for sums, each halved between two generations.
+    pub(super) fn new(capacity: usize) -> SeriesState {
         SeriesState {
-            room: [room / 6, room / 3],
+            room: [capacity / 6, capacity / 3],
             times: TwoGenerationMap::default(),
             sums: TwoGenerationMap::default(),
         }
     }
 
-    /// A request that was received at that time follows.
+    /// Advances the time to that of the next request.
     pub(super) fn at(&mut self, received_ms: i64) {
         self.times.at(received_ms);
         self.sums.at(received_ms);
     }
 
-    /// How a point of a series that is not a delta follows those before. It is remembered.
+    /// Compares the time of a non-delta point with those of its series, and records it.
     pub(super) fn meet(&mut self, key: Key, at_ms: i64) -> Order {
         if let Some(times) = self.times.new.get_mut(&key) {
             return times.meet(at_ms);
@@ -235,9 +235,9 @@ impl SeriesState {
         order
     }
 
-    /// Adds a delta to the running sum of its series, whatever its time: several workers may feed one series. `add` gets what there was and
-    /// gives what there is. `at_ms` becomes the time of the sample, which is later than the one before. `lost` grows by the running sums that
-    /// had to go for this one. None: samples are [`AHEAD_MS`] ahead already, so the sum goes out with a later one.
+    /// Adds a delta to the running sum of its series, whatever its time: several workers may feed one series. `add` maps the old sum to the new one.
+    /// `at_ms` becomes the time of the sample, which is later than the one before. `lost` grows by the running sums that were evicted for this one.
+    /// None: samples are [`AHEAD_MS`] ahead already, so the sum is sent with a later one.
     pub(super) fn add(
         &mut self,
         key: Key,
@@ -255,7 +255,7 @@ impl SeriesState {
         self.sums.new.get(&key).map(|running| &running.sum).filter(|_| is_written)
     }
 
-    /// Nothing is remembered that could change what is written.
+    /// True if there is no state that could affect the output.
     pub(super) fn is_empty(&self) -> bool {
         [self.times.new.len(), self.times.last.len(), self.sums.new.len(), self.sums.last.len()] == [0; 4]
     }
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_with_one_time_a_series_is_read() {
+    fn checkpoint_with_one_time_per_series_is_read() {
         let old = rmp_serde::to_vec(&7_i64).expect("a number");
         let now = rmp_serde::to_vec(&Times { last: 7, earlier: [3, 5] }).expect("times");
         let read = |bytes: &[u8]| rmp_serde::from_slice::<Times>(bytes).expect("times");

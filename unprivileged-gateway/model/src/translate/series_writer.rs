@@ -16,14 +16,14 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 const EXEMPLAR_CHARACTERS_MAX: usize = 128;
 
 pub(super) struct TimeSeriesWriter<'t, 'o> {
-    /// Of the point at hand.
+    /// Labels of the current point.
     pub(super) row: &'t mut LabelBuilder,
-    /// Of its exemplars.
+    /// Labels of its exemplars.
     pub(super) beside: &'t mut LabelBuilder,
     pub(super) out: &'o mut Vec<u8>,
     /// Series of points that are older than the last one of their series.
     pub(super) late: &'t mut Vec<u8>,
-    /// The point at hand is such a one.
+    /// The current point is late.
     pub(super) is_late: bool,
     pub(super) sums: TranslateCounts,
 }
@@ -42,7 +42,7 @@ impl TimeSeriesWriter<'_, '_> {
         OpenSeries { before, labels }
     }
 
-    /// What the labels of a series that was just begun hash to. `kind` keeps metrics of different kinds and one name apart.
+    /// The hash of the labels of a series that was just begun. `kind` distinguishes metrics of different kinds with one name.
     pub(super) fn key(&self, begun: &OpenSeries, kind: u32) -> Key {
         xxh3_128_with_seed(&self.out[begun.labels..], u64::from(kind)).into()
     }
@@ -92,7 +92,7 @@ impl TimeSeriesWriter<'_, '_> {
         self.sums.points += 1;
     }
 
-    /// A point was written from `from` on: if it is late, its series move to the others of that kind.
+    /// A point was written from `from` on: if it is late, its series move to `late`.
     pub(super) fn sort(&mut self, from: usize) {
         if std::mem::take(&mut self.is_late) {
             self.late.extend_from_slice(&self.out[from..]);
@@ -100,13 +100,13 @@ impl TimeSeriesWriter<'_, '_> {
         }
     }
 
-    /// The point at hand was there before.
+    /// Counts the current point as a duplicate.
     pub(super) fn repeated(&mut self) -> Result<(), EncodeError> {
         self.sums.repeated += 1;
         Ok(())
     }
 
-    /// Those of a point that belong to the series at hand.
+    /// Writes the exemplars of a point that belong to the current series.
     pub(super) fn exemplars(&mut self, point: &Common<'_>, belongs: impl Fn(f64) -> bool) -> Result<(), EncodeError> {
         let mut own: Vec<_> = point.exemplars.iter().filter(|exemplar| belongs(exemplar.value)).collect();
         // Receivers take them in order of time; that of a delta is known only once it was added.
@@ -114,7 +114,7 @@ impl TimeSeriesWriter<'_, '_> {
         own.into_iter().try_for_each(|exemplar| self.exemplar(exemplar, point.at_ms))
     }
 
-    /// An OTLP `Exemplar` of the series at hand. Its attributes stay away if there are more than receivers take.
+    /// An OTLP `Exemplar` of the current series. Its attributes are left out if there are more than receivers take.
     fn exemplar(&mut self, exemplar: &Exemplar<'_>, point_ms: i64) -> Result<(), EncodeError> {
         self.beside.back_to(LayerEnd::default());
         let mut id = Vec::new();

@@ -1,7 +1,7 @@
 //! The walk through a request, from resources down to points.
 //!
-//! A message's fields may come in any order, and what decides about its points (name, unit, temporality) may come behind them. So each message is
-//! looked over once for its short fields and walked a second time for its points; lengths make the first look cheap.
+//! A message's fields may come in any order, and those that its points depend on (name, unit, temporality) may follow them. So each message is
+//! scanned once for its short fields and walked a second time for its points; length prefixes make the first scan cheap.
 
 use super::classic::ExplicitHistogram;
 use super::label_builder::{LabelBuilder, LayerEnd};
@@ -65,8 +65,8 @@ pub(super) fn request(
             (1, Value::Bytes(metrics)) => walk.resource(metrics, (intake_meta, resource)).map(|()| resource += 1),
             _ => Ok(()),
         });
-        if let Err(odd) = walked {
-            return Err(Malformed { part: "ExportMetricsServiceRequest", what: odd.text(), at });
+        if let Err(error) = walked {
+            return Err(Malformed { part: "ExportMetricsServiceRequest", what: error.text(), at });
         }
         if walk.full {
             walk.writer.sums.next = Some(ResumePoint(walk.done));
@@ -84,7 +84,7 @@ pub(super) struct Walk<'t, 'o> {
     request: (&'t [u8], &'t IntakeMetadata),
     is_retry: &'t mut Option<bool>,
     pub(super) memory: &'t mut SeriesState,
-    /// Room for the point at hand.
+    /// Buffers for the current point.
     pub(super) classic: &'t mut ExplicitHistogram,
     pub(super) native: &'t mut ExponentialHistogram,
     pub(super) writer: TimeSeriesWriter<'t, 'o>,
@@ -93,12 +93,12 @@ pub(super) struct Walk<'t, 'o> {
     until: usize,
     /// Points of earlier rounds that are still to be passed over.
     skip: u64,
-    /// Points behind us, those of earlier rounds included.
+    /// Points already read, including those of earlier rounds.
     done: u64,
     full: bool,
 }
 
-/// A singular message that is there twice is the two appended end to end.
+/// Merges a singular message that occurs twice by concatenating the two.
 fn merge<'a>(before: &mut Option<Cow<'a, [u8]>>, more: &'a [u8]) {
     match before {
         None => *before = Some(Cow::Borrowed(more)),
@@ -118,7 +118,7 @@ fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
 }
 
 impl Walk<'_, '_> {
-    /// Whether the same request came before: its sender did not see the answer. Times cannot decide, since those of workers cross.
+    /// Whether the same request came before: its sender missed the response. Times cannot decide, since those of workers interleave.
     pub(super) fn is_retry(&mut self) -> bool {
         let (raw, intake_meta) = self.request;
         *self.is_retry.get_or_insert_with(|| {
@@ -158,7 +158,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Puts the resource's attributes on the empty row, but for those that become job and instance.
+    /// Adds the resource's attributes to the empty labels, except those that become job and instance.
     fn describe(
         &mut self,
         resource: &[u8],
@@ -194,7 +194,7 @@ impl Walk<'_, '_> {
         let begun = self.writer.begin(name, None);
         let key = self.writer.key(&begun, 0);
         self.writer.discard(begun);
-        // Once a time of receipt, however many rounds and resources.
+        // Once per receive time, however many rounds and resources.
         if self.memory.meet(key, self.received_ms) == Order::Newer {
             self.writer.metadata(name.0, Type::Gauge, b"Target metadata", b"");
             self.writer.sample(name, None, 1.0, self.received_ms);
@@ -316,7 +316,7 @@ impl Service {
         }
     }
 
-    /// Takes a `KeyValue`, or puts it on the row.
+    /// Keeps a `KeyValue`, or adds it to the labels.
     fn take(&mut self, attribute: &[u8], row: &mut LabelBuilder) -> Result<(), EncodeError> {
         let (name, value) = key_value(attribute)?;
         if let Some(part) = self.origin(name) {
@@ -329,7 +329,7 @@ impl Service {
     }
 }
 
-/// A metric, looked over once.
+/// A metric after the first scan.
 #[derive(Default)]
 struct Metric<'a> {
     name: &'a [u8],

@@ -43,7 +43,7 @@ pub(crate) struct LabelPair {
     pub value: String,
 }
 
-/// Gauge, counter and untyped differ only in what counters have more.
+/// Gauge, counter and untyped differ only in the extra fields of counters.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Simple {
     #[prost(double, tag = "1")]
@@ -146,7 +146,7 @@ pub(crate) struct Timestamp {
     pub nanos: i32,
 }
 
-/// A body: each family behind its length.
+/// A body of length-prefixed families.
 pub(crate) fn body(families: &[MetricFamily]) -> Vec<u8> {
     families.iter().flat_map(MetricFamily::encode_length_delimited_to_vec).collect()
 }

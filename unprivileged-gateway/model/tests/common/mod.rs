@@ -405,7 +405,7 @@ fn put(number: u32, wire: u8, content: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Damage inside one field somewhere below, with all lengths around it put right again: this is what gets deep.
+/// Damage inside one nested field, with all enclosing lengths corrected, so that decoders reach it.
 fn damage_field(d: &mut Prng, bytes: &[u8], other: &[u8], depth: usize) -> Vec<u8> {
     let Some(mut parts) = fields(bytes).filter(|f| !f.is_empty()) else { return damage_bytes(d, bytes, other) };
     let at = d.below(parts.len());

@@ -108,7 +108,7 @@ fn offence(labels: &BTreeMap<String, String>, options: &Options) -> Option<&'sta
     None
 }
 
-/// Metadata over a limit: own fields and short pairs stay, then long values lose their end.
+/// Metadata over a limit: own fields and short pairs stay, then long values are truncated.
 fn fit(metadata: &mut BTreeMap<String, String>, options: &Options) {
     let limits = &options.limits;
     let size = |m: &BTreeMap<String, String>| m.iter().map(|(k, v)| k.len() + v.len()).sum::<usize>();

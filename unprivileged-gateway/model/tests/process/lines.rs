@@ -1,5 +1,5 @@
-//! Log files through the stages and then through the joiner that every destination reads with: the lines that come out are those that
-//! would have come out without the stages, less what fell.
+//! Log files through the stages and then through the line assembler that every destination uses: the same lines come out as without the stages,
+//! except for the dropped ones.
 
 use super::common::Prng;
 use super::{MAX, chain, own, stage, stars};
@@ -53,7 +53,7 @@ fn through(chain: Option<&StagePipeline>, pieces: &[Vec<u8>]) -> (Vec<String>, u
     (lines, dropped_count, left)
 }
 
-/// Lines of both outputs, some in pieces, cut into chunks behind any record.
+/// Lines of stdout and stderr, some in pieces, cut into chunks after any record.
 fn records(d: &mut Prng) -> Vec<Vec<u8>> {
     let (mut pieces, mut now) = (Vec::new(), Vec::new());
     let mut open: [Option<usize>; 2] = [None, None];
@@ -78,7 +78,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn lines_fall_whole_however_they_are_cut(seed in any::<u64>()) {
+    fn lines_are_dropped_whole_however_they_are_cut(seed in any::<u64>()) {
         let pieces = records(&mut Prng(seed));
         let stages = [
             stage(StageSignal::Logs, &[("namespace", "shop")], Action::Drop(own(&[("line", "^noise")]))),
@@ -93,7 +93,7 @@ proptest! {
     }
 
     #[test]
-    fn what_no_stage_touches_is_not_copied(raw in prop::collection::vec(any::<u8>(), 0..200), is_pods in any::<bool>()) {
+    fn unchanged_chunk_is_not_copied(raw in prop::collection::vec(any::<u8>(), 0..200), is_pods in any::<bool>()) {
         let stages = [stage(StageSignal::Logs, &[], Action::Drop(own(&[("line", "no such text")])))];
         for chain in [StagePipeline::default(), chain(&stages)] {
             let piece = FileChunk { raw: &raw, offset: 3, is_pods, known: &[], open: ContinuedLines::default() };
@@ -128,7 +128,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_written_on_a_piece_is_a_label_of_its_lines() {
+fn labels_set_on_a_chunk_apply_to_its_lines() {
     let stages = [
         stage(StageSignal::Logs, &[("namespace", "shop")], Action::Set(own(&[("env", "prod"), ("pod", "any")]))),
         stage(StageSignal::Logs, &[("env", "prod")], Action::Rename(own(&[("container", "part")]))),

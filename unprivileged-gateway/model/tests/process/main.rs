@@ -104,7 +104,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 700, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_no_stage_touches_comes_out_as_the_bytes_that_went_in(seed in any::<u64>()) {
+    fn unmatched_request_is_unchanged(seed in any::<u64>()) {
         let d = &mut Prng(seed);
         let never = |signal| {
             let nothing = [("service.name", "no such thing")];
@@ -156,7 +156,7 @@ proptest! {
 
     /// The same computed from the decoded structs.
     #[test]
-    fn what_falls_is_what_an_independent_reader_would_let_fall(seed in any::<u64>()) {
+    fn dropped_records_match_an_independent_implementation(seed in any::<u64>()) {
         let request = common::logs(&mut Prng(seed));
         let bytes = request.encode_to_vec();
         let drop = chain(&[stage(StageSignal::Logs, &[("service.name", "shop|cart")], Action::Drop(own(&[("line", "GET|x")])))]);
@@ -180,7 +180,7 @@ proptest! {
     }
 }
 
-/// As the crate itself writes a value; its own tests hold that against Go's.
+/// As the crate itself writes a value; its own tests compare that with Go's.
 fn shown(value: Option<&AnyValue>) -> String {
     let Some(value) = value else { return String::new() };
     common::reference::text(value)
@@ -228,7 +228,7 @@ fn each_stage_sees_what_those_before_it_left() {
 }
 
 #[test]
-fn a_secret_in_a_map_is_found_wherever_it_stands() {
+fn secret_in_a_map_is_found_at_any_position() {
     let map = |pairs: Vec<KeyValue>| AnyValue {
         value: Some(Value::KvlistValue(opentelemetry_proto::tonic::common::v1::KeyValueList { values: pairs })),
     };
@@ -275,7 +275,7 @@ fn spans(all: &[(u8, &str, &str)]) -> Traces {
 }
 
 #[test]
-fn what_is_set_wins_and_speaks_only_for_those_it_is_meant_for() {
+fn set_overrides_and_applies_only_to_selected_records() {
     let stages =
         [stage(StageSignal::Traces, &[("http.route", "/a")], Action::Set(own(&[("env", "prod"), ("host.name", "h")])))];
     let request = spans(&[(1, "one", "/a"), (2, "two", "/b"), (3, "three", "/a")]).encode_to_vec();
@@ -306,7 +306,7 @@ fn what_is_set_wins_and_speaks_only_for_those_it_is_meant_for() {
 }
 
 #[test]
-fn spans_of_a_trace_share_their_fate() {
+fn spans_of_a_trace_are_sampled_together() {
     let sample = chain(&[stage(StageSignal::Traces, &[], Action::Sample(0.3))]);
     let all: Vec<(u8, &str, &str)> = (0..200).flat_map(|trace| [(trace, "a", "/a"), (trace, "b", "/b")]).collect();
     let together =
@@ -317,8 +317,12 @@ fn spans_of_a_trace_share_their_fate() {
         let alone = sample
             .otlp(StageSignal::Traces, &spans(&[*span]).encode_to_vec(), &ResourceAttributes::default(), MAX)
             .unwrap();
-        let fell = alone.body.is_some_and(|body| body.is_empty());
-        assert_eq!(fell, !kept.iter().any(|kept| kept.trace_id[0] == span.0), "another node would judge otherwise");
+        let is_dropped = alone.body.is_some_and(|body| body.is_empty());
+        assert_eq!(
+            is_dropped,
+            !kept.iter().any(|kept| kept.trace_id[0] == span.0),
+            "another node would judge otherwise"
+        );
     }
 }
 
@@ -363,7 +367,7 @@ fn relabelling_renames_the_metric_of_some_points() {
 }
 
 #[test]
-fn series_lose_labels_names_and_themselves() {
+fn stages_edit_and_drop_series() {
     let mut writer = SeriesWriter::new(&[("job", "node"), ("instance", "n1")]);
     for (name, device) in [("go_gc_seconds", "x"), ("disk", "sda"), ("disk", "sdb"), ("net", "eth0")] {
         writer.sample(name, &[("device", device)], 1.0, 5);
@@ -401,7 +405,7 @@ fn series_lose_labels_names_and_themselves() {
 }
 
 #[test]
-fn a_replacement_that_grows_without_measure_is_refused() {
+fn replacement_that_exceeds_the_size_limit_is_refused() {
     let grow = Replacement::Text("x".repeat(32));
     let redact = chain(&[stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", "a")]), grow))]);
     let request = logs("shop", &[&"a".repeat(100_000)]).encode_to_vec();

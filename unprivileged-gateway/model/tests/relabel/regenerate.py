@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Queries a real Prometheus what it makes of every case in cases.json, and writes its answers there.
+"""Runs every case of cases.json through a real Prometheus, and writes its results there.
 
     apt-get download prometheus && dpkg-deb -x prometheus_*.deb /tmp/prometheus
     ./regenerate.py /tmp/prometheus/usr/bin
@@ -50,7 +50,7 @@ def config(folder, name, jobs):
 
 
 def refusal(tools, folder, number, case):
-    """What promtool says against the rules, or None."""
+    """promtool's error for the rules, or None."""
     path = config(folder, "%d.json" % number, [job(number, case)])
     done = subprocess.run([tools / "promtool", "check", "config", path], capture_output=True, text=True)
     if done.returncode == 0:

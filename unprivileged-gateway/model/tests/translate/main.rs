@@ -30,7 +30,7 @@ fn translated(
     received_ms: i64,
 ) -> Result<(WriteRequest, Vec<TranslateCounts>), model::Malformed> {
     let received_at = received_ms as u64 * 1_000_000;
-    // Half of it known of the whole request, half of its resources.
+    // Half of the enrichment is for the whole request, half for its resources.
     let (whole, each) = extra.split_at(extra.len() / 2);
     let (mut set, mut resources) = (Vec::new(), ResourceAttributesBuilder::default());
     each.iter().for_each(|(name, value)| attributes::put(&mut set, name, value));
@@ -309,7 +309,7 @@ fn lines(by: &mut Translator, metrics: Vec<Metric>) -> Vec<String> {
 }
 
 #[test]
-fn each_kind_of_metric_becomes_the_series_that_dashboards_know() {
+fn each_kind_of_metric_becomes_the_usual_prometheus_series() {
     let classic = m::HistogramDataPoint {
         time_unix_nano: SECOND,
         count: 6,
@@ -372,7 +372,7 @@ fn each_kind_of_metric_becomes_the_series_that_dashboards_know() {
 }
 
 #[test]
-fn what_was_known_at_receipt_counts_as_attributes_of_its_own_resource() {
+fn enrichment_counts_as_attributes_of_its_own_resource() {
     let mut table = ResourceAttributesBuilder::default();
     let set = ["k8s.pod.name", "host.name"].map(|name| {
         let mut set = Vec::new();
@@ -395,7 +395,7 @@ fn what_was_known_at_receipt_counts_as_attributes_of_its_own_resource() {
 }
 
 #[test]
-fn deltas_add_up_and_what_comes_twice_is_added_once() {
+fn deltas_add_up_and_duplicates_are_added_once() {
     let by = &mut Translator::default();
     let hits = |points: Vec<m::NumberDataPoint>| vec![a("hits", "", sum(DELTA, true, points))];
     assert_eq!(lines(by, hits(vec![at(1, 3.0), at(2, 4.0)])), ["hits_total{} 3", "hits_total{} 7"]);
@@ -482,7 +482,7 @@ fn points_of_the_future_are_left_out_as_scraped_ones_are() {
 }
 
 #[test]
-fn a_sum_that_was_silent_for_long_is_forgotten_and_one_that_was_not_is_kept() {
+fn idle_sum_is_evicted_and_active_sum_is_kept() {
     let by = &mut Translator::default();
     let hits = |name: &str, second| vec![a(name, "", sum(DELTA, true, vec![at(second, 1.0)]))];
     let minute = |n: i64| n * 60_000;
@@ -512,13 +512,13 @@ fn a_large_request_comes_in_rounds_that_are_bounded_and_lose_nothing() {
     let (made, rounds) = translated(&mut Translator::default(), &raw, &[], 5).expect("legal");
     assert_eq!(rounds.len(), 5, "18 MiB in rounds of 4");
     assert_eq!(rounds.iter().map(|round| round.points).sum::<u32>(), 9_000);
-    assert_eq!(made.metadata.len(), 2, "said once");
+    assert_eq!(made.metadata.len(), 2, "written once");
     let values: Vec<f64> = made.timeseries[1..].iter().map(|series| series.samples[0].value).collect();
     assert_eq!(values, (0..9_000).map(f64::from).collect::<Vec<_>>());
 }
 
 #[test]
-fn what_no_series_can_say_is_counted_with_its_reason() {
+fn untranslatable_point_is_counted_with_its_reason() {
     let many = (0..200).map(|n| pair(&format!("l{n}"), "v")).collect();
     let coarse = m::ExponentialHistogramDataPoint { scale: -5, ..Default::default() };
     let coarse = m::ExponentialHistogram { data_points: vec![coarse], aggregation_temporality: CUMULATIVE };

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type Labels = BTreeMap<String, String>;
 
-/// A series with what was reported of it. Values are bits, so that a stale marker is itself.
+/// A series with its samples. Values are bits, so that a stale marker equals itself.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row {
     pub(crate) labels: Labels,
@@ -69,7 +69,7 @@ fn native(histogram: &Histogram) -> Native {
     }
 }
 
-/// What a series that comes as deltas has added up to.
+/// The running sum of a delta series.
 #[derive(Clone)]
 enum Sum {
     Ended,
@@ -88,7 +88,7 @@ pub(crate) struct Translator {
     now_ms: i64,
     requests: BTreeSet<Vec<u8>>,
     is_retry: bool,
-    /// The delta at hand is added and gives no sample: those of its series are ten seconds ahead.
+    /// The current delta is added and gives no sample: those of its series are ten seconds ahead.
     is_deferred: bool,
 }
 
@@ -162,7 +162,7 @@ impl Translator {
         }
     }
 
-    /// Whether a point is to be written. Of series that are no deltas late ones are, behind the others; three times are remembered.
+    /// Whether a point is to be written. Late points of non-delta series are, after the others; three times are remembered.
     fn newer(&mut self, kind: &'static str, name: &str, labels: &Labels, at_ms: i64) -> bool {
         let times = self.times.entry((kind, named(name, labels))).or_default();
         let last = times.last().copied();
@@ -394,7 +394,7 @@ impl Translator {
     }
 }
 
-/// The sum of two histograms on the coarser one's ruler.
+/// The sum of two histograms at the coarser one's scale.
 fn added(a: &Native, b: &Native) -> Native {
     let schema = a.schema.min(b.schema);
     let side = |one: &BTreeMap<i64, u64>, other: &BTreeMap<i64, u64>| {

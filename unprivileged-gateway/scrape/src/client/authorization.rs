@@ -1,4 +1,4 @@
-//! What a target is shown: the header `Authorization`, from files as they are now, or with a token that is fetched when it is needed.
+//! Builds a target's `Authorization` header, from the current files or from a token that is fetched on demand.
 
 use super::{FetchError, secret_header};
 use config::{ClientTls, SecretError};
@@ -9,15 +9,15 @@ use net::oauth2::TokenSource;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// The tickets of every job that has OAuth 2.0, by the place of its settings in memory.
+/// The token sources of all OAuth 2.0 jobs, by the address of their settings.
 #[derive(Default)]
 pub(super) struct AuthHeaders(Mutex<HashMap<usize, Owned>>);
 
-/// Tokens, and the settings they were fetched for: another job may reuse the slot.
+/// Tokens, and the settings they were fetched for: another job may reuse the address.
 type Owned = (Weak<Access>, Arc<TokenSource>);
 
 impl AuthHeaders {
-    /// The header's value, never printed. None: the job shows nothing.
+    /// The header's value, never printed. None: the job has no credential.
     pub(super) async fn header(&self, access: &Arc<Access>) -> Result<Option<HeaderValue>, FetchError> {
         let unread = |e: SecretError| FetchError::new("credential", e.to_string());
         let text = match &access.credential {
@@ -37,7 +37,7 @@ impl AuthHeaders {
         secret_header(&text).map(Some)
     }
 
-    /// The target did not take it: a fetched token is fetched again next time.
+    /// The target rejected the credential: a fetched token is fetched again next time.
     pub(super) async fn refused(&self, access: &Arc<Access>) {
         if let (Credential::OAuth2(_), Ok(tokens)) = (&access.credential, self.tokens(access))
             && let Ok(token) = tokens.token().await

@@ -1,7 +1,7 @@
 //! Reads the body of a scrape target within its size limit and the memory that scraping may use.
 //!
-//! Small bodies are charged to the memory budget. One that outgrows a sixteenth of it moves to one of [`LARGE_AT_ONCE`] slots outside of the
-//! budget, so it delays neither small targets nor senders. Targets whose last scrape failed share one of these slots.
+//! Small bodies are charged to the memory budget. One that outgrows a sixteenth of it moves to one of [`LARGE_SLOTS`] slots outside of the budget, so
+//! it delays neither small targets nor senders. Targets whose last scrape failed share one of these slots.
 //! Limitation: a compressed body is in memory in both forms until it is decompressed.
 
 use super::FetchError;
@@ -24,10 +24,10 @@ use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// Steps of unpacking. Unit: bytes.
+/// Step sizes of decompression. Unit: bytes.
 const STEP_MIN: u64 = 4 << 10;
 const STEP_MAX: u64 = 256 << 10;
-const LARGE_AT_ONCE: usize = 2;
+const LARGE_SLOTS: usize = 2;
 /// Address space that a large body reserves at most, so that it is not copied as it grows. Unit: bytes.
 const RESERVE_MAX: u64 = 1 << 30;
 /// How much of an error's body is shown, and how long it is waited for.
@@ -43,7 +43,7 @@ pub(super) struct Memory {
 
 impl Memory {
     pub(super) fn new(budget: Budget) -> Memory {
-        Memory { budget, large: Arc::new(Semaphore::new(LARGE_AT_ONCE)), large_of_failed: Arc::new(Semaphore::new(1)) }
+        Memory { budget, large: Arc::new(Semaphore::new(LARGE_SLOTS)), large_of_failed: Arc::new(Semaphore::new(1)) }
     }
 
     fn is_large(&self, bytes: u64) -> bool {
@@ -51,15 +51,15 @@ impl Memory {
     }
 }
 
-/// The right of one body to its memory.
+/// The memory reserved for one body.
 #[derive(Debug)]
-pub struct Room {
+pub struct Reservation {
     pub(super) permit: Permit,
     /// Empty while the body is small.
     slots: Vec<OwnedSemaphorePermit>,
 }
 
-impl Room {
+impl Reservation {
     fn is_large(&self) -> bool {
         !self.slots.is_empty()
     }
@@ -69,7 +69,7 @@ impl Room {
         if self.is_large() {
             return;
         }
-        (line.step, line.is_large) = (RequestPhase::Room, true);
+        (line.step, line.is_large) = (RequestPhase::Budget, true);
         for slots in line.failed.then_some(&memory.large_of_failed).into_iter().chain([&memory.large]) {
             // Neither semaphore is ever closed.
             self.slots.extend(slots.clone().acquire_owned().await);
@@ -77,7 +77,7 @@ impl Room {
         self.permit.shrink_to(0);
     }
 
-    /// Makes room for `buffer` to grow to `bytes`, if that is large.
+    /// Reserves space for `buffer` to grow to `bytes`, if that is large.
     async fn reserve(
         &mut self,
         buffer: &mut Vec<u8>,
@@ -116,7 +116,7 @@ pub(super) async fn read(
     memory: &Memory,
     line: &mut TargetConnection,
     deadline: Instant,
-) -> Result<(Bytes, Room), FetchError> {
+) -> Result<(Bytes, Reservation), FetchError> {
     let max = if limit == 0 { memory.budget.limit() } else { limit };
     let packing = response.headers().get(header::CONTENT_ENCODING).map(|value| value.as_bytes().to_ascii_lowercase());
     let packed = match packing.as_deref() {
@@ -134,17 +134,17 @@ pub(super) async fn read(
     if body.size_hint().lower() > max {
         return Err(too_large(max));
     }
-    let mut room = Room { permit: memory.budget.permit(BudgetShare::Scrape), slots: Vec::new() };
+    let mut reservation = Reservation { permit: memory.budget.permit(BudgetShare::Scrape), slots: Vec::new() };
     // Before a byte is read, so that it holds none of the budget while it waits.
     if line.is_large || memory.is_large(body.size_hint().lower()) {
-        room.enlarge(memory, line).await;
+        reservation.enlarge(memory, line).await;
     }
-    let mut bytes = gather(body, max, &mut room, memory, line).await?;
+    let mut bytes = gather(body, max, &mut reservation, memory, line).await?;
     if packed {
-        bytes = unpack(bytes, max, &mut room, memory, line, deadline).await?;
+        bytes = unpack(bytes, max, &mut reservation, memory, line, deadline).await?;
     }
     line.is_large = memory.is_large(bytes.len() as u64);
-    Ok((bytes, room))
+    Ok((bytes, reservation))
 }
 
 fn too_large(max: u64) -> FetchError {
@@ -158,7 +158,7 @@ fn too_large(max: u64) -> FetchError {
 async fn gather(
     mut body: Incoming,
     max: u64,
-    room: &mut Room,
+    reservation: &mut Reservation,
     memory: &Memory,
     line: &mut TargetConnection,
 ) -> Result<Bytes, FetchError> {
@@ -166,9 +166,9 @@ async fn gather(
     let (mut first, mut all) = (Bytes::new(), Vec::new());
     loop {
         let next = poll_fn(|context| {
-            // While the budget is short the body is not even looked at: its bytes stay in the target's window.
-            if !body.is_end_stream() && !room.is_large() && !room.permit.poll_capacity(context) {
-                line.step = RequestPhase::Room;
+            // While the budget is exhausted the body is not polled: its bytes stay in the TCP window.
+            if !body.is_end_stream() && !reservation.is_large() && !reservation.permit.poll_capacity(context) {
+                line.step = RequestPhase::Budget;
                 return Poll::Pending;
             }
             line.step = RequestPhase::Body(taken);
@@ -182,10 +182,10 @@ async fn gather(
         if taken > max {
             return Err(too_large(max));
         }
-        if !room.is_large() {
-            room.permit.force_charge(data.len() as u64);
+        if !reservation.is_large() {
+            reservation.permit.force_charge(data.len() as u64);
         }
-        room.reserve(&mut all, (taken, max), memory, line).await;
+        reservation.reserve(&mut all, (taken, max), memory, line).await;
         match first.is_empty() && all.is_empty() {
             // Most bodies come in one piece, which is never copied.
             true => first = data,
@@ -201,7 +201,7 @@ async fn gather(
 async fn unpack(
     packed: Bytes,
     max: u64,
-    room: &mut Room,
+    reservation: &mut Reservation,
     memory: &Memory,
     line: &mut TargetConnection,
     deadline: Instant,
@@ -214,11 +214,11 @@ async fn unpack(
         // One byte more than allowed, to distinguish "exactly full" from "too large".
         let more = size.min(max.saturating_add(1) - out.len() as u64);
         let bytes = out.len() as u64 + more;
-        room.reserve(&mut out, (bytes, max), memory, line).await;
-        if !room.is_large() {
-            line.step = RequestPhase::Room;
+        reservation.reserve(&mut out, (bytes, max), memory, line).await;
+        if !reservation.is_large() {
+            line.step = RequestPhase::Budget;
             let max_wait = deadline.saturating_duration_since(Instant::now());
-            room.permit.grow(more, max_wait).await.map_err(|short: BudgetExceeded| {
+            reservation.permit.grow(more, max_wait).await.map_err(|short: BudgetExceeded| {
                 let reason = if matches!(short, BudgetExceeded::Busy { .. }) { FetchError::BUSY } else { "memory" };
                 FetchError::new(reason, short.to_string())
             })?;
@@ -237,11 +237,11 @@ async fn unpack(
         tokio::task::yield_now().await;
     }
     drop(decoder);
-    room.permit.shrink_to(out.len() as u64);
+    reservation.permit.shrink_to(out.len() as u64);
     Ok(Bytes::from(out))
 }
 
-/// What the last four bytes of a gzip file declare about its size, and one more, so that an honest body is read in one step.
+/// The size that the last four bytes of a gzip file declare, plus one, so that a correct body is read in one step.
 fn promised(packed: &[u8]) -> u64 {
     packed.last_chunk().map_or(0, |size| u64::from(u32::from_le_bytes(*size)) + 1)
 }

@@ -1,4 +1,4 @@
-//! What stays of a conversation with a target: an open connection without buffers, and how far the last question came.
+//! The state between scrapes of a target: an open connection without buffers, and the progress of the last request.
 
 use super::FetchError;
 use super::connection_limit::ConnectionSlot;
@@ -45,17 +45,17 @@ impl fmt::Display for HostPort {
 pub(super) struct OpenConnection {
     pub(super) stream: Box<dyn ByteStream>,
     pub(super) endpoint: HostPort,
-    /// With which it was opened: renewed certificates require a new connection.
+    /// The TLS settings it was opened with: renewed certificates require a new connection.
     pub(super) keys: Option<Arc<ClientConfig>>,
     pub(super) place: ConnectionSlot,
 }
 
-/// What stays between two questions to one target. Keep one a target, and hand it to each [`super::Client::get`].
+/// The state between two requests to one target. Keep one per target, and pass it to each [`super::Client::get`].
 #[derive(Default)]
 pub struct TargetConnection {
     idle: Option<Box<(OpenConnection, Instant)>>,
     pub(super) step: RequestPhase,
-    /// The last question had no answer: the next one waits in the line of the ailing.
+    /// The last request had no response: the next one waits for a slot of the failing targets.
     pub(super) failed: bool,
     /// The last body was too large for the shared memory budget.
     pub(super) is_large: bool,
@@ -70,7 +70,7 @@ impl TargetConnection {
             (Some(then), Some(now)) => Arc::ptr_eq(then, now),
             _ => false,
         };
-        // An idle connection receives nothing: an end or a byte means that it is no good.
+        // An idle connection receives nothing: EOF or a byte means that it is unusable.
         let mut quiet = || open.stream.read(&mut [0]).now_or_never().is_none();
         (open.endpoint == *endpoint && same_keys && since.elapsed() < IDLE_MAX && quiet()).then_some(open)
     }
@@ -79,12 +79,12 @@ impl TargetConnection {
         self.idle = Some(Box::new((open, Instant::now())));
     }
 
-    /// The time is up: who is to blame, and what was missing.
+    /// The error for a timeout: whether the target or this gateway caused it, and in which phase.
     pub(super) fn timeout_error(&self, timeout: Duration) -> FetchError {
         let reason = match self.step {
             // A target that did not respond last time stays down until a slot is free to try again.
             RequestPhase::Queue if self.failed => "timeout",
-            RequestPhase::Queue | RequestPhase::Room => FetchError::BUSY,
+            RequestPhase::Queue | RequestPhase::Budget => FetchError::BUSY,
             _ => "timeout",
         };
         FetchError::new(reason, format!("timed out after {}: {}", print_duration(timeout), self.step.missing()))
@@ -100,12 +100,12 @@ pub(super) enum RequestPhase {
     Name,
     Connect,
     Handshake,
-    /// Sent, and nothing has come.
+    /// Sent, and nothing received.
     Answer,
-    /// So many bytes of the body have come, before decompression.
+    /// This many bytes of the body were received, before decompression.
     Body(u64),
-    /// The memory budget has no room for more.
-    Room,
+    /// Waiting for space in the memory budget.
+    Budget,
 }
 
 impl RequestPhase {
@@ -119,7 +119,7 @@ impl RequestPhase {
             RequestPhase::Handshake => "the TLS handshake did not end".into(),
             RequestPhase::Answer => "connected, but no answer began".into(),
             RequestPhase::Body(bytes) => format!("the answer did not end: {bytes} bytes had come"),
-            RequestPhase::Room => "no room in the memory budget for the answer; raise memory.budget".into(),
+            RequestPhase::Budget => "no space in the memory budget for the response; raise memory.budget".into(),
         }
     }
 }

@@ -19,10 +19,10 @@ use tokio_rustls::TlsConnector;
 
 /// How long one of several addresses of a name is tried before the next.
 const ONE_ADDRESS: Duration = Duration::from_secs(2);
-/// Most bytes of a proxy's answer to CONNECT.
+/// Most bytes of a proxy's response to CONNECT.
 const PROXY_HEAD_MAX: usize = 8 << 10;
 
-/// A connection over which HTTP/1.1 can be spoken with the endpoint, or with the proxy before it.
+/// A connection for HTTP/1.1 to the endpoint, or to its proxy.
 pub(super) async fn dial(
     names: &DnsResolver,
     way: &RequestTarget,
@@ -87,7 +87,7 @@ async fn socket(names: &DnsResolver, address: &str, step: &mut RequestPhase) -> 
         };
         match connected {
             Ok(stream) => {
-                // Without it the last piece of a question may wait for an acknowledgement; a socket that cannot do it still works.
+                // Without it the last packet of a request may wait for an ACK; a socket that cannot set it still works.
                 let _ = stream.set_nodelay(true);
                 return Ok(stream);
             }
@@ -105,7 +105,7 @@ fn split(address: &str) -> Result<(&str, u16), FetchError> {
         .ok_or_else(|| FetchError::new("name", format!("{address:?} is not HOST:PORT")))
 }
 
-/// "Connection refused" without the number that only programs know.
+/// "Connection refused" without the OS error number.
 fn plain(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
@@ -132,8 +132,8 @@ async fn tunnel(wire: &mut Box<dyn ByteStream>, address: &str, access: &Access) 
     let authorization = proxy_authorization(access)?;
     let authorization = authorization.as_ref().and_then(|value| value.to_str().ok());
     let authorization = authorization.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
-    let question = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{authorization}\r\n");
-    wire.write_all(question.as_bytes()).await.map_err(|e| fault(&plain(&e)))?;
+    let request = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{authorization}\r\n");
+    wire.write_all(request.as_bytes()).await.map_err(|e| fault(&plain(&e)))?;
     // Byte by byte: what follows the head belongs to the target.
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

@@ -13,7 +13,7 @@ pub mod negotiate;
 mod tests;
 mod tls_cache;
 
-pub use body::Room;
+pub use body::Reservation;
 pub use connection::TargetConnection;
 
 use bytes::Bytes;
@@ -33,7 +33,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// Most redirects in a row.
 const REDIRECTS_MAX: usize = 10;
-/// Most bytes of an answer's head, and of what is read ahead of a body.
+/// Most bytes of a response's head, and of what is read ahead of a body.
 const READ_AHEAD: usize = 64 << 10;
 const AGENT: &str = concat!("Bulkhead/", env!("CARGO_PKG_VERSION"));
 
@@ -49,22 +49,23 @@ struct Inner {
     sockets: connection_limit::ConnectionLimit,
 }
 
-/// What a target answered with status 200.
+/// A target's response with status 200.
 #[derive(Debug)]
 pub struct ScrapeResponse {
     /// As sent; empty if it was not.
     pub content_type: String,
-    /// Unpacked.
+    /// Decompressed.
     pub body: Bytes,
-    /// The right to the memory of the body: drop it with the body.
-    pub room: Room,
+    /// The memory reserved for the body: drop it with the body.
+    pub reservation: Reservation,
 }
 
-/// Why there is no answer. Nothing of it was used.
+/// Why there is no usable response. Nothing of it was used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct FetchError {
-    /// From a small fixed set: `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`, `body_limit`, `memory`, `broken`, and [`FetchError::BUSY`].
+    /// From a small fixed set: `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`, `body_limit`, `memory`,
+    /// `broken`, and [`FetchError::BUSY`].
     pub reason: &'static str,
     /// For users: what happened, and where.
     pub text: String,
@@ -79,14 +80,14 @@ impl FetchError {
     }
 }
 
-/// Where a question goes and what it may show there.
+/// Where a request goes, and whether it may carry credentials.
 struct RequestTarget {
     endpoint: HostPort,
     /// Path and query.
     path: String,
     access: Arc<Access>,
     timeout: Duration,
-    /// Still at the place that discovery gave: credentials and client certificates may be shown.
+    /// Still at the discovered address: credentials and client certificates may be sent.
     same_host: bool,
 }
 
@@ -98,7 +99,7 @@ enum Reply {
 }
 
 impl Client {
-    /// `budget` pays for bodies. Raises the process's limit of open files as far as it may.
+    /// Bodies are charged to `budget`. Raises the process's limit of open files as far as allowed.
     pub fn new(budget: Budget, names: DnsResolver) -> Client {
         let sockets = connection_limit::ConnectionLimit::new(net::bind::raise_limit());
         Client(Arc::new(Inner {
@@ -110,10 +111,9 @@ impl Client {
         }))
     }
 
-    /// One GET of the target within its timeout. `line`: what stayed of the last question to the same target.
+    /// One GET of the target within its timeout. `line`: the state of the last request to the same target.
     ///
-    /// The timeout is wall time up to the last byte. Errors name the step that failed. Anything but status 200
-    /// is one.
+    /// The timeout is wall time up to the last byte. Errors name the step that failed. Any status but 200 is an error.
     pub async fn get(
         &self,
         target: &Target,
@@ -169,7 +169,7 @@ impl Client {
         Err(FetchError::new("redirect", format!("more than {REDIRECTS_MAX} redirects in a row")))
     }
 
-    /// One exchange: over the line that is still open, or over a new one.
+    /// One exchange: over the idle connection, or over a new one.
     async fn once(
         &self,
         way: &RequestTarget,
@@ -213,16 +213,17 @@ impl Client {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(READ_AHEAD);
         let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|e| broken(&e))?;
-        let talk = async {
+        let exchange = async {
             let response = sender.send_request(request).await.map_err(|e| broken(&e))?;
             let stays = stays_open(&response);
             let reply = self.read(response, settings, line, deadline).await?;
             drop(sender);
             Ok::<_, FetchError>((reply, stays))
         };
-        // The connection does the reading and writing; when the talk is over it hands the socket back, without its buffers. Its own
-        // errors reach the talk, which knows better what they interrupted.
-        let ((reply, stays), back) = tokio::try_join!(talk, async { Ok(connection.without_shutdown().await.ok()) })?;
+        // The connection does the reading and writing; after the exchange it returns the socket, without its buffers. Its own errors surface in
+        // `exchange`, which knows better what they interrupted.
+        let ((reply, stays), back) =
+            tokio::try_join!(exchange, async { Ok(connection.without_shutdown().await.ok()) })?;
         if let Some(parts) = back.filter(|parts| stays && parts.read_buf.is_empty())
             && self.0.sockets.may_keep(&mut place)
         {
@@ -255,8 +256,8 @@ impl Client {
             return Err(FetchError::new(reason, format!("server returned HTTP status {status}{excerpt}")));
         }
         let content_type = text(header::CONTENT_TYPE).unwrap_or_default().to_owned();
-        let (body, room) = body::read(response, settings.limits.body, &self.0.memory, line, deadline).await?;
-        Ok(Reply::Answer(ScrapeResponse { content_type, body, room }))
+        let (body, reservation) = body::read(response, settings.limits.body, &self.0.memory, line, deadline).await?;
+        Ok(Reply::Answer(ScrapeResponse { content_type, body, reservation }))
     }
 }
 
@@ -278,7 +279,7 @@ fn is_redirect(status: StatusCode) -> bool {
     matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308)
 }
 
-/// Will the other side take another question on this connection?
+/// Whether the server will accept another request on this connection.
 fn stays_open<B>(response: &Response<B>) -> bool {
     let reported = response.headers().get(header::CONNECTION).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mentions = |word: &str| reported.split(',').any(|part| part.trim().eq_ignore_ascii_case(word));
@@ -310,7 +311,7 @@ impl RequestTarget {
             .map_err(|e| FetchError::new("name", format!("{}{} is no URL: {e}", self.endpoint, self.path)))
     }
 
-    /// Where `Location` points. Beyond scheme, host and port of the target nothing is shown any more.
+    /// Where `Location` points. No credentials are sent to another scheme, host or port.
     fn redirected(self, to: &str) -> Result<RequestTarget, FetchError> {
         let bad = |why: &dyn std::fmt::Display| FetchError::new("redirect", format!("it sends us to {to:?}: {why}"));
         let here = reqwest::Url::parse(&format!("{}{}", self.endpoint, self.path)).map_err(|e| bad(&e))?;

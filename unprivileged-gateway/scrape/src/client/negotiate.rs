@@ -1,4 +1,4 @@
-//! Which forms of exposition are requested, and which one came.
+//! Content negotiation: which exposition formats are requested, and which one was received.
 
 use super::FetchError;
 use discovery::{Protocol, Settings};
@@ -6,10 +6,10 @@ use model::scrape::Format;
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-/// All forms that we read, best first.
+/// All supported formats, best first.
 const ALL: [Protocol; 5] =
     [Protocol::Protobuf, Protocol::OpenMetrics1, Protocol::OpenMetrics0, Protocol::Text1, Protocol::Text0];
-/// Tenths of the first form's `q`; each further one has a tenth less.
+/// The first format's `q` in tenths; each further one has a tenth less.
 const FIRST_TENTHS: usize = 6;
 
 /// The header `Accept` of a job's scrapes.
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_requested_is_what_alloy_requests() {
+    fn accept_header_equals_that_of_alloy() {
         let native = "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.6,\
             application/openmetrics-text;version=1.0.0;escaping=underscores;q=0.5,application/openmetrics-text;version=0.0.1;q=0.4,\
             text/plain;version=1.0.0;escaping=underscores;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1";
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_content_type_chooses_the_reader_and_half_a_protobuf_type_does_not() {
+    fn content_type_selects_the_parser_and_incomplete_protobuf_type_does_not() {
         let protobuf = "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
         let text = Some(Protocol::Text0);
         assert_eq!(format(protobuf, None), Ok(Format::Protobuf));

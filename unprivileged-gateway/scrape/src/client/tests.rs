@@ -1,4 +1,4 @@
-//! The client at endpoints that behave, and at endpoints that do not: sockets on loopback that send exactly what a test gives them.
+//! The client against correct and faulty endpoints: sockets on loopback that send exactly what a test gives them.
 
 use super::*;
 use config::{Secret, SecretSource};
@@ -10,19 +10,19 @@ use std::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What an endpoint does with the next question on any connection.
+/// What an endpoint does with the next request on any connection.
 #[derive(Clone)]
 enum ScriptedResponse {
     Bytes(Vec<u8>),
-    /// Sends this and hangs up.
+    /// Sends this and closes the connection.
     Last(Vec<u8>),
-    /// Sends this and then nothing, for ever.
+    /// Sends this and then nothing more.
     Silence(Vec<u8>),
     /// Sends this again and again.
     Endless(Vec<u8>, Vec<u8>),
 }
 
-/// An endpoint, the heads of the questions it got, and how many connections it accepted.
+/// An endpoint, the heads of the requests it received, and how many connections it accepted.
 struct FakeTarget {
     address: SocketAddr,
     requested: Arc<Mutex<Vec<String>>>,
@@ -127,11 +127,11 @@ async fn fetch(script: ScriptedResponse) -> Result<(String, usize), FetchError> 
 async fn scrape_with(script: ScriptedResponse, settings: Settings) -> Result<(String, usize), FetchError> {
     let host = FakeTarget::new(vec![script]).await;
     let answer = client().get(&host.target(), &settings, "*/*", &mut TargetConnection::default()).await?;
-    Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.room.permit.bytes() as usize))
+    Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.reservation.permit.bytes() as usize))
 }
 
 #[tokio::test]
-async fn one_connection_serves_many_questions_and_each_says_what_prometheus_says() {
+async fn one_connection_serves_many_requests_with_the_headers_of_prometheus() {
     let host = FakeTarget::new(vec![
         ScriptedResponse::Bytes(ok("Content-Type: text/plain\r\n", b"a 1\n")),
         ScriptedResponse::Bytes(ok("", b"a 2\n")),
@@ -168,11 +168,11 @@ async fn a_connection_that_was_closed_meanwhile_costs_no_scrape() {
 }
 
 #[tokio::test]
-async fn a_packed_body_is_unpacked_and_paid_for_exactly() {
+async fn gzip_body_is_decompressed_and_charged_exactly() {
     let text = "a_metric{label=\"value\"} 1\n".repeat(40_000);
     let answer = fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
     assert_eq!(answer, Ok((text.clone(), text.len())));
-    // Chunked, in pieces that are no lines.
+    // Chunked, in pieces that do not end at lines.
     let chunks: String =
         text.as_bytes().chunks(7777).map(|c| format!("{:x}\r\n{}\r\n", c.len(), String::from_utf8_lossy(c))).collect();
     let answer = fetch(ScriptedResponse::Bytes(
@@ -183,7 +183,7 @@ async fn a_packed_body_is_unpacked_and_paid_for_exactly() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_no_answers_fail_with_their_reason() {
+async fn unusable_responses_fail_with_their_reason() {
     let limited = Settings { limits: Limits { body: 1000, ..Limits::default() }, ..Settings::default() };
     let fault = |result: Result<(String, usize), FetchError>| result.expect_err("no answer");
     let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
@@ -250,7 +250,7 @@ async fn a_timeout_names_the_phase_it_reached() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_without_memory_blames_itself() {
+async fn exhausted_memory_budget_is_reported_as_busy() {
     let host = FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]).await;
     let budget = Budget::new(1 << 20);
     let _all = budget.take(store::budget::BudgetShare::Ingest, 1 << 20, Duration::ZERO).await.unwrap();
@@ -280,7 +280,7 @@ fn moved(to: &str) -> ScriptedResponse {
 }
 
 #[tokio::test]
-async fn a_credential_follows_a_redirect_at_home_and_never_goes_elsewhere() {
+async fn credential_follows_a_redirect_only_on_the_same_host() {
     let elsewhere = FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]).await;
     let home = FakeTarget::new(vec![moved("/other?x=1"), moved(&format!("http://{}/there", elsewhere.address))]).await;
     let answer =
@@ -294,7 +294,7 @@ async fn a_credential_follows_a_redirect_at_home_and_never_goes_elsewhere() {
 }
 
 #[tokio::test]
-async fn a_job_without_redirects_goes_nowhere() {
+async fn redirect_is_not_followed_when_disabled() {
     let elsewhere = FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]).await;
     let home = FakeTarget::new(vec![moved(&format!("http://{}/there", elsewhere.address))]).await;
     let fault =
@@ -308,7 +308,7 @@ async fn a_job_without_redirects_goes_nowhere() {
 }
 
 #[tokio::test]
-async fn a_target_that_a_pod_named_itself_is_not_looked_up() {
+async fn target_from_a_pod_annotation_is_not_resolved() {
     let settings = Settings { only_addresses: true, ..Settings::default() };
     let target = target("localhost:1", Duration::from_secs(5));
     let fault = client().get(&target, &settings, "*/*", &mut TargetConnection::default()).await.unwrap_err();
@@ -318,7 +318,7 @@ async fn a_target_that_a_pod_named_itself_is_not_looked_up() {
 #[tokio::test]
 async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
     let token = |text: &str| ScriptedResponse::Last(ok("", format!(r#"{{ "access_token": "{text}" }}"#).as_bytes()));
-    // Its questions have a body, which this host does not read: it hangs up after each answer.
+    // Token requests have a body, which this server does not read: it closes the connection after each response.
     let counter = FakeTarget::new(vec![token("first"), token("second")]).await;
     let refusal = b"HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n".to_vec();
     let home = FakeTarget::new(vec![
@@ -346,9 +346,9 @@ async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
     assert!(home.requested()[2].contains("Bearer second"));
 }
 
-/// The event loop has no time until the answer has come and the target's time is over by any clock on the wall.
+/// The event loop is blocked until the response has arrived and the timeout has passed.
 #[tokio::test]
-async fn an_answer_that_came_in_time_counts_however_late_we_look() {
+async fn response_that_arrived_in_time_counts_even_if_read_late() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let target = target(&listener.local_addr().unwrap().to_string(), Duration::from_millis(300));
     let (requested, was_requested) = tokio::sync::oneshot::channel();
@@ -376,7 +376,7 @@ async fn an_answer_that_came_in_time_counts_however_late_we_look() {
 }
 
 #[tokio::test]
-async fn a_page_without_end_fails_at_its_limit_and_a_large_one_holds_none_of_the_budget() {
+async fn endless_body_fails_at_its_limit_and_large_body_holds_no_budget() {
     let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
     let endless = ScriptedResponse::Endless(chunked, [&b"1000\r\n"[..], &[b'x'; 4096], b"\r\n"].concat());
     let host = FakeTarget::new(vec![endless, ScriptedResponse::Bytes(ok("", &vec![b'x'; 3 << 20]))]).await;
@@ -390,7 +390,7 @@ async fn a_page_without_end_fails_at_its_limit_and_a_large_one_holds_none_of_the
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_timeout_passes_although_there_is_always_more_to_read() {
+async fn timeout_fires_although_there_is_always_more_to_read() {
     let reading = async {
         for _ in 0..1_000 {
             tokio::time::advance(Duration::from_millis(10)).await;

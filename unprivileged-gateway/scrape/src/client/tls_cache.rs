@@ -19,7 +19,7 @@ const PEM_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct TlsCache(Mutex<HashMap<(usize, bool), CachedTls>>);
 
 struct CachedTls {
-    /// Whose key it is: an address may be used again once its owner is gone.
+    /// The settings it was built for: their address, the key, may be reused once they are dropped.
     access: Weak<Access>,
     config: Arc<ClientConfig>,
     seen: Vec<Option<FileVersion>>,
@@ -30,28 +30,28 @@ impl TlsCache {
     /// The configuration for the next connection. `home`: with our own certificate, if the job has one.
     pub(super) fn config(&self, access: &Arc<Access>, home: bool) -> Result<Arc<ClientConfig>, FetchError> {
         let key = (Arc::as_ptr(access) as usize, home);
-        let mut hooks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = hooks.get_mut(&key).filter(|hook| std::ptr::eq(hook.access.as_ptr(), Arc::as_ptr(access)));
-        if let Some(hook) = known {
-            if hook.looked.elapsed() < CHECK_EVERY {
-                return Ok(hook.config.clone());
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = cache.get_mut(&key).filter(|cached| std::ptr::eq(cached.access.as_ptr(), Arc::as_ptr(access)));
+        if let Some(cached) = known {
+            if cached.looked.elapsed() < CHECK_EVERY {
+                return Ok(cached.config.clone());
             }
-            hook.looked = Instant::now();
-            if hook.seen == stamps(&access.tls) {
-                return Ok(hook.config.clone());
+            cached.looked = Instant::now();
+            if cached.seen == file_versions(&access.tls) {
+                return Ok(cached.config.clone());
             }
         }
-        // Stamped before reading: a change in between is seen the next time.
-        let seen = stamps(&access.tls);
+        // The file versions are taken before reading: a change in between is seen the next time.
+        let seen = file_versions(&access.tls);
         let config = Arc::new(cut(&access.tls, home)?);
-        hooks.retain(|_, hook| hook.access.strong_count() > 0);
-        let hook = CachedTls { access: Arc::downgrade(access), config: config.clone(), seen, looked: Instant::now() };
-        hooks.insert(key, hook);
+        cache.retain(|_, cached| cached.access.strong_count() > 0);
+        let cached = CachedTls { access: Arc::downgrade(access), config: config.clone(), seen, looked: Instant::now() };
+        cache.insert(key, cached);
         Ok(config)
     }
 }
 
-fn stamps(tls: &Tls) -> Vec<Option<FileVersion>> {
+fn file_versions(tls: &Tls) -> Vec<Option<FileVersion>> {
     let files = [&tls.ca, &tls.cert, &tls.key].into_iter().flatten().filter_map(|pem| match pem {
         Pem::File(path) => Some(path),
         Pem::Text(_) => None,
@@ -59,7 +59,7 @@ fn stamps(tls: &Tls) -> Vec<Option<FileVersion>> {
     files.map(|path| FileVersion::of(path)).collect()
 }
 
-/// What trusts this system's authorities and shows nothing.
+/// A configuration that trusts the system's authorities and has no client certificate.
 pub(super) fn system() -> Result<Arc<ClientConfig>, FetchError> {
     cut(&Tls::default(), false).map(Arc::new)
 }

@@ -1,4 +1,4 @@
-//! Disks and network interfaces: one row of counters a device.
+//! Disks and network interfaces: one row of counters per device.
 //!
 //! Devices that node-exporter leaves out are left out here: partitions, RAM and loop disks, and the loopback interface. The number of
 //! devices is limited.
@@ -11,7 +11,7 @@ use model::series::Type::{self, Counter, Gauge};
 const DEVICES_MAX: usize = 1024;
 /// Bytes of a sector of `/proc/diskstats`, whatever the disk's own.
 const SECTOR_BYTES: f64 = 512.0;
-/// Seconds of its unit of time.
+/// The time unit of `/proc/diskstats`, in seconds.
 const MILLISECOND: f64 = 0.001;
 
 /// Column after the device's name, family, kind, factor, help.

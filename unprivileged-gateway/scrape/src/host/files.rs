@@ -31,7 +31,7 @@ pub enum Reason {
     /// It does not look as the kernel's documentation describes.
     Malformed,
     TooLarge,
-    /// A file system did not answer in time; a dead network mount does that.
+    /// A file system did not respond in time, such as a dead network mount.
     Stuck,
 }
 
@@ -68,7 +68,7 @@ impl Root {
         Root { proc: proc.to_owned() }
     }
 
-    /// The text of `/proc/NAME`; bytes that are no text are replaced.
+    /// The text of `/proc/NAME`; invalid UTF-8 is replaced.
     pub(super) fn read(&self, name: &str) -> Result<String, HostReadError> {
         let path = self.proc.join(name);
         let unread = |reason, detail: String| HostReadError { what: path.display().to_string(), reason, detail };

@@ -1,7 +1,7 @@
 //! Kernel metrics: processors, memory, load, pressure, counters.
 //!
-//! Each function is one of node-exporter's collectors: it reads its file, understands it whole, and only then writes rows.
-//! Limitation: names and units were learnt from node-exporter 1.5; what a later one renames is found by the comparing test alone.
+//! Each function is one of node-exporter's collectors: it reads and parses its whole file, and only then writes rows.
+//! Limitation: names and units are those of node-exporter 1.5; only the comparison test detects renames in later versions.
 
 use super::SampleWriter;
 use super::files::{HostReadError, Root, malformed, number};

@@ -25,7 +25,7 @@ use std::time::Instant;
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
-/// Rows of one scrape on their way into its request.
+/// Writes the samples of one scrape into its request.
 pub(crate) struct SampleWriter<'a> {
     writer: &'a mut SeriesWriter,
     at_ms: i64,

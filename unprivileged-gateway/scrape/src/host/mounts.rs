@@ -1,7 +1,7 @@
 //! How full the file systems are.
 //!
-//! A dead network mount blocks for ever, so a helper thread queries all mounts. While it has not returned, file systems are left out
-//! and no other helper is started.
+//! A dead network mount blocks forever, so a helper thread queries all mounts. While it has not returned, file systems are left out and no other
+//! helper is started.
 
 use super::SampleWriter;
 use super::files::{HostReadError, Reason, Root, malformed};
@@ -59,7 +59,7 @@ struct Mount {
 
 #[derive(Default)]
 pub(super) struct Mounts {
-    /// A helper is out.
+    /// A helper thread is running.
     is_requesting: Arc<AtomicBool>,
 }
 
@@ -74,7 +74,7 @@ impl Mounts {
             detail: format!("{detail}; a network mount whose server is gone does that"),
         };
         if self.is_requesting.swap(true, Ordering::SeqCst) {
-            return Err(stuck("the question of an earlier round is not answered yet"));
+            return Err(stuck("the query of an earlier scrape has not returned yet"));
         }
         let (is_requesting, requested) = (self.is_requesting.clone(), mounts.clone());
         let (answer, answers) = mpsc::sync_channel(1);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_helper_that_is_still_out_is_not_sent_again() {
+    fn no_second_helper_starts_while_one_is_running() {
         let mounts = Mounts::default();
         mounts.is_requesting.store(true, Ordering::SeqCst);
         let mut writer = model::series::SeriesWriter::new(&[]);

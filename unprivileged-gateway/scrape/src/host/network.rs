@@ -50,7 +50,7 @@ pub(super) fn protocols(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), 
 }
 
 fn is_wanted(protocol: &str, field: &str) -> bool {
-    // UdpLite6 is one of Udp's kin, with the one field of UdpLite.
+    // UdpLite6 has the one field of UdpLite.
     let protocol = if protocol == "UdpLite6" { "UdpLite" } else { protocol };
     PROTOCOL_FIELDS.iter().any(|(known, fields)| *known == protocol && fields.contains(&field))
 }
@@ -75,7 +75,7 @@ fn two_lines(file: &str, text: &str, found: &mut Vec<(String, String, f64)>) -> 
     Ok(())
 }
 
-/// `Udp6InDatagrams  123` a line.
+/// One `Udp6InDatagrams  123` per line.
 fn one_each(text: &str, found: &mut Vec<(String, String, f64)>) -> Result<(), HostReadError> {
     for line in text.lines() {
         let mut words = line.split_ascii_whitespace();

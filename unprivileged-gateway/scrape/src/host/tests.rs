@@ -1,4 +1,4 @@
-//! The host read from made-up files, and beside Debian's node-exporter on this machine.
+//! Host metrics read from made-up files, and compared with Debian's node-exporter on this machine.
 
 use super::*;
 use model::series::{Part, parts};
@@ -48,7 +48,7 @@ fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
 }
 
 #[test]
-fn what_cannot_be_read_is_left_out_and_counted_with_its_reason() {
+fn unreadable_file_is_left_out_and_counted_with_its_reason() {
     let folder = tree(&[
         ("loadavg", "0.50 1.25 2.00 3/123 4567\n"),
         (
@@ -116,7 +116,7 @@ fn no_byte_in_any_file_causes_a_panic() {
     }
 }
 
-/// Debian's exporter on a free port of the loopback; ends with this value.
+/// Debian's exporter on a free loopback port; stopped on drop.
 struct Exporter {
     child: Child,
     port: u16,
@@ -130,7 +130,7 @@ impl Drop for Exporter {
 }
 
 impl Exporter {
-    /// `BULKHEAD_NODE_EXPORTER_BIN`, or what `scripts/lib.sh` unpacks. `None`: it cannot be had, and why was reported.
+    /// `BULKHEAD_NODE_EXPORTER_BIN`, or what `scripts/lib.sh` unpacks. `None`: it is unavailable, and the reason was printed.
     fn start() -> Option<Exporter> {
         let binary = std::env::var_os("BULKHEAD_NODE_EXPORTER_BIN").map(PathBuf::from).or_else(unpacked);
         let Some(binary) = binary else {
@@ -191,13 +191,13 @@ fn family(series: &str) -> &str {
 /// Rounds of comparing; other programs move gauges at any time, so one calm round is enough.
 const ROUNDS_MAX: usize = 10;
 
-/// What is wrong in one round. Names, labels and types must be right in every round, so they are asserted.
+/// The mismatches of one round. Names, labels and types must be right in every round, so they are asserted.
 fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
-    // A counter that both read moves between: ours must fall between two of theirs.
+    // Counters move between readings: ours must fall between two of theirs.
     let (before, their_types) = exporter.scrape();
     let (ours, types) = read(host);
     let (after, _) = exporter.scrape();
-    // Our collectors are fewer than theirs, and how long each takes is its own.
+    // We have fewer collectors, and their durations differ.
     let is_shared = |series: &&String| !series.starts_with("node_scrape_collector_");
     for (name, kind) in types.iter().filter(|(name, _)| ours.keys().any(|series| family(series) == *name)) {
         assert_eq!(their_types.get(name), Some(kind), "the type of {name}");

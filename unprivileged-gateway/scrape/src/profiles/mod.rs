@@ -16,7 +16,7 @@ use net::dns::DnsResolver;
 use std::sync::Arc;
 use telemetry::now_ns;
 
-/// Pins up the programs that the configuration lists. The pod watch publishes their targets.
+/// Publishes the programs that the configuration lists. Annotated pods are published by the pod watch.
 pub fn list(config: Option<&Pull>, registry: &JobRegistry) {
     registry.replace_jobs("static", config.map(static_jobs::jobs).unwrap_or_default());
 }

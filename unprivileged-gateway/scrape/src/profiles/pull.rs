@@ -13,14 +13,14 @@ use store::intake::{IncomingFrame, Intake};
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
-/// Fetches profiles into the log.
+/// Fetches profiles into the WAL.
 pub(super) struct Puller<I> {
     pub(super) client: Client,
     pub(super) intake: I,
     pub(super) telemetry: Telemetry,
 }
 
-/// Remembered of a target from one profile to the next.
+/// A target's state from one profile to the next.
 #[derive(Default)]
 pub(super) struct PullState {
     line: TargetConnection,
@@ -30,8 +30,8 @@ pub(super) struct PullState {
 impl<I: Intake> TargetTask for Puller<I> {
     type Memory = PullState;
 
-    async fn fetch(&self, visit: &ScheduledScrape, notes: &mut PullState) -> Result<(), ScrapeFailure> {
-        let watched = &visit.watched;
+    async fn fetch(&self, scrape: &ScheduledScrape, state: &mut PullState) -> Result<(), ScrapeFailure> {
+        let watched = &scrape.watched;
         let bad = |text: &str| ScrapeFailure::Target(text.to_owned());
         if let Some(why) = &watched.forbidden {
             return Err(ScrapeFailure::Target(why.to_string()));
@@ -39,12 +39,12 @@ impl<I: Intake> TargetTask for Puller<I> {
         let profile = type_of(&watched.job).ok_or_else(|| bad("its job names no type of profile"))?;
         let mut target = Target::clone(&watched.target);
         if profile.is_timed() {
-            // It measures first and answers then.
+            // The target measures before it responds.
             target.timeout += target.interval;
         }
-        let answer = self.client.get(&target, &watched.settings, "application/octet-stream", &mut notes.line).await;
+        let answer = self.client.get(&target, &watched.settings, "application/octet-stream", &mut state.line).await;
         let answer = answer?;
-        let mut before = std::mem::take(&mut notes.before);
+        let mut before = std::mem::take(&mut state.before);
         let work = tokio::task::spawn_blocking(move || {
             let made = profiles(profile, &answer.content_type, &answer.body, &mut before);
             drop(answer);
@@ -53,21 +53,21 @@ impl<I: Intake> TargetTask for Puller<I> {
         let (made, before) = work
             .await
             .map_err(|_| bad("looking into its profile ended by a bug; the next one begins without state"))?;
-        notes.before = before;
+        state.before = before;
         for body in made.map_err(ScrapeFailure::Target)? {
-            self.keep(visit, profile, body).await.map_err(|text| ScrapeFailure::Ours("refused", text))?;
+            self.keep(scrape, profile, body).await.map_err(|text| ScrapeFailure::Ours("refused", text))?;
         }
         Ok(())
     }
 
-    /// Nothing ends a profile: there will be no more of them.
+    /// Profiles have no staleness markers.
     async fn target_removed(&self, _: &ScheduledScrape, _: PullState) {}
 }
 
 impl<I: Intake> Puller<I> {
-    /// Into the log, and waits for the sync. Errors: the log refused it, and it is lost.
-    async fn keep(&self, visit: &ScheduledScrape, profile: Profile, body: Bytes) -> Result<(), String> {
-        let target = &visit.watched.target;
+    /// Appends to the WAL and waits for the sync. Errors: the WAL refused the profile, and it is lost.
+    async fn keep(&self, scrape: &ScheduledScrape, profile: Profile, body: Bytes) -> Result<(), String> {
+        let target = &scrape.watched.target;
         let mut labels: Vec<(String, String)> =
             target.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         labels.push(("__name__".to_owned(), profile.name().to_owned()));
@@ -81,7 +81,7 @@ impl<I: Intake> Puller<I> {
             kind: Kind::Pprof,
             items: 1,
             intake_meta: IntakeMetadata {
-                received_at: u64::try_from(visit.at_ms).unwrap_or(0) * 1_000_000,
+                received_at: u64::try_from(scrape.at_ms).unwrap_or(0) * 1_000_000,
                 peer: target.url(),
                 enrichment: labels,
                 ..IntakeMetadata::default()

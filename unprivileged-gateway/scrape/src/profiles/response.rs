@@ -1,13 +1,13 @@
-//! From what a target answered to what the log keeps: the pure half of pulling.
+//! Turns a target's response into the profiles that are appended; does no I/O.
 //!
-//! Limitation: a profile is unpacked to be looked into, which takes some ten times its size for a moment.
+//! Limitation: a profile is decompressed for parsing, which briefly takes some ten times its size.
 
 use bytes::Bytes;
 use discovery::annotated_profiles::Profile;
 use model::pprof::{ExternalProfile, Limits, PreviousProfile};
 use std::io::{Read, Write};
 
-/// A profile may be this large unpacked. Unit: bytes.
+/// Largest profile after decompression. Unit: bytes.
 const INFLATED_BYTES_MAX: u64 = 64 << 20;
 
 /// Values that count from the start of the process, by type of profile.
@@ -19,7 +19,7 @@ pub(super) fn summed(profile: Profile) -> &'static [&'static str] {
     }
 }
 
-/// Gzip pprofs that Pyroscope takes by its usual limits; none if nothing was counted. Errors: why it is no profile; `before` is unchanged.
+/// Gzip pprofs within Pyroscope's default limits; none if there are no samples. Errors: why it is not a profile; `before` is unchanged.
 pub(super) fn profiles(
     profile: Profile,
     content_type: &str,
@@ -75,12 +75,16 @@ mod tests {
     const OCTETS: &str = "application/octet-stream";
 
     #[test]
-    fn a_profile_of_now_continues_as_it_came_and_one_since_the_start_as_its_difference() {
+    fn non_cumulative_profile_is_unchanged_and_cumulative_one_becomes_a_difference() {
         let before = &mut PreviousProfile::default();
         let cpu = profile(&["samples", "cpu"], &[1, 9], 3);
         assert_eq!(profiles(Profile::Cpu, OCTETS, &cpu, before), Ok(vec![cpu.clone()]));
         let mutex = |delay| profile(&["contentions", "delay"], &[1, delay], 1);
-        assert_eq!(profiles(Profile::Mutex, OCTETS, &mutex(5), before), Ok(vec![]), "the first one says nothing");
+        assert_eq!(
+            profiles(Profile::Mutex, OCTETS, &mutex(5), before),
+            Ok(vec![]),
+            "the first profile has no difference"
+        );
         let second = profiles(Profile::Mutex, OCTETS, &mutex(9), before).expect("a profile");
         assert_eq!(second.len(), 1);
         assert_eq!(profiles(Profile::Mutex, OCTETS, &mutex(9), before), Ok(vec![]), "nothing happened since");
@@ -88,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_samples_become_several_profiles_and_none_none() {
+    fn too_many_samples_give_several_profiles_and_no_samples_give_none() {
         let before = &mut PreviousProfile::default();
         let large = profile(&["goroutine"], &[1], 40_000);
         assert_eq!(profiles(Profile::Goroutine, OCTETS, &large, before).expect("three").len(), 3);
@@ -96,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_gzip_pprof_is_refused_with_its_reason() {
+    fn invalid_gzip_pprof_is_refused_with_its_reason() {
         let before = &mut PreviousProfile::default();
         let bomb = gzip(&vec![0; 65 << 20]).expect("a vector grows");
         let table: [(&str, Bytes, &str); 5] = [

@@ -1,11 +1,11 @@
-//! The sieves for what is behind services: slices, and the older Endpoints.
+//! Parses the endpoints of services: `EndpointSlice` and the older `Endpoints`.
 
 use super::{Kind, ObjectMetadata, absent, protocol};
 use pods::object::{Endpoint, EndpointPort, Endpoints, Key};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// On a slice: whose endpoints these are.
+/// The label that names a slice's service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 #[derive(Debug, Deserialize)]
@@ -129,7 +129,7 @@ struct AddressWire {
     target_ref: Option<TargetWire>,
 }
 
-/// Marker of the kind `Endpoints`, for clusters without slices. Each subset has ports of its own and becomes a piece of its own.
+/// Marker of the kind `Endpoints`, for clusters without slices. Each subset has its own ports and is treated as one slice.
 pub(crate) struct OldEndpoints;
 
 impl Kind for OldEndpoints {

@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// `kubectl apply` keeps the whole object here again.
+/// `kubectl apply` stores a copy of the whole object here.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// Something that can be watched.
@@ -56,7 +56,7 @@ pub(crate) struct ObjectMetadata {
 }
 
 impl ObjectMetadata {
-    /// Takes what is kept; name and version stay readable.
+    /// Takes the fields that are kept; name and version stay readable.
     pub(crate) fn meta(&mut self) -> Meta {
         self.annotations.remove(LAST_APPLIED);
         Meta {
@@ -68,12 +68,12 @@ impl ObjectMetadata {
     }
 }
 
-/// `null` is as good as nothing.
+/// Treats `null` as absent.
 fn absent<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// One object on its way from the API. Its name and version are what `kube`'s watcher steers by.
+/// One object from the API. `kube`'s watcher needs its name and version.
 pub(crate) struct WatchedObject<K: Kind> {
     meta: ObjectMeta,
     pub(crate) object: K::Object,
@@ -150,7 +150,7 @@ fn protocol(given: String) -> String {
     if given.is_empty() { "TCP".to_owned() } else { given }
 }
 
-/// Of a kind whose metadata is all that counts.
+/// An object of which only the metadata is needed.
 #[derive(Debug, Deserialize)]
 pub(crate) struct MetadataOnly {
     metadata: ObjectMetadata,

@@ -1,7 +1,7 @@
-//! The sieves for custom resources of the Prometheus operator.
+//! Parses the custom resources of the Prometheus operator.
 //!
-//! Nothing guarantees the shape of a `spec`: definitions differ by version and may let anything through. So it is read as plain JSON with the page,
-//! and understood one by one: what cannot be is rejected alone.
+//! Nothing guarantees the shape of a `spec`: definitions differ by version and may allow anything. So each is read as plain JSON with the page and
+//! decoded separately: an invalid one is rejected alone.
 
 use super::{Kind, ObjectMetadata};
 use crate::monitor::spec::Monitor;

@@ -1,4 +1,4 @@
-//! The sieve for pods.
+//! Parses pods.
 
 use super::{Kind, ObjectMetadata, absent, protocol};
 use pods::object::{Container, ContainerPort, Pod};
@@ -6,7 +6,7 @@ use serde::Deserialize;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// On a static pod: what its log files are named by.
+/// On a static pod: the id that names its log files.
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
 #[derive(Debug, Deserialize)]

@@ -1,4 +1,4 @@
-//! What monitors give, scenario by scenario.
+//! The jobs that monitors produce, scenario by scenario.
 
 use super::super::fixtures::*;
 use crate::monitor::{Monitors, Secrets};
@@ -18,7 +18,7 @@ fn with(spec: Value) -> crate::monitor::Cluster {
 }
 
 #[test]
-fn a_port_by_name_gives_the_labels_that_users_know() {
+fn named_port_gives_the_usual_labels() {
     let spec = json!({"selector": {"matchLabels": {"app": "web"}}, "endpoints": [{"port": "metrics"}]});
     let labels = |n: u8| {
         format!(
@@ -146,7 +146,7 @@ fn a_pod_monitor_finds_ports_of_pods() {
 }
 
 #[test]
-fn fields_that_other_collectors_ignore_count_here() {
+fn fields_that_other_collectors_ignore_are_applied() {
     let spec = json!({
         "selector": {}, "bodySizeLimit": "1.5MB", "fallbackScrapeProtocol": "PrometheusText1.0.0", "sampleLimit": 7,
         "scrapeClassicHistograms": false, "nativeHistogramBucketLimit": 160, "keepDroppedTargets": 3,
@@ -167,7 +167,7 @@ fn fields_that_other_collectors_ignore_count_here() {
 }
 
 #[test]
-fn a_changed_pod_changes_its_own_target_and_nothing_changed_is_the_same_job() {
+fn changed_pod_changes_only_its_target_and_unchanged_job_is_reused() {
     let mut cluster = with(json!({"selector": {}, "endpoints": [{"port": "metrics"}]}));
     let mut monitors = Monitors::new(Settings::default());
     let before = monitors.jobs(&cluster, &FakeSecrets::default());
@@ -177,7 +177,7 @@ fn a_changed_pod_changes_its_own_target_and_nothing_changed_is_the_same_job() {
     let after = monitors.jobs(&cluster, &FakeSecrets::default());
     let same: Vec<bool> = before[ID].targets.iter().zip(&after[ID].targets).map(|(a, b)| Arc::ptr_eq(a, b)).collect();
     assert_eq!(same, [true, false]);
-    // The change is in nothing that the target carries.
+    // The change affects no label of the target.
     assert_eq!(before[ID].targets, after[ID].targets);
     cluster.service_monitors.remove(&service_monitor(json!({})).meta.key);
     assert!(monitors.jobs(&cluster, &FakeSecrets::default()).is_empty());
@@ -215,7 +215,7 @@ impl Secrets for Closed {
 }
 
 #[test]
-fn an_endpoint_that_names_a_closed_file_is_rejected_alone() {
+fn endpoint_that_names_a_forbidden_file_is_rejected_alone() {
     for requested in [
         json!({"port": "metrics", "bearerTokenFile": "/var/run/token"}),
         json!({"port": "metrics", "tlsConfig": {"caFile": "/var/run/token"}}),
@@ -225,13 +225,13 @@ fn an_endpoint_that_names_a_closed_file_is_rejected_alone() {
         let mut monitors = Monitors::new(Settings::default());
         assert!(
             monitors.jobs(&cluster, &FakeSecrets::default())[ID].problem.is_none(),
-            "open unless an operator closes it"
+            "allowed unless an operator forbids it"
         );
         let mut monitors = Monitors::new(Settings::default());
         let jobs = monitors.jobs(&cluster, &Closed);
         let first = &jobs[ID];
         assert!(first.targets.is_empty() && first.problem.as_deref().is_some_and(|why| why.contains("closed")));
-        assert_eq!(jobs.values().filter(|job| !job.targets.is_empty()).count(), 1, "its neighbour is served");
+        assert_eq!(jobs.values().filter(|job| !job.targets.is_empty()).count(), 1, "the other endpoint is served");
     }
 }
 

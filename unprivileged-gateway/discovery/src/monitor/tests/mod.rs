@@ -1,4 +1,4 @@
-//! Monitors over a small cluster that fits on a page.
+//! Tests of monitors on a small cluster.
 
 mod cases;
 mod prometheus;

@@ -1,4 +1,4 @@
-//! Monitors beside a real Prometheus that is given the same rules and the same discovered labels.
+//! Compares monitors with a real Prometheus that is given the same rules and the same discovered labels.
 
 use super::super::fixtures::*;
 use crate::monitor::spec::Monitor;
@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// `BULKHEAD_PROMETHEUS_BIN`, or what is beside `BULKHEAD_PROMTOOL`: one package holds both.
+/// `BULKHEAD_PROMETHEUS_BIN`, or the program next to `BULKHEAD_PROMTOOL`: one package holds both.
 fn program() -> Option<PathBuf> {
     let named = std::env::var_os("BULKHEAD_PROMETHEUS_BIN").map(PathBuf::from);
     let beside = std::env::var_os("BULKHEAD_PROMTOOL").map(|path| PathBuf::from(path).with_file_name("prometheus"));
@@ -68,7 +68,7 @@ fn get(address: &str, path: &str) -> Option<Value> {
     serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
 
-/// Labels of the targets that Prometheus keeps, by job. It looks at a configuration some seconds after it has read it.
+/// Labels of the targets that Prometheus keeps, by job. It applies a configuration some seconds after reading it.
 fn kept(program: &Path, jobs: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
     let folder = tempfile::tempdir().expect("a folder");
     let config = folder.path().join("prometheus.yml");
@@ -99,7 +99,7 @@ fn kept(program: &Path, jobs: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
             }
             return kept;
         }
-        // There is no event to wait for: the API is polled until discovery is through.
+        // There is no event to wait for: the API is polled until discovery has finished.
         std::thread::sleep(Duration::from_millis(200));
     }
 }

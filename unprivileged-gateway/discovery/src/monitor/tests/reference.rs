@@ -1,4 +1,4 @@
-//! The short way against the long one: monitors look at objects first, and must find what all generated rules would have left over.
+//! Monitors preselect objects; they must find the same targets as evaluating all generated rules would.
 
 use super::super::fixtures::*;
 use crate::monitor::spec::{Monitor, ServiceEndpoint};
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Every target of the cluster through every generated rule, none of them taken as known.
+/// Every target of the cluster through every generated rule, including the prechecked ones.
 fn long_way<E: Kind + Clone + serde::de::DeserializeOwned>(
     cluster: &Cluster,
     monitor: &Arc<Monitor<E>>,
@@ -62,7 +62,7 @@ fn labels() -> impl Strategy<Value = Vec<(&'static str, &'static str)>> {
 
 proptest! {
     #[test]
-    fn looking_at_objects_first_finds_what_the_rules_would_have_left(
+    fn preselection_finds_the_same_targets_as_the_generated_rules(
         expressions in prop::collection::vec(requirement(), 0..3),
         exact in labels(),
         port in port(),

@@ -1,4 +1,4 @@
-//! Comments that mean something: what a family is, in which unit, and when an OpenMetrics body ends.
+//! Metadata comments: a family's help, type and unit, and the end of an OpenMetrics body.
 
 use super::{Line, Lines, Read};
 use crate::exposition::ParseError;
@@ -14,7 +14,7 @@ impl<'a> Lines<'a> {
         &rest[..length]
     }
 
-    /// A comment of Prometheus' format; none if it is for users only.
+    /// A comment of Prometheus' format; none if it is not metadata.
     pub(super) fn comment(&mut self) -> Read<Option<Line<'a>>> {
         self.at += 1;
         if !matches!(self.peek(), Some(b' ' | b'\t')) {
@@ -32,7 +32,7 @@ impl<'a> Lines<'a> {
         self.skip_whitespace();
         let family = self.family()?;
         let at = self.at;
-        // One character parts name and text, whatever it is.
+        // Any one character separates name and text.
         let text = self.rest().get(1..).unwrap_or_default();
         self.about(word, family, text, at).map(Some)
     }

@@ -31,7 +31,7 @@ impl fmt::Debug for Hasher {
     }
 }
 
-/// What is there instead.
+/// The replacement of matched text.
 #[derive(Clone, Debug)]
 pub enum Replacement {
     Text(String),
@@ -114,7 +114,7 @@ impl Redaction {
         })
     }
 
-    /// A field's value without its secret. `is`: whether a field is this one. None: it is none.
+    /// The replacement of a field's value. `is`: whether a field is this one. None: it is not a secret.
     fn value(&self, value: &[u8], is: impl Fn(&Field) -> bool) -> Option<Vec<u8>> {
         let text = String::from_utf8_lossy(value);
         let secret = !value.is_empty() && self.fields.iter().any(|(field, test)| is(field) && test.is_match(&text));

@@ -1,4 +1,4 @@
-//! The end of a scrape: who is missing, what is reported of the scrape itself, and the cache in its new order.
+//! The end of a scrape: staleness markers, the report series, and the cache in its new order.
 
 use super::{ByHash, FRACTIONS, LIVE, NATIVE, REPORT, ScrapePass, before};
 use crate::scrape::series_cache::{CacheCursor, SeriesCache};
@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 impl ScrapePass<'_> {
-    /// Ends what is missing, writes the report and puts the cache in the order of this body. Errors: the whole scrape fails.
+    /// Marks missing series stale, writes the report and puts the cache in the order of this body. Errors: the whole scrape fails.
     pub(in crate::scrape) fn finish(&mut self) -> Result<ScrapeCounts, ScrapeError> {
         let limit = self.how.limits.samples;
         if limit > 0 && self.passed > limit {
@@ -28,18 +28,19 @@ impl ScrapePass<'_> {
             self.give_up();
             return Ok(sums);
         }
-        match self.loose.take() {
+        match self.lookup.take() {
             None => {
                 let slots = self.memory.cache.len();
                 (self.next..slots).for_each(|slot| self.end_slot(slot, None));
                 self.memory.gone = slots - self.next;
             }
-            Some(mut loose) => {
-                let gone: Vec<u32> = (0..).zip(&loose.seen).filter(|(_, seen)| !**seen).map(|(slot, _)| slot).collect();
-                gone.iter().for_each(|slot| self.end_slot(*slot as usize, Some(&loose.written)));
+            Some(mut lookup) => {
+                let gone: Vec<u32> =
+                    (0..).zip(&lookup.seen).filter(|(_, seen)| !**seen).map(|(slot, _)| slot).collect();
+                gone.iter().for_each(|slot| self.end_slot(*slot as usize, Some(&lookup.written)));
                 self.memory.gone = gone.len();
-                loose.order.extend(gone);
-                self.arrange(&loose.order);
+                lookup.order.extend(gone);
+                self.arrange(&lookup.order);
             }
         }
         self.report(true, [self.sums.scraped, self.sums.kept, self.sums.added]);
@@ -139,12 +140,12 @@ impl ScrapePass<'_> {
         self.sums
     }
 
-    /// Takes back what this round wrote and remembered; gives what it had counted.
+    /// Undoes this pass's output and cache changes; returns its counts.
     pub(in crate::scrape) fn give_up(&mut self) -> ScrapeCounts {
         self.out.truncate(self.begin);
         let cache = &mut self.memory.cache;
-        if let Some(loose) = self.loose.take() {
-            cache.marks = loose.marks;
+        if let Some(lookup) = self.lookup.take() {
+            cache.marks = lookup.marks;
         }
         cache.truncate(self.end);
         cache.marks.iter_mut().for_each(|mark| *mark = before(*mark));

@@ -1,4 +1,4 @@
-//! Text bodies, line by line: a guess first, the book second.
+//! Text bodies, line by line: the predicted series is tried first, then the full parser.
 
 use super::ScrapePass;
 use crate::exposition::text::{Line, Lines, Point, unescaped};
@@ -51,7 +51,7 @@ impl ScrapePass<'_> {
     }
 }
 
-/// Two types decide how a label is written, so they are a part of what a series looks like.
+/// Histograms and summaries change how a label is written, so the type is part of a series' hash.
 fn bounds(kind: Type) -> u64 {
     match kind {
         Type::Histogram => 1,
@@ -70,7 +70,7 @@ struct FamilyMetadata<'a> {
 }
 
 impl<'a> FamilyMetadata<'a> {
-    /// Of this family; writes down the one before.
+    /// The metadata of this family; writes that of the previous one.
     fn of(&mut self, family: &'a str, out: &mut Vec<u8>) -> &mut FamilyMetadata<'a> {
         if self.family != family {
             if !self.family.is_empty() {

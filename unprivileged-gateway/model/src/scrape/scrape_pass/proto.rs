@@ -13,10 +13,10 @@ use crate::series::{Count, Histogram, SCHEMA_MAX, put_counted, put_family};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Sets the series of this form apart from text that happens to have the same bytes.
+/// Distinguishes protobuf series from text that happens to have the same bytes.
 const FORM_SEED: u64 = 0x70_726f_746f;
 
-/// A voice of a metric.
+/// One of the series of a metric.
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
     Whole,
@@ -95,7 +95,7 @@ impl ScrapePass<'_> {
         for step in &metric.steps {
             self.voice(family, metric, Part::Bucket(step.bound), step.value, step.exemplar)?;
         }
-        // The last bucket is everything; a target may leave it out.
+        // A target may leave out the `+Inf` bucket.
         if metric.steps.last().is_none_or(|last| last.bound != f64::INFINITY) {
             self.voice(family, metric, Part::Bucket(f64::INFINITY), metric.count, None)?;
         }
@@ -172,7 +172,7 @@ impl ScrapePass<'_> {
     }
 }
 
-/// Makes a histogram coarser until receivers know its schema and it fits the limit. Errors: why it cannot.
+/// Makes a histogram coarser until receivers support its schema and it fits the limit. Errors: why it cannot.
 fn fit(how: &ScrapeOptions, histogram: &mut Histogram) -> Result<(), String> {
     histogram.compact();
     let limit = how.limits.buckets;
