@@ -81,7 +81,7 @@ in
             type = types.str;
             default = "127.0.0.1:12345";
             example = "0.0.0.0:12345";
-            description = "Where the page, the API, health and metrics are served.";
+            description = "Where the web UI, the API, health and metrics are served.";
           };
           receive.otlp.grpc = mkOption {
             type = types.str;

@@ -87,7 +87,7 @@ gateway:
     receive: { otlp: { grpc: "0.0.0.0:4317", http: "0.0.0.0:4318", auth: none } }
     kubernetes: {}
     scrape: { self: {} }
-    # The last minutes, in memory, for the page.
+    # The last minutes, in memory, for the web UI.
     local_view: {}
   # -- ConfigMap with further `*.yaml` files; they win over `config`.
   existingConfigMap: ""

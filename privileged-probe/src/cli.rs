@@ -16,7 +16,7 @@ use std::time::Duration;
 )]
 #[command(args_conflicts_with_subcommands = true, max_term_width = 120)]
 pub struct Cli {
-    /// What to do; `run` when nothing is reported.
+    /// What to do; `run` by default.
     #[command(subcommand)]
     pub command: Option<Command>,
     /// Flags of `run`.

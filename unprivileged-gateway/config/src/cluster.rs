@@ -36,10 +36,10 @@ pub struct Cluster {
     /// Port on the same address, UDP (QUIC): a member that leaves permanently hands what it still holds to another one there. 0, or a port that is
     /// taken: any free one; it is announced to the other members.
     pub hand_over_port: u16,
-    /// Address under which the others reach this member: `auto` (that of `listen`, `POD_IP`, or of the way out of this machine), an address,
+    /// Address under which the others reach this member: `auto` (that of `listen`, `POD_IP`, or of this machine's default route), an address,
     /// or address and port.
     pub advertise: String,
-    /// Who is requested the others: `host[:port]`, an address, `dns+NAME` for all addresses of a name, `dnssrv+NAME` for its services. Names are
+    /// Members to contact first: `host[:port]`, an address, `dns+NAME` for all addresses of a name, `dnssrv+NAME` for its services. Names are
     /// resolved repeatedly, so that a partitioned cluster merges again.
     pub join: Vec<String>,
     /// File with the secret that all members share, at least 16 characters. Needed wherever others can reach the port.

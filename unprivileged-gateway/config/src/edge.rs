@@ -63,7 +63,7 @@ pub struct EdgeDestination {
     pub common: Common,
 }
 
-/// How fast is fast enough on a path that others use as well.
+/// The congestion controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Congestion {

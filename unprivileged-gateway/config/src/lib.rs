@@ -92,7 +92,7 @@ pub struct Config {
     /// How much memory records in flight may use.
     #[serde(default)]
     pub memory: Memory,
-    /// The page, the API, health and metrics.
+    /// The web UI, the API, health and metrics.
     #[serde(default)]
     pub http: Http,
     /// The connection to the probe; absent: no probe is expected.
@@ -128,7 +128,7 @@ pub struct Config {
     /// Gateways that this node reports its state to; absent: only those of `send.edge`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet: Option<Fleet>,
-    /// The last minutes in memory for the page; absent with a configuration file: off.
+    /// The last minutes in memory for the web UI; absent with a configuration file: off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_view: Option<LocalView>,
 }
@@ -146,7 +146,7 @@ impl Config {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Node {
-    /// Shown on the page and in labels, never an identity. Default: `K8S_NODE_NAME`, then the host name;
+    /// Shown in the web UI and in labels, never an identity. Default: `K8S_NODE_NAME`, then the host name;
     /// in a cluster without a probe the host name, because members need names of their own.
     pub name: String,
 }
@@ -168,7 +168,7 @@ pub struct Storage {
     pub commit_window: Duration,
     /// Stores logs, traces and OTLP metrics with LZ4, as scraped series always are: less disk for more CPU.
     pub compress: bool,
-    /// How long delivered records are kept, by signal; room that is needed is taken back first.
+    /// How long delivered records are kept, by signal; they are deleted earlier when space is needed.
     #[serde(with = "unit::durations", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<Signal, DurationText>")]
     pub retain: BTreeMap<Signal, Duration>,
@@ -225,11 +225,11 @@ impl Default for Memory {
     }
 }
 
-/// The page, the API, health and metrics.
+/// The web UI, the API, health and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Http {
-    /// Where the page, the API, health and metrics are served.
+    /// Where the web UI, the API, health and metrics are served.
     #[serde(with = "unit::address")]
     #[schemars(with = "AddressText")]
     pub listen: SocketAddr,
@@ -238,7 +238,7 @@ pub struct Http {
     /// Serve HTTPS with this certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
-    /// Who may see the page and use the API: `none`, `mtls`, or a map with `bearer_file` or `basic`.
+    /// Who may see the web UI and use the API: `none`, `mtls`, or a map with `bearer_file` or `basic`.
     #[serde(skip_serializing_if = "Auth::is_unset")]
     pub auth: Auth,
 }
@@ -317,7 +317,7 @@ impl Default for Otlp {
     }
 }
 
-/// The last minutes in memory, for the page.
+/// The last minutes in memory, for the web UI.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LocalView {

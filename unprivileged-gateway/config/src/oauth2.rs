@@ -22,7 +22,7 @@ pub struct OAuth2 {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Form {
-    /// Who we are to the token's server.
+    /// The OAuth 2.0 client id.
     client_id: String,
     /// Our secret there; better kept in `client_secret_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -31,10 +31,10 @@ struct Form {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     client_secret_file: Option<PathBuf>,
-    /// Where tokens are given.
+    /// URL of the token endpoint.
     #[schemars(extend("format" = "url"))]
     token_url: String,
-    /// What the token is to be good for.
+    /// Scopes to request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     scopes: Vec<String>,
     /// Further fields of the request for a token, such as `audience`.

@@ -47,7 +47,7 @@ pub struct ScrapeSettings {
     /// Where a target shows its metrics.
     #[serde(default = "path")]
     pub path: String,
-    /// How a target is spoken to.
+    /// Protocol of the scrape.
     #[serde(default)]
     pub scheme: Scheme,
     /// Parameters of the URL.
@@ -77,7 +77,7 @@ pub struct ScrapeSettings {
     /// Request protobuf first, the only form with native histograms.
     #[serde(default = "yes")]
     pub native_histograms: bool,
-    /// Go where a target redirects to; credentials stay behind.
+    /// Follow redirects; credentials are not sent to other hosts.
     #[serde(default = "yes")]
     pub follow_redirects: bool,
     /// Beyond these a whole scrape fails.
@@ -86,10 +86,10 @@ pub struct ScrapeSettings {
     /// Certificates towards these targets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TargetTls>,
-    /// What is shown to these targets.
+    /// Credentials for these targets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<TargetAuth>,
-    /// Show these targets a token that is fetched with client credentials.
+    /// Send these targets a token that is fetched with client credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oauth2: Option<OAuth2>,
     /// URL of a proxy that requests go through.
@@ -114,7 +114,7 @@ fn yes() -> bool {
     true
 }
 
-/// How a target is spoken to.
+/// Protocol of the scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]

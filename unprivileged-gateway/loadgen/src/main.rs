@@ -37,7 +37,7 @@ enum Verb {
     PodLogs(pod_logs::Options),
     /// Be a Loki, an OTLP gRPC, an OTLP HTTP, a Pyroscope and a remote-write backend that count unique records.
     Sink(SinkArgs),
-    /// Send numbered records and write down what became of each.
+    /// Send numbered records and record the result of each.
     Run(RunArgs),
     /// Compare a ledger with a sink's report: lost and duplicated, as integers. Exit 3 if anything is lost.
     #[command(visible_alias = "verify")]
@@ -182,7 +182,7 @@ struct TargetsArgs {
     /// Series of each generated target.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     series: u32,
-    /// Send generated bodies as they are, even to who accepts gzip.
+    /// Send generated bodies as they are, even to clients that accept gzip.
     #[arg(long)]
     no_gzip: bool,
     /// A target that runs this script; its form is described in the library, module `targets::script`.

@@ -128,7 +128,7 @@ impl Edges {
             let count = state.missing.get(&(signal, cause)).copied().unwrap_or_default();
             missing.count(vec![("signal", signal.to_string()), ("cause", cause.to_owned())], count);
         }
-        let mut moves = Family::counter("bulkhead_core_moves", "Times that the destination went on at another core.");
+        let mut moves = Family::counter("bulkhead_core_moves", "Times that the destination switched to another core.");
         let mut distrusted = Family::counter(
             "bulkhead_core_distrusted",
             "Answers of a core that cannot be true, such as an acknowledgement of what it was not sent.",

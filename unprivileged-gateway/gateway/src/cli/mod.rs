@@ -120,7 +120,7 @@ enum CliCommand {
     Check(CheckArgs),
     /// Test what the rules of a configuration do to records, targets and series.
     ///
-    /// FILE lists what comes in and what is to come out. Ends with 1 if something is otherwise.
+    /// FILE lists what comes in and what is to come out. Ends with 1 if a case fails.
     Test(TestArgs),
     /// Show the configuration or its schema.
     Config(ShowArgs),
@@ -176,7 +176,7 @@ struct ConfigArgs {
     /// Folder that holds every accepted record until it is delivered.
     #[arg(global = true, long, value_name = "DIR", env = "BULKHEAD_STORAGE", hide_env_values = true)]
     storage: Option<String>,
-    /// Address of the page, the API, health and metrics.
+    /// Address of the web UI, the API, health and metrics.
     #[arg(global = true, long, value_name = "ADDR", env = "BULKHEAD_HTTP", hide_env_values = true)]
     http: Option<String>,
     /// Address for OTLP over gRPC.
