@@ -1,9 +1,9 @@
-//! Simulates clusters in virtual time and prints convergence times, and what idling costs.
+//! Simulates clusters in virtual time and prints convergence times and idle traffic.
 //!
 //!     cargo run --profile ci -p cluster --example simulate -- --seeds 10000 [--from 0]
-//!     cargo run --profile ci -p cluster --example simulate -- --seed 7        one story, told step by step
+//!     cargo run --profile ci -p cluster --example simulate -- --seed 7        one run, traced step by step
 //!
-//! `--hand-overs N` and `--hand-over S` do the same for members that hold something when they leave.
+//! `--hand-overs N` and `--hand-over S` do the same for members that leave with a backlog.
 
 #[path = "../tests/simulated/hand_over/mod.rs"]
 mod hand_over;
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
         return hand_overs(number("--from").unwrap_or(0), seeds);
     }
     let Some(seeds) = number("--seeds") else {
-        eprintln!("give --seeds N or --hand-overs N to run stories 0 to N, --seed S or --hand-over S to read one");
+        eprintln!("give --seeds N or --hand-overs N to run seeds 0 to N, --seed S or --hand-over S to trace one");
         return ExitCode::from(2);
     };
     let from = number("--from").unwrap_or(0);
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
     }
     let took = started.elapsed();
     let time: Duration = reports.iter().map(|report| report.time).sum();
-    println!("{seeds} stories, {broken} broken promises, {:.1} s", took.as_secs_f64());
+    println!("{seeds} runs, {broken} violated guarantees, {:.1} s", took.as_secs_f64());
     println!("{:.0} cluster-hours an hour", time.as_secs_f64() / took.as_secs_f64());
     emit("crash known to all", &reports, |report| report.crash);
     emit("leave known to all", &reports, |report| report.leave);
@@ -109,10 +109,10 @@ fn hand_overs(from: u64, seeds: u64) -> ExitCode {
         }
     }
     let took = started.elapsed().as_secs_f64();
-    println!("{seeds} stories of leaving, {broken} broken promises, {took:.1} s");
+    println!("{seeds} hand-over runs, {broken} violated guarantees, {took:.1} s");
     println!("{:.0} cluster-hours an hour", sum.time.as_secs_f64() / took);
     let hand_over::Report { records, handed_over, twice, left: (clean, rest), .. } = sum;
-    println!("{records} records acknowledged, {handed_over} handed over, {twice} arrived twice with an excuse");
+    println!("{records} records acknowledged, {handed_over} handed over, {twice} permitted duplicates");
     println!("{clean} members left with nothing, {rest} with a rest that no member could take in time");
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-/// What is left to read. `None` from any of its methods: the bytes end early or cannot be.
+/// The unread bytes. `None` from any method: the input is truncated or invalid.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -54,7 +54,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The other way round.
+/// Writes what [`Reader`] reads.
 pub(crate) trait Put {
     fn bytes(&mut self, bytes: &[u8]);
 

@@ -1,11 +1,11 @@
-//! What a node counts. Names of the metrics made from it: `docs/metrics.md`.
+//! The counters of a node. The metrics made from them are listed in `docs/metrics.md`.
 
 use std::fmt;
 
 /// Why bytes from the network were not used. Nothing changes when one is returned, except its counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refused {
-    /// Longer than allowed, or too short to be anything.
+    /// Too long or too short.
     Length,
     /// Not our format, or one of a later version.
     Format,
@@ -13,19 +13,19 @@ pub enum Refused {
     Cluster,
     /// One side has a key, the other has none.
     Unsealed,
-    /// For an earlier start of this node: its sender will soon know the present one.
+    /// Addressed to an earlier start of this node; the sender will soon learn of the current one.
     Stale,
-    /// The seal does not fit: another key, forged, or damaged on the way.
+    /// Authentication failed: another key, forged, or corrupted in transit.
     Seal,
-    /// It has been here before.
+    /// It was received before.
     Replay,
     /// Its sender has not joined, or this node has not learned of it yet.
     Foreign,
-    /// Well sealed, but invalid data inside: a member of another version, or a broken one.
+    /// Authentic but invalid: from a member of another version, or a broken one.
     Malformed,
-    /// The cluster has as many members as it may.
+    /// The cluster has reached its member limit.
     Full,
-    /// Too many newcomers at a time; they will try again.
+    /// Too many nodes are joining; they will retry.
     Rate,
     /// This node has left the cluster.
     Left,
@@ -77,9 +77,9 @@ impl fmt::Display for Refused {
             }
             Refused::Stale => "meant for an earlier start of this node",
             Refused::Seal => "the seal does not fit; compare the contents of `cluster.key_file`",
-            Refused::Replay => "it has been here before",
+            Refused::Replay => "it was received before",
             Refused::Foreign => "its sender has not joined this cluster",
-            Refused::Malformed => "well sealed, but it makes no sense; do all members run the same version?",
+            Refused::Malformed => "authentic but invalid; do all members run the same version?",
             Refused::Full => "the cluster is full; raise `cluster.members_max` on every member",
             Refused::Rate => "too many newcomers at a time; it will try again",
             Refused::Left => "this node has left the cluster",
@@ -103,23 +103,23 @@ pub struct Counters {
     pub exchange_bytes_out: u64,
     /// Own requests that were not answered.
     pub exchanges_failed: u64,
-    /// News of a member's state.
+    /// Updates of a member's state.
     pub state_changes: u64,
-    /// Full states given away and taken in.
+    /// Full states sent and received.
     pub states_given: u64,
     pub states_merged: u64,
     pub joined: u64,
     pub left: u64,
     pub updated: u64,
-    /// Two living members with one name were seen.
+    /// Two live members with one name were seen.
     pub conflicts: u64,
-    /// News put out for others.
+    /// Updates queued for gossip.
     pub broadcasts: u64,
-    /// Now: 0 is well; rises by one with each probe that was not answered in time, up to 8.
+    /// Gauge: 0 is healthy; rises by one with each probe that was not answered in time, up to 8.
     pub health: u64,
-    /// Now: the cluster's logical clock.
+    /// Gauge: the cluster's logical clock.
     pub lamport: u64,
-    /// Unexpected errors of the failure detector. Always 0, or there is a mistake in here.
+    /// Unexpected errors of the failure detector. Anything but 0 is a bug in this crate.
     pub faults: u64,
     refused: [u64; Refused::ALL.len()],
 }

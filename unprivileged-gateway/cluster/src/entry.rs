@@ -12,7 +12,7 @@ use crate::ring::Name;
 /// A [`MemberInfo`] without the identity, and when it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberRecord {
-    /// Lamport time: of two records of one session the later holds.
+    /// Lamport time: of two records of one session the later wins.
     pub(crate) time: u64,
     pub(crate) state: MemberState,
     pub(crate) http: SocketAddr,

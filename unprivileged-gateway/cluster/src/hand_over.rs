@@ -1,7 +1,7 @@
 //! The state machines of a hand-over and of a return after an interrupted one. The caller does the I/O.
 //!
-//! [`LeavePlan`] tries members in turn, and waits a little for one that already has a part. Invariant: a successor is recorded in the
-//! [`HandOverRecord`] before it gets data. [`ReturnPlan`] queries those successors and removes the note once the cursors are corrected.
+//! [`LeavePlan`] tries members in turn, and waits briefly for one that already has a part. Invariant: a successor is recorded in the
+//! [`HandOverRecord`] before it gets data. [`ReturnPlan`] queries those successors and removes the record once the cursors are corrected.
 //! Limitation: if a successor is gone by then, the last records that it took are delivered twice.
 
 use std::collections::VecDeque;
@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use crate::ring::Name;
 
-/// How long a member that has got a part is waited for before another one gets the same.
+/// How long to wait for a member that has received a part before sending the same to another.
 pub const PARTIAL_WAIT: Duration = Duration::from_secs(5);
 /// Pause before a member that was unreachable or full is tried again.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long after the deadline a leaving node may still look for a member to report its orphaned WAL to.
 const INFORM_GRACE: Duration = Duration::from_secs(3);
-/// Members on a note; the newest stay.
+/// Successors in a hand-over record; the newest are kept.
 pub const NOTED_MAX: usize = 16;
 
 /// Another member that may take over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Successor {
     pub name: Name,
-    /// Its entrance for members that leave.
+    /// Address of its hand-over listener.
     pub at: SocketAddr,
     /// It is about to leave too: a last resort that is tried once.
     pub is_leaving: bool,
@@ -33,18 +33,18 @@ pub struct Successor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOverOutcome {
     All,
-    /// It has reported that it takes no more for now; what it has acknowledged is all that it has.
+    /// It refuses more for now; it has stored exactly what it acknowledged.
     Refused,
     /// The connection has ended: it may have more than it could acknowledge.
     Broken,
 }
 
-/// What a member that leaves does next.
+/// The next action of a leaving member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaveStep {
-    /// Meet this one; then [`LeavePlan::connected`].
+    /// Connect to this successor; then [`LeavePlan::connected`].
     Meet(Successor),
-    /// Have the note on the disk; then [`LeavePlan::record_saved`].
+    /// Sync the hand-over record to disk; then [`LeavePlan::record_saved`].
     Note(HandOverRecord),
     /// Mark what the successor already has as delivered, and hand over until nothing waits; then [`LeavePlan::finished_attempt`].
     Give,
@@ -56,37 +56,37 @@ pub enum LeaveStep {
 
 struct Candidate {
     successor: Successor,
-    /// None: never again.
+    /// When to retry. None: never.
     again_at: Option<Duration>,
-    /// It may have more than it could acknowledge, since then.
-    confirmed_at: Option<Duration>,
+    /// Since when it may have more than it acknowledged.
+    unconfirmed_since: Option<Duration>,
     /// It was reachable at the last attempt.
     there: bool,
     /// It was contacted only to report the orphaned WAL.
     informed: bool,
 }
 
-/// A member that leaves.
+/// The state machine of a leaving member.
 pub struct LeavePlan {
     all: Vec<Candidate>,
     until: Duration,
     note: HandOverRecord,
     /// The connected candidate, and whether it is in the hand-over record.
     with: Option<(usize, bool)>,
-    /// Nothing survives on this disk, so that no note is worth stopping for.
+    /// The disk does not outlive the process, so a failure to save the record does not stop the hand-over.
     ephemeral: bool,
     given: bool,
 }
 
 impl LeavePlan {
-    /// `successors`: the best first. `note`: as it is on the disk. All times are on one clock.
+    /// `successors`: the best first. `note`: the hand-over record on disk. All times are on one clock.
     pub fn new(successors: Vec<Successor>, note: HandOverRecord, ephemeral: bool, until: Duration) -> LeavePlan {
         let (now, later): (Vec<Successor>, Vec<Successor>) =
             successors.into_iter().partition(|successor| !successor.is_leaving);
         let requested = |successor| Candidate {
             successor,
             again_at: Some(Duration::ZERO),
-            confirmed_at: None,
+            unconfirmed_since: None,
             there: false,
             informed: false,
         };
@@ -103,7 +103,7 @@ impl LeavePlan {
     /// Whether a successor may have more than it acknowledged; if so, the hand-over record is kept.
     pub fn has_unconfirmed(&self) -> bool {
         let interrupted = !self.given && self.with.is_some_and(|(_, noted)| noted);
-        interrupted || self.all.iter().any(|one| one.confirmed_at.is_some())
+        interrupted || self.all.iter().any(|one| one.unconfirmed_since.is_some())
     }
 
     /// `waits`: whether anything is left to hand over.
@@ -119,16 +119,16 @@ impl LeavePlan {
                 let to = self.all[at].successor.at;
                 assert!(self.note.0.iter().any(|(recorded, _)| *recorded == to), "hand-over to {to} was not recorded");
                 // The successor has just reported what it has.
-                self.all[at].confirmed_at = None;
+                self.all[at].unconfirmed_since = None;
                 return LeaveStep::Give;
             }
-            // First the note: a crash from here on must not make anything go out twice.
+            // Save the record first: a crash from here on must not cause duplicates.
             let Successor { name, at, .. } = &self.all[at].successor;
             self.note.add(name, *at);
             return LeaveStep::Note(self.note.clone());
         }
-        let loyal = |one: &Candidate| one.confirmed_at.is_some_and(|since| now < since + PARTIAL_WAIT);
-        let waited_for = self.all.iter().position(|one| one.again_at.is_some() && loyal(one));
+        let is_awaited = |one: &Candidate| one.unconfirmed_since.is_some_and(|since| now < since + PARTIAL_WAIT);
+        let waited_for = self.all.iter().position(|one| one.again_at.is_some() && is_awaited(one));
         let soonest = || {
             let all = self.all.iter().enumerate().filter_map(|(at, one)| Some((one.again_at?, at)));
             all.min().map(|(_, at)| at)
@@ -166,16 +166,16 @@ impl LeavePlan {
         }
     }
 
-    /// `false`: the disk took no note.
+    /// `false`: the record could not be written.
     pub fn record_saved(&mut self, now: Duration, written: bool) {
         match &mut self.with {
             Some((_, noted)) if written || self.ephemeral => *noted = true,
-            // What stays is sent by the next start on this volume; what was given without a note would be sent twice.
+            // The next start on this volume sends what stays; data handed over without a record would be sent twice.
             _ => self.part(now, false),
         }
     }
 
-    /// Not to be reported when the time was over before the other side had an answer: then it is still there.
+    /// Do not call it if the deadline passed before the successor answered: it is then still connected.
     pub fn finished_attempt(&mut self, now: Duration, how: HandOverOutcome) {
         match how {
             HandOverOutcome::All => self.given = true,
@@ -188,14 +188,14 @@ impl LeavePlan {
         let Some(one) = self.with.take().and_then(|(at, _)| self.all.get_mut(at)) else { return };
         one.again_at = (!one.successor.is_leaving).then_some(now + RETRY_AFTER);
         if knows {
-            // Immediately: connections break for small reasons.
+            // Retry immediately: broken connections are often transient.
             one.again_at = one.again_at.map(|_| now);
-            (one.confirmed_at, one.there) = (Some(now), false);
+            (one.unconfirmed_since, one.there) = (Some(now), false);
         }
     }
 }
 
-/// Who was given something, as it is on the disk: an address and a name a line.
+/// The successors that were sent data; on disk, one address and name per line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandOverRecord(Vec<(SocketAddr, String)>);
 
@@ -226,20 +226,20 @@ impl HandOverRecord {
     }
 }
 
-/// What a member does after a start, before it sends anything.
+/// The next action of a restarted member, before it sends anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReturnStep {
     /// Query what this successor has and mark it as delivered; then [`ReturnPlan::step`].
     Query { name: String, at: SocketAddr },
-    /// Have the cursors on the disk; then [`ReturnPlan::cursors_saved`].
+    /// Sync the cursors; then [`ReturnPlan::cursors_saved`].
     Keep,
-    /// Take the note down.
+    /// Delete the hand-over record.
     Forget,
     /// Begin to send.
     Begin,
 }
 
-/// A member that comes back to its disk.
+/// The state machine of a member that restarts on its old disk.
 pub struct ReturnPlan {
     query: VecDeque<(SocketAddr, String)>,
     kept: Option<bool>,
@@ -296,7 +296,7 @@ mod tests {
         LeavePlan::new(successors(names), HandOverRecord::default(), false, 25 * SECOND)
     }
 
-    /// Whom it means to meet.
+    /// The successor that it connects to next.
     fn meets(leaving: &mut LeavePlan, now: Duration) -> Option<String> {
         match leaving.step(now, true) {
             LeaveStep::Meet(successor) => Some(successor.name.to_string()),
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_note_only_a_disk_that_ends_gives_anything_away() {
+    fn without_a_saved_record_only_an_ephemeral_disk_is_handed_over() {
         for (ephemeral, then) in [(true, LeaveStep::Give), (false, LeaveStep::Wait(RETRY_AFTER))] {
             let mut leaving = LeavePlan::new(successors(&["a"]), HandOverRecord::default(), ephemeral, 25 * SECOND);
             assert!(meets(&mut leaving, SECOND).is_some());
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_is_short_reads_back_and_goes_when_the_cursors_are_safe() {
+    fn the_record_is_bounded_reads_back_and_is_deleted_once_cursors_are_synced() {
         let mut note = HandOverRecord::read("nonsense\n127.0.0.1:1\n[::1]:2 b\n127.0.0.1:1 a\n");
         assert_eq!(note.text(), "[::1]:2 b\n127.0.0.1:1 a\n");
         for port in 100..200 {

@@ -1,4 +1,4 @@
-//! Who is meant: an address, which start of the node there, and the session that seals its messages.
+//! A member's identity: its address, its start, and the session that seals its messages.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use rand_core::TryRng;
 
 use crate::bytes::{Put, Reader};
 
-/// One incarnation of one node. Of two at one address the later start is the living one.
+/// One incarnation of one node. Of two at one address the later start is the live one.
 ///
 /// `start` rises by one when a node that was wrongly declared dead comes back; `session` stays the same for the lifetime of the process, so that
 /// members that still know the old identity can read the new one's messages.
@@ -53,7 +53,7 @@ impl foca::Identity for Id {
     }
 }
 
-/// Chance for choices that need not be secret (SplitMix64).
+/// Random numbers for choices that need not be secret (SplitMix64).
 #[derive(Clone)]
 pub(crate) struct Prng(pub(crate) u64);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::ring::Name;
 
-/// What a member does in the cluster. The state only moves down, except that a viewer may stay one.
+/// A member's role. It only advances in the order below; a viewer may stay one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum MemberState {
     /// Joined, but takes no work: its configuration is still loading, or it never will.
@@ -17,7 +17,7 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    /// The word that the API and the metrics use.
+    /// The name used in the API and in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             MemberState::Viewer => "viewer",
@@ -34,13 +34,13 @@ pub struct MemberInfo {
     pub name: Name,
     /// Where others reach it: packets and exchanges.
     pub addr: SocketAddr,
-    /// Its page and API. Only shown.
+    /// Address of its web UI and API. For display only.
     pub http: SocketAddr,
-    /// UDP port, beside `addr`, where it takes what a member that leaves has to hand over; 0: nowhere.
+    /// UDP port of its hand-over listener, on the IP of `addr`; 0: none.
     pub hand_over: u16,
     pub state: MemberState,
-    /// Which start of the node this is; of two with one address the larger is the living one. Unix milliseconds at start
-    /// are right; a clock that went backwards does no harm.
+    /// Which start of the node this is; of two with one address the larger is the live one. Use Unix milliseconds at start; a clock that went
+    /// backwards does no harm.
     pub incarnation: u64,
     /// Two members with different ones run different configurations.
     pub config_hash: u64,
@@ -54,7 +54,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 pub struct Member {
     pub info: MemberInfo,
     pub is_self: bool,
-    /// The way there and back, smoothed. `None`: itself, or not measured yet.
+    /// Smoothed round-trip time. `None`: this node itself, or not measured yet.
     pub rtt: Option<Duration>,
     /// When this node learned of it, on the clock that the caller passes in.
     pub since: Duration,

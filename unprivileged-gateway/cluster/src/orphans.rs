@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-/// Members on the list; the key holder who names more is wrong.
+/// Limit of the list, even for peers that have the cluster key.
 pub const ORPHANS_MAX: usize = 1_000;
 
-/// What is on a volume that no member has mounted.
+/// Undelivered data on a volume that no member has mounted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrphanedLog {
     pub records: u64,
@@ -26,16 +26,16 @@ pub struct OrphanedLogs(BTreeMap<String, OrphanedLog>);
 impl OrphanedLogs {
     /// A member reports what it leaves behind. `false`: the list is full.
     pub fn note(&mut self, member: &str, orphan: OrphanedLog) -> bool {
-        let room = self.0.len() < ORPHANS_MAX || self.0.contains_key(member);
-        if room {
+        let has_space = self.0.len() < ORPHANS_MAX || self.0.contains_key(member);
+        if has_space {
             self.0.insert(member.to_owned(), orphan);
         }
-        room
+        has_space
     }
 
     /// A member is present with this incarnation. `true`: that has changed the list.
-    pub fn owner_returned(&mut self, member: &str, life: u64) -> bool {
-        let back = self.0.get(member).is_some_and(|orphan| orphan.incarnation != life);
+    pub fn owner_returned(&mut self, member: &str, seen_incarnation: u64) -> bool {
+        let back = self.0.get(member).is_some_and(|orphan| orphan.incarnation != seen_incarnation);
         if back {
             self.0.remove(member);
         }
@@ -52,8 +52,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_goes_when_its_owner_is_seen_in_another_life_whatever_the_clock_says() {
-        let orphan = |life| OrphanedLog { records: 7, bytes: 900, since_ms: 50, incarnation: life };
+    fn an_entry_is_removed_when_its_member_has_any_other_incarnation() {
+        let orphan =
+            |seen_incarnation| OrphanedLog { records: 7, bytes: 900, since_ms: 50, incarnation: seen_incarnation };
         let mut orphans = OrphanedLogs::default();
         assert!(orphans.note("gateway-4", orphan(40)));
         assert!(!orphans.owner_returned("gateway-4", 40), "it is still about to leave");

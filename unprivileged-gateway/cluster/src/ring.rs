@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh64::Xxh64;
 
-/// What a member is called on the ring. Cheap to clone.
+/// A member's name on the ring. Cheap to clone.
 pub type Name = Arc<str>;
 
-/// Marks of one participant on the ring.
+/// Tokens of one participant on the ring.
 pub const TOKENS_A_NODE: usize = 512;
 
 /// The owners of all keys, for one set of participants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ring {
-    /// Sorted, without doubles.
+    /// Sorted, without duplicates.
     names: Vec<Name>,
     /// Token and its owner's place in `names`; ascending, ties by name.
     tokens: Vec<(u64, u32)>,
@@ -39,7 +39,7 @@ impl Ring {
         Ring { names, tokens }
     }
 
-    /// Whose key this is: the first token at or after it, round the circle. `None`: the ring is empty.
+    /// The owner of the first token at or after the key, wrapping around. `None`: the ring is empty.
     pub fn owner(&self, key: u64) -> Option<&str> {
         let at = self.tokens.partition_point(|(token, _)| *token < key);
         let (_, place) = self.tokens.get(at).or(self.tokens.first())?;
@@ -73,18 +73,18 @@ impl Ring {
         hash.digest()
     }
 
-    /// Marks on the ring: [`TOKENS_A_NODE`] a participant.
+    /// Tokens on the ring: [`TOKENS_A_NODE`] per participant.
     pub fn tokens(&self) -> usize {
         self.tokens.len()
     }
 
-    /// Who takes part, sorted.
+    /// The participants, sorted.
     pub fn participants(&self) -> &[Name] {
         &self.names
     }
 }
 
-/// The hash is never reset: each token is the sum of the name and all bytes so far.
+/// The hasher is never reset: each token is the hash of the name and all bytes so far.
 fn tokens_of(name: &str) -> impl Iterator<Item = u64> {
     let mut hash = Xxh64::new(0);
     hash.update(name.as_bytes());

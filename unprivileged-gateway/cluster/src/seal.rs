@@ -22,7 +22,7 @@ use crate::settings::Settings;
 const VERSION: u8 = 0xB1;
 /// Set in the second byte when there is a cluster key.
 const SEALED: u8 = 0x80;
-/// Unit: bytes. Drawn in `docs/wire.md`.
+/// Unit: bytes. The layout is in `docs/wire.md`.
 const HEAD: usize = 22;
 const TAG: usize = 16;
 /// What the seal adds to a body. Unit: bytes.
@@ -31,21 +31,21 @@ pub(crate) const OVERHEAD: usize = HEAD + TAG;
 /// What kind of message the body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Packet: failure detection and its news.
+    /// Packet: failure detection with piggybacked updates.
     Swim = 1,
     /// Packet: member records that have changed.
     News = 2,
     /// Request of a node that does not know the other's session.
     Hello = 16,
-    /// Request: a digest of what the sender knows.
+    /// Request: a digest of the sender's state.
     Compare = 17,
-    /// Request: all that the sender knows.
+    /// Request: the sender's full state.
     Push = 18,
-    /// Answer: prove that you are here now.
+    /// Answer: a cookie to send back, as proof of freshness.
     Challenge = 32,
-    /// Answer: I know exactly the same.
+    /// Answer: the states are equal.
     Same = 33,
-    /// Answer: all that I know.
+    /// Answer: the responder's full state.
     State = 34,
 }
 
@@ -56,7 +56,7 @@ impl Kind {
     }
 }
 
-/// The part of a message that can be read without a key, and believed only once the rest has been opened.
+/// The plaintext part of a message; it is trusted only once the rest has been authenticated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageHeader {
     pub(crate) kind: Kind,
@@ -65,17 +65,17 @@ pub(crate) struct MessageHeader {
     pub(crate) number: u64,
 }
 
-/// For whom a message is: the receiver's session (0: not known yet) and, in an answer, the number of the request.
+/// A message's addressee: the receiver's session (0: not known yet) and, in an answer, the number of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Recipient {
     pub(crate) session: u64,
     pub(crate) request: u64,
 }
 
-/// Opens and closes the envelopes of one sending session.
+/// Seals and opens the messages of one sending session.
 pub(crate) struct SessionKey(Option<LessSafeKey>);
 
-/// What all members share.
+/// The cluster's name and key.
 pub(crate) struct Seal {
     key: Option<hmac::Key>,
     cluster: String,
@@ -126,7 +126,7 @@ impl Seal {
         out
     }
 
-    /// The part in clear. `me`: the session that this is for, or 0 where any node may send.
+    /// Reads the plaintext header. `me`: the session that this is for, or 0 where any node may send.
     pub(crate) fn head(&self, bytes: &[u8], me: u64) -> Result<MessageHeader, Refused> {
         if bytes.len() < OVERHEAD {
             return Err(Refused::Length);
@@ -148,7 +148,7 @@ impl Seal {
         Ok(MessageHeader { kind: known, from, number })
     }
 
-    /// The body, if the seal fits. `bytes` have passed [`Seal::head`].
+    /// The body, if it is authentic. `bytes` have passed [`Seal::head`].
     pub(crate) fn open(
         &self,
         key: &SessionKey,
@@ -173,7 +173,7 @@ impl Seal {
         }
     }
 
-    /// What the seal covers besides the body.
+    /// The associated data that is authenticated with the body.
     fn bound(&self, head: &[u8], to: Recipient) -> Vec<u8> {
         [head, &to.session.to_le_bytes(), &to.request.to_le_bytes(), self.cluster.as_bytes()].concat()
     }
@@ -189,7 +189,7 @@ fn checksum(aad: &[u8], body: &[u8]) -> [u8; TAG] {
     xxh3_128(&[aad, body].concat()).to_le_bytes()
 }
 
-/// Proof that a newcomer is here now: it can only send back what it was given a moment ago. Nothing is stored for it.
+/// Stateless proof that a join is not a replay: the joining node must return a cookie issued moments ago.
 pub(crate) struct JoinCookies(hmac::Key);
 
 /// Unit: seconds. A cookie is good for one to two of these.
@@ -217,7 +217,7 @@ impl JoinCookies {
 
 /// Numbers of one sender that have been seen: the newest, and which of the 1,023 before it.
 ///
-/// That many because a sender numbers what it sends to all members in one row.
+/// The window is this large because a sender uses one counter for its messages to all members.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplayWindow {
     newest: u64,
@@ -228,17 +228,17 @@ const WORDS: usize = 16;
 const SPAN: u64 = WORDS as u64 * 64;
 
 impl ReplayWindow {
-    /// Of a member that others have named: what it sent a moment before `number` may still be on its way.
+    /// For a member learned from others: messages just before `number` may still be in transit.
     pub(crate) fn around(number: u64) -> ReplayWindow {
         ReplayWindow { newest: number.saturating_sub(1), seen: [0; WORDS] }
     }
 
-    /// Of a newcomer: everything up to `number` counts as seen.
+    /// For a joining node: everything up to `number` counts as seen.
     pub(crate) fn after(number: u64) -> ReplayWindow {
         ReplayWindow { newest: number, seen: [u64::MAX; WORDS] }
     }
 
-    /// Ticks a number off. `false`: it was, or it is too old to decide.
+    /// Marks a number as seen. `false`: it was seen before, or is too old to decide.
     pub(crate) fn accept(&mut self, number: u64) -> bool {
         if number > self.newest {
             if number - self.newest >= SPAN {
@@ -275,9 +275,9 @@ mod tests {
         digits.map(|d| u8::from_str_radix(std::str::from_utf8(d).expect("ASCII"), 16).expect("hexadecimal")).collect()
     }
 
-    /// The vectors come from `tests/vectors/seal.py`, which knows `docs/wire.md` and another library.
+    /// The vectors come from `tests/vectors/seal.py`, which implements `docs/wire.md` with another library.
     #[test]
-    fn messages_are_sealed_as_the_page_says() {
+    fn messages_are_sealed_as_documented() {
         let lines = include_str!("../tests/vectors/seal.txt").lines();
         assert_eq!(lines.clone().count(), 6);
         for line in lines {
@@ -295,7 +295,7 @@ mod tests {
         }
     }
 
-    /// Against a set that forgets nothing.
+    /// Compares the window with an unbounded set.
     #[test]
     fn a_number_passes_once_whatever_the_order() {
         let mut rng = crate::id::Prng(3);

@@ -1,4 +1,4 @@
-//! What the owner of a node decides.
+//! The settings of a node.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,17 +19,17 @@ pub struct Settings {
     pub name: String,
     /// Seals all traffic. `None` is for loopback alone.
     pub key: Option<Secret>,
-    /// Newcomers beyond it are refused. At most [`MEMBERS_MAX`].
+    /// Joins beyond it are refused. At most [`MEMBERS_MAX`].
     pub members_max: usize,
     /// Interval between probes; members are probed in turn.
     pub probe_every: Duration,
     /// Timeout of a direct probe, after which indirect probes and a stream are tried. Below half of `probe_every`.
     pub probe_rtt: Duration,
-    /// How long a suspect may take to object before it is declared dead.
+    /// How long a suspect has to refute the suspicion before it is declared dead.
     pub suspect_for: Duration,
-    /// News goes to three members this often while there is some.
+    /// Interval at which pending updates are sent to three members.
     pub gossip_every: Duration,
-    /// Everything known is compared with one member this often.
+    /// Interval at which the full state is compared with one member.
     pub sync_every: Duration,
 }
 

@@ -11,7 +11,7 @@ use crate::bytes::{Put, Reader};
 use crate::entry::{read_member, write_member};
 use crate::id::Id;
 
-/// One message of the failure detector with the news that rides on it.
+/// One message of the failure detector with its piggybacked updates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Swim {
     pub(crate) header: Header<Id>,
@@ -30,7 +30,7 @@ impl Swim {
         out
     }
 
-    /// `from`: whom the envelope's session belongs to; `me`: the present identity of this node.
+    /// `from`: the owner of the envelope's session; `me`: the current identity of this node.
     pub(crate) fn unpack(body: &[u8], from: Id, me: Id) -> Option<Swim> {
         let mut r = Reader(body);
         let src = Id { start: r.u48()?, ..from };
@@ -48,7 +48,7 @@ impl Swim {
         let mut out = Vec::with_capacity(128);
         write_header(&self.header, &mut out);
         if carries_news(&self.header.message) {
-            // Big-endian, as `foca` counts.
+            // Big-endian, as `foca` expects.
             out.bytes(&(self.updates.len() as u16).to_be_bytes());
             self.updates.iter().for_each(|update| write_member(update, &mut out));
         }
@@ -122,16 +122,16 @@ fn read_message(r: &mut Reader<'_>) -> Option<Message<Id>> {
     })
 }
 
-/// How `foca` reads and writes what it hands over.
+/// The codec for `foca`'s messages.
 pub(crate) struct Codec;
 
-/// Bytes that are no message, or no room for one.
+/// Invalid bytes, or too small a buffer.
 #[derive(Debug)]
 pub(crate) struct CodecError;
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("not a message of the failure detector, or no room for it")
+        f.write_str("not a message of the failure detector, or the buffer is too small")
     }
 }
 

@@ -7,14 +7,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// A delay that a busy machine may cause and that puts nothing off.
+/// Delays up to this are normal on a busy machine and postpone nothing.
 const LATE: Duration = Duration::from_millis(200);
 
 pub(crate) struct TimerQueue<T> {
-    /// Due time without what was slept through, and a running number that keeps equal times in order.
+    /// Due time excluding suspensions, and a running number that keeps equal times in order.
     items: BinaryHeap<Reverse<(Duration, T, u64)>>,
     added: u64,
-    /// All time that was slept through.
+    /// Total time that the process was suspended.
     suspended_for: Duration,
 }
 
@@ -32,7 +32,7 @@ impl<T: Ord> TimerQueue<T> {
         self.items.peek().map(|Reverse((at, ..))| *at + self.suspended_for)
     }
 
-    /// To be reported first whenever the process does anything: what is added afterwards is not put off.
+    /// Call it first on every wake-up, so that timers added afterwards are not postponed.
     pub(crate) fn resumed(&mut self, now: Duration) {
         let late = self.next().map_or(Duration::ZERO, |next| now.saturating_sub(next));
         if late > LATE {
@@ -57,7 +57,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn time_that_was_slept_through_is_not_held_against_others() {
+    fn a_suspension_postpones_all_timers() {
         let mut timers = TimerQueue::new();
         timers.add(SECOND, "probe");
         timers.add(3 * SECOND, "bury");

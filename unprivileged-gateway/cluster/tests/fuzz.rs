@@ -1,4 +1,4 @@
-//! The bodies of `unprivileged-gateway/fuzz`, run for a moment.
+//! Runs the fuzz bodies of `unprivileged-gateway/fuzz` briefly.
 
 #[path = "../../fuzz/bodies/gossip.rs"]
 mod gossip;

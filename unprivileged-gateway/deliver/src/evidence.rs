@@ -1,8 +1,8 @@
 //! Whether a push fails because of its records or because of its destination: one rule for every protocol.
 //!
-//! A destination that accepts nothing is waited for. While it accepts other pushes, a push that keeps failing is divided until the records
-//! that cause it stand alone. A single record is rejected only after several failures with an accepted push between each two of them, so
-//! that an outage never counts against a record. Pure: the number of accepted pushes and the time are arguments.
+//! A destination that accepts nothing is waited for. While it accepts other pushes, a push that keeps failing is divided until the records that cause
+//! it are isolated. A single record is rejected only after several failures with an accepted push between each two of them, so that an outage never
+//! counts against a record. Pure: the number of accepted pushes and the time are arguments.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ const UNCLEAR_MAX: u32 = 4;
 /// The same where the answer reports that the destination is down or busy; it must also have failed for [`UNAVAILABLE_FOR`].
 const UNAVAILABLE_MAX: u32 = 6;
 const UNAVAILABLE_FOR: Duration = Duration::from_secs(60);
-/// A limit of the rate may be used up by others for a while.
+/// Other senders may exhaust a rate limit for a while.
 const LIMITED_FOR: Duration = Duration::from_secs(180);
 /// Failures of a larger push before it is divided, likewise.
 const DIVIDE_UNAVAILABLE: u32 = 2;
@@ -34,7 +34,7 @@ pub enum Step {
     Wait,
     /// The destination accepts others: send it in halves.
     Divide,
-    /// The destination accepts others, and this record stands alone.
+    /// The destination accepts others, and this is a single record.
     Reject,
 }
 
@@ -50,7 +50,7 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// One more. `accepted`: pushes that the destination has accepted so far. `is_single`: it cannot be divided.
+    /// Records a failure. `accepted`: pushes that the destination has accepted so far. `is_single`: it cannot be divided.
     pub fn add(&mut self, failure: Failure, accepted: u64, is_single: bool, now: Instant) -> Step {
         let since = *self.since.get_or_insert(now);
         self.tries = self.tries.saturating_add(1);

@@ -1,4 +1,4 @@
-//! One of the protocols that [`crate::run`] speaks: from frames to pushes, and one request with one push.
+//! The protocols of [`crate::run`]: encodes frames as pushes, and sends one push per request.
 //!
 //! The protocols differ in how records are packed and how a push is divided; what follows from an answer is the same for all.
 
@@ -38,7 +38,7 @@ enum Encoding {
     Pyroscope,
 }
 
-/// What sends a request.
+/// Sends requests.
 #[derive(Clone)]
 pub(super) enum Sender {
     Loki(Arc<LokiExporter>),
@@ -62,7 +62,7 @@ impl Exporter {
         Exporter { encoding: Encoding::Pyroscope, sender: Sender::Pyroscope(Arc::new(out)) }
     }
 
-    /// What a refused request is called in quarantine.
+    /// The format name of a rejected request in quarantine.
     pub(super) fn format(&self) -> &'static str {
         match self.encoding {
             Encoding::Loki(..) => "loki",
@@ -99,7 +99,7 @@ impl Exporter {
         }
     }
 
-    /// This Loki stores no structured metadata: entries go out without from now on. False: that was known.
+    /// This Loki stores no structured metadata: it is omitted from now on. False: that was already known.
     pub(super) fn leave_out_metadata(&mut self) -> bool {
         match &mut self.encoding {
             Encoding::Loki(encoder, _) => encoder.leave_out_metadata(),
@@ -169,7 +169,7 @@ impl PushPayload {
             ("otlp", Signal::Logs) => Form::Otlp(RequestKind::Logs),
             _ => Form::Whole,
         };
-        // Receivers of metrics take the samples of a series in their order only.
+        // Metrics receivers accept the samples of a series only in order.
         let streams = match form {
             Form::Otlp(RequestKind::Metrics) => vec![0],
             _ => push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect(),
@@ -195,7 +195,7 @@ impl PushPayload {
         self.parts.fetch_sub(1, Ordering::Relaxed) == 1
     }
 
-    /// Whose records these are, for users: labels of the stream, or nothing where that is not known.
+    /// The source of these records, for users: the stream's labels, or empty if unknown.
     pub(super) fn from(&self) -> String {
         match (&self.push.streams[..], self.form) {
             ([], Form::Otlp(_)) => service_of(&self.push.body),

@@ -1,8 +1,8 @@
-//! Streams that a destination limits by name: they wait by themselves while all others continue.
+//! Streams that a destination rate-limits by name: they wait separately while all others continue.
 //!
-//! What was refused of them waits in memory; what comes later stays in the log and is read again from where the stream was left out, some at a time.
-//! Pushes hold one stream and are no larger and no more frequent than the limit allows, where the destination states it. A stream that stays over its
-//! limit for longer than `stream_patience` goes to quarantine, oldest records first.
+//! Their refused entries wait in memory; later ones stay in the log and are read again, in portions, from where the stream was left out. Pushes hold
+//! one stream and are no larger and no more frequent than the limit allows, where the destination states it. A stream that stays over its limit for
+//! longer than `stream_patience` goes to quarantine, oldest records first.
 
 use crate::dispatch::Load;
 use crate::exporter::PushPayload;
@@ -161,7 +161,7 @@ impl DestinationLoop {
         }
     }
 
-    /// Reads the next frames for streams that were left out of them, and releases the batches that are through.
+    /// Reads the next frames for streams that were left out of them, and releases the finished batches.
     fn read_again(&mut self, at: usize) {
         let Limited { from, skipped, joiner, streams, .. } = &mut self.limited[at];
         let (Some((lead, first)), Some(end)) = (*from, skipped.back().map(|skipped| skipped.end)) else { return };
@@ -180,7 +180,7 @@ impl DestinationLoop {
         });
         let mut next = frames.last().map_or(end, |frame| frame.seq + 1);
         if next <= first && !frames.is_empty() {
-            // All of what was read is before the place: lines were open for longer than one reading.
+            // Everything read precedes the resume position: lines were open for longer than one read.
             self.limited[at].from = Some((next, first));
             self.limited[at].joiner = None;
             return;

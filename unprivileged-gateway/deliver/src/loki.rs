@@ -1,7 +1,7 @@
 //! Pushes to Loki, and which streams get a push of their own.
 //!
-//! Loki's answer reports what became of the last stream of a push: of the others, entries that break a limit of their stream are dropped in silence.
-//! So a stream that may be limited, or whose entries may be too old for it, goes out alone ([`StreamRates`]).
+//! Loki's response covers only the last stream of a push: in the others, entries that exceed a stream limit are dropped silently. So a stream that
+//! may be limited, or whose entries may be too old, is sent in a push of its own ([`StreamRates`]).
 
 use crate::response::{SendResult, retry_after};
 use bytes::Bytes;
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A push of this size is large enough for Loki to be worth its while, and small enough for its limits: those of a request, of a message
-/// between its parts (4 MiB), and of a burst. Unit: bytes before compression.
+/// Large enough to be efficient, and small enough for Loki's limits: those of a request, of a message between its components (4 MiB), and of a burst.
+/// Unit: bytes before compression.
 pub(super) const PUSH_BYTES: usize = 1 << 20;
 /// Rates are those of about the last second.
 const RATE_OVER: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ const ALONE_BYTES: usize = 32 << 10;
 const BUSY_RATE: f64 = 65_536.0;
 /// Entries older than this may be too far behind others of their stream: by default Loki takes what is up to an hour behind.
 const OLD: Duration = Duration::from_secs(1_800);
-/// How long a stream that goes out alone for its old entries proves that Loki takes them.
+/// How long a separate push of a stream's old entries counts as proof that Loki accepts them.
 const OLD_PROVEN_FOR: Duration = Duration::from_secs(60);
 /// Streams that are remembered.
 const STREAMS_MAX: usize = 20_000;
@@ -54,7 +54,7 @@ impl StreamRates {
         self.limit = Some(rate as f64);
     }
 
-    /// Takes note of what a stream sends, and returns whether it needs a push of its own. `now_ns`: unix nanoseconds.
+    /// Records what a stream sends, and returns whether it needs a push of its own. `now_ns`: unix nanoseconds.
     pub(super) fn is_alone(&mut self, stream: Filled<'_>, now: Instant, now_ns: u64) -> bool {
         if self.streams.len() >= STREAMS_MAX {
             self.streams.retain(|_, known| now.duration_since(known.at) < OLD_PROVEN_FOR);
@@ -121,7 +121,7 @@ impl LokiExporter {
     }
 }
 
-/// What writes the pushes of a Loki.
+/// The encoder of a Loki destination.
 pub(super) fn encoder(config: &config::Loki, files: Arc<FileLabels>) -> Encoder {
     let mut encoder = Encoder::new(options(config, files));
     encoder.set_push_bytes(PUSH_BYTES);

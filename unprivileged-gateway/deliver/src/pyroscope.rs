@@ -3,7 +3,7 @@
 //! The id of a profile is computed from its record's place in the log, so that a repeated push has the same id. What Pyroscope would reject for
 //! its size or labels goes to quarantine before it is sent.
 //!
-//! Limitation: Pyroscope does not look at the id: a profile that comes twice counts twice. At least once is what is promised.
+//! Limitation: Pyroscope ignores the id, so a profile that arrives twice counts twice. Delivery is at least once.
 
 use crate::pyroscope_ingest;
 use crate::response::{SendResult, is_away, retry_after};
@@ -32,7 +32,7 @@ pub struct PyroscopeExporter {
     packer: Packer,
 }
 
-/// The pure half: records to requests.
+/// Encodes records as requests, without I/O.
 pub(super) struct Packer {
     node: NodeId,
     external: BTreeMap<String, String>,
@@ -82,7 +82,7 @@ impl PyroscopeExporter {
 }
 
 impl PyroscopeExporter {
-    /// What came through `/ingest` goes out through it.
+    /// A profile received on `/ingest` is sent to `/ingest`.
     async fn forward(&self, decoded: pyroscope_ingest::IngestBody) -> Result<Reply, String> {
         let url = pyroscope_ingest::url(&self.url, &decoded.query, &self.packer.external)?;
         let mut headers: HeaderMap = self.tenant.clone().map(|tenant| (TENANT, tenant)).into_iter().collect();
@@ -107,7 +107,7 @@ impl Packer {
             .collect()
     }
 
-    /// Holds a profile against the limits of the backend.
+    /// Checks a profile against the limits of the backend.
     pub(super) fn evaluate(&self, labels: &BTreeMap<&str, &str>, raw: &[u8]) -> Result<(), LimitViolation> {
         let limits = &self.limits;
         let offence = |reason, detail| Err(LimitViolation { reason, detail });
@@ -174,7 +174,7 @@ fn open(out: &mut Vec<u8>, field: u8, len: usize) {
     put_varint(out, len as u64);
 }
 
-/// The uncompressed length that a gzip member declares. None: it is none.
+/// The uncompressed length that a gzip member declares. None: it is not gzip.
 fn length_inside(gzip: &[u8]) -> Option<u64> {
     if gzip.len() < GZIP_BYTES_MIN || !gzip.starts_with(&[0x1f, 0x8b]) {
         return None;
@@ -200,7 +200,7 @@ fn evaluate(status: u16, headers: &HeaderMap, body: &[u8]) -> SendResult {
     let retry = |text| SendResult::Retry { status: status.into(), after: retry_after(headers), text };
     let refused = |text| SendResult::Refused { status: status.into(), reason: "refused", text };
     match (error.as_ref().map(|e| e.code.as_str()), status) {
-        // `/ingest` answers so to whatever its parser or its own push did not like; the cause is in the text.
+        // `/ingest` returns this for any error of its parser or its internal push; the cause is in the text.
         (Some("unknown"), 422) if text.contains("resource_exhausted") => {
             SendResult::Retry { status: 429, after: retry_after(headers), text }
         }
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_backend_would_refuse_is_known_before_it_is_sent() {
+    fn backend_limits_are_checked_before_sending() {
         let packer = packer(&[]);
         let fine = gzip(100);
         let why = |labels: &[(String, String)], raw: &[u8]| {
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_says_whether_the_data_or_the_setting_is_wrong() {
+    fn a_response_distinguishes_wrong_data_from_a_wrong_setting() {
         let headers = HeaderMap::new();
         let of = |status, body: &str| evaluate(status, &headers, body.as_bytes());
         assert!(matches!(of(200, "{}"), SendResult::Stored { rejected: 0, .. }));

@@ -1,4 +1,4 @@
-//! Profiles that came through `/ingest`, on their way to a Pyroscope in the same words.
+//! Forwards profiles received on `/ingest` to Pyroscope in the same format.
 //!
 //! The sender's query and content type precede the body, because a push carries only bytes. Only the name of the series is written
 //! again where this destination has labels of its own. Shape of such a body: `0 | u32 LE length of the query | u32 LE length of the
@@ -10,10 +10,10 @@ use reqwest::Url;
 use std::collections::BTreeMap;
 
 const MARK: u8 = 0;
-/// The mark and two lengths.
+/// The leading 0 and two lengths.
 const HEAD_BYTES: usize = 9;
 
-/// A body with its address.
+/// A body with its query and content type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct IngestBody {
     pub(super) query: String,
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_keeps_its_envelope_and_a_push_request_is_none() {
+    fn an_ingest_body_reads_back_and_differs_from_a_push_request() {
         let sealed: Bytes =
             encode(&pairs(&[(QUERY, "name=app&format=jfr"), (CONTENT_TYPE, "a/b")]), b"\x00body").into();
         let decoded = decode(&sealed).expect("a letter");

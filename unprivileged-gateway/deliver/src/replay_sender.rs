@@ -30,7 +30,7 @@ use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Taken,
-    /// Still not wanted, or still over a limit.
+    /// Still rejected, or still over a limit.
     Refused(String),
     /// The destination takes nothing at the moment.
     Closed(String),
@@ -41,7 +41,7 @@ pub enum Outcome {
 pub struct ReplayCounts {
     pub taken: u64,
     pub refused: u64,
-    /// About the first that was refused.
+    /// The reason for the first rejection.
     pub why: Option<String>,
     /// It has stopped answering: the rest was not sent.
     pub closed: Option<String>,
@@ -177,7 +177,7 @@ fn outcome(answer: SendResult) -> Outcome {
     }
 }
 
-/// A piece as it would be stored in its signal's log. None: it never did in this form.
+/// An item as it would be stored in its signal's log. None: its format is never stored there.
 fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
     let lying = |kind, enrichment| {
         let intake_meta = IntakeMetadata { received_at: piece.at, enrichment, ..IntakeMetadata::default() };
@@ -251,7 +251,7 @@ fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
     snap::raw::Encoder::new().compress_vec(&plain).ok()
 }
 
-/// The next field of a message that has no others than those with bytes in them.
+/// The next field of a message that has only length-delimited fields.
 fn bytes_of<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), WireError> {
     match wire::key(message)? {
         (number, wire::LEN) => Ok((number, wire::bytes(message)?)),

@@ -38,7 +38,7 @@ impl SendResult {
     }
 }
 
-/// Words of an answer that mean that a part of the destination is not there, whatever the status.
+/// Phrases in a response that mean that a part of the destination is unavailable, whatever the status.
 const AWAY: [&str; 12] = [
     "empty ring",
     "live replicas",
@@ -59,7 +59,7 @@ pub fn is_away(text: &str) -> bool {
     AWAY.iter().any(|words| text.contains(words))
 }
 
-/// What an answer that is no final one shows about the cause. `status`: HTTP's, or gRPC's below 100, or -1 for none.
+/// What a retryable response shows about the cause. `status`: HTTP's, or gRPC's below 100, or -1 for none.
 pub fn failure(status: i32, text: &str) -> Failure {
     match status {
         429 | 8 => Failure::Limited,

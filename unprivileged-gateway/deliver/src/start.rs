@@ -1,4 +1,4 @@
-//! One thread a destination and signal, so that a slow transform or a stuck backend never shares a thread with intake.
+//! Starts one thread per destination and signal, so that a slow transform or a stuck backend never shares a thread with intake.
 
 use crate::exporter::Exporter;
 use crate::loki::{LokiExporter, encoder};
@@ -115,7 +115,7 @@ fn thread<F: Future<Output = ()>>(
         .map_err(|e| failed(format!("no thread: {e}")))
 }
 
-/// How a destination is spoken to, how long limited streams are tried, and where its lines end (bytes).
+/// A destination's exporter, how long limited streams are retried, and its line limit (bytes).
 pub(super) fn protocol(
     config: &Config,
     store: &Store,

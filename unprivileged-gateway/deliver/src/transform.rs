@@ -1,4 +1,4 @@
-//! From log records to requests: the pure half of a destination.
+//! Encodes WAL records as requests, without I/O.
 //!
 //! The same records and the same configuration give the same entries, whenever and however often they are requested: a retry, a part of a batch and a
 //! start after a crash all come through here. Only which streams share a push follows from how busy they are.
@@ -33,7 +33,7 @@ const PUSH_BYTES: usize = 4 << 20;
 const BAD_MAX: usize = 4 << 10;
 /// What a line of a file grows by on its way into a request. Unit: bytes.
 const LINE_OVERHEAD_BYTES: usize = 64;
-/// What the names of a pod take, roughly. Unit: bytes.
+/// Approximate size of a pod's attributes. Unit: bytes.
 const NAMES_BYTES: usize = 512;
 
 /// A part of a batch to be sent: frames by index, and which streams of them (all, by default).
@@ -114,7 +114,7 @@ impl EncodePosition {
     }
 }
 
-/// For whom the records are: what it has already, it does not get again.
+/// Selects the records for one destination, leaving out those it already has.
 #[derive(Clone, Copy)]
 pub(super) struct RecipientFilter<'a> {
     pub(super) id: &'a DestinationId,
@@ -123,7 +123,7 @@ pub(super) struct RecipientFilter<'a> {
 }
 
 impl RecipientFilter<'_> {
-    /// Records of a batch that are not for this destination. Those that another gateway has sent to it, before it left, are.
+    /// Records of a batch that are excluded from this destination. Those that another gateway has already delivered to it do not count.
     pub(super) fn count_excluded(self, frames: &[Frame]) -> u64 {
         let is_left_out = |f: &&Frame| f.is_done(self.id) && !f.was_delivered(self.id);
         frames.iter().filter(is_left_out).map(|f| u64::from(f.items)).sum()
@@ -134,7 +134,7 @@ impl RecipientFilter<'_> {
             .with_payload(frame_codec::raw_payload(frame), u64::from(frame.items))
     }
 
-    /// Takes note of frames that are not to be sent (again): lines that begin in them may end in later ones.
+    /// Reads frames that are not to be sent (again), since lines that begin in them may end in later ones.
     pub(super) fn skim(self, joiner: &mut LineAssembler, frames: &[Frame]) {
         for frame in frames.iter().filter(|f| !f.is_done(self.id)) {
             if let Some(chunk) = Chunk::open(frame) {
@@ -211,8 +211,7 @@ impl RecipientFilter<'_> {
         }
     }
 
-    /// A request as it came, or with the names of the pods behind it; then in pieces, if it is too large for one request with them.
-    /// True: there is more of it.
+    /// A request unchanged, or with pod attributes added, and divided if they make it too large. True: there is more of it.
     fn named(
         self,
         frame: &Frame,

@@ -1,4 +1,4 @@
-//! Rounds: every record once, whatever it is and however often it is requested.
+//! Encoding in rounds yields every record once, whatever its kind and however often it is repeated.
 
 use super::*;
 use model::envelope::{self, FileRef, IntakeMetadata, Kind};
@@ -89,7 +89,7 @@ fn a_held_stream_is_left_out_and_reported() {
 }
 
 #[test]
-fn what_a_destination_has_already_it_does_not_get_again() {
+fn frames_done_for_a_destination_are_not_sent_again() {
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
     let mut done = frame(1, 3, 10);
     done.done.push(id.to_string());

@@ -37,7 +37,7 @@ pub enum BindError {
     NoClientCa,
 }
 
-/// Who listens on a port.
+/// The process that listens on a port.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Holder {
     Process { pid: u32, name: String },
@@ -100,7 +100,7 @@ fn process_with_socket(inodes: &[String]) -> Option<(u32, String)> {
     let wanted: Vec<String> = inodes.iter().map(|inode| format!("socket:[{inode}]")).collect();
     for process in std::fs::read_dir("/proc").ok()?.flatten() {
         let Some(pid) = process.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        // Not ours to read, or already gone: the next one.
+        // Skip a process that is unreadable or has exited.
         let Ok(descriptors) = std::fs::read_dir(process.path().join("fd")) else { continue };
         let holds = descriptors.flatten().any(|descriptor| {
             std::fs::read_link(descriptor.path())

@@ -1,7 +1,6 @@
 //! The HTTP side of every destination: one client a destination, with its TLS, credentials and limits.
 //!
-//! Redirects are not followed (a backend must not send our data elsewhere) and answers are read with a cap, because a backend's
-//! bytes are foreign too.
+//! Redirects are not followed (a backend must not send our data elsewhere), and responses are read with a cap, because they are untrusted input.
 
 use crate::client_tls::{ClientTlsError, client_config, without_roots};
 use crate::oauth2::TokenSource;
@@ -32,7 +31,7 @@ pub fn client_tls(common: &Common) -> ClientTls {
     }
 }
 
-/// What came back.
+/// A response.
 pub struct Reply {
     pub status: u16,
     pub headers: http::HeaderMap,
@@ -110,10 +109,10 @@ impl HttpClient {
         }
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|e| chain(&e))? {
-            let room = ANSWER_MAX - body.len();
-            body.extend_from_slice(&chunk[..chunk.len().min(room)]);
+            let space = ANSWER_MAX - body.len();
+            body.extend_from_slice(&chunk[..chunk.len().min(space)]);
             if body.len() >= ANSWER_MAX {
-                break; // the connection is not used again, which is the price of a backend that talks too much
+                break; // the connection is not used again after an oversized response
             }
         }
         if matches!(status, 407 | 502..=504) && self.proxy.is_some() {
@@ -154,7 +153,7 @@ pub fn chain(error: &dyn std::error::Error) -> String {
 /// The longest piece of a backend's text that is kept, shown and logged. Unit: bytes.
 pub const TEXT_MAX: usize = 1024;
 
-/// A backend's answer as one line of bounded length: its bytes are foreign.
+/// A backend's untrusted response as one line of bounded length.
 pub fn one_line(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(TEXT_MAX)]);
     let text: String = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).collect();

@@ -1,4 +1,4 @@
-//! What the gateway's connections share.
+//! Networking shared by the gateway's listeners and clients.
 //!
 //! [`tls`] and [`bind`] serve listeners; [`http`], [`client_tls`], [`proxy`], [`oauth2`] and [`dns`] serve clients.
 

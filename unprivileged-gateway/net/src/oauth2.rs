@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 /// Time before its end at which a token is fetched again.
 const EARLY: Duration = Duration::from_secs(10);
-/// How long the counter may take.
+/// Timeout of a token request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of an answer that are read; tokens are some kilobytes at most.
 const ANSWER_MAX: usize = 64 << 10;
@@ -31,7 +31,7 @@ struct CachedToken {
     in_body: bool,
 }
 
-/// What a token's server answers.
+/// The response of a token endpoint.
 #[derive(serde::Deserialize)]
 struct Answer {
     access_token: String,
@@ -88,7 +88,7 @@ impl TokenSource {
         Ok(token)
     }
 
-    /// A listener did not take this token: the next caller gets another.
+    /// A server rejected this token: the next caller gets a new one.
     pub async fn invalidate(&self, token: &Secret) {
         let mut held = self.held.lock().await;
         if held.token.as_ref().is_some_and(|(known, _)| known == token) {
@@ -170,7 +170,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     /// A server that answers each request with the next of `answers` (status and body) and keeps the requests.
-    async fn counter(answers: Vec<(u16, String)>) -> (String, Arc<Shared<Vec<String>>>) {
+    async fn token_server(answers: Vec<(u16, String)>) -> (String, Arc<Shared<Vec<String>>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}/token", listener.local_addr().expect("bound"));
         let requested = Arc::new(Shared::new(Vec::new()));
@@ -214,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_is_kept_until_it_is_refused_or_near_its_end() {
-        let (url, requested) = counter(vec![token("a", 3600), token("b", 5), token("c", 3600)]).await;
+        let (url, requested) = token_server(vec![token("a", 3600), token("b", 5), token("c", 3600)]).await;
         let tokens = tokens(url);
         let get = async || tokens.token().await.map(|token| token.expose().to_owned());
         assert_eq!((get().await, get().await), (Ok("a".into()), Ok("a".into())));
@@ -237,7 +237,7 @@ mod tests {
     #[tokio::test]
     async fn a_server_that_wants_the_secret_in_the_body_gets_it_there_from_then_on() {
         let refusal = (401, r#"{"error":"invalid_client"}"#.to_owned());
-        let (url, requested) = counter(vec![refusal, token("a", 1), token("b", 3600)]).await;
+        let (url, requested) = token_server(vec![refusal, token("a", 1), token("b", 3600)]).await;
         let tokens = tokens(url);
         assert_eq!(tokens.token().await, Ok(Secret::new("a")));
         assert_eq!(tokens.token().await, Ok(Secret::new("b")));
@@ -249,9 +249,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_server_says_is_passed_on_without_the_secret() {
+    async fn the_servers_error_is_passed_on_without_the_secret() {
         let refusal = (403, "go away".to_owned());
-        let (url, _) = counter(vec![refusal.clone(), refusal]).await;
+        let (url, _) = token_server(vec![refusal.clone(), refusal]).await;
         let why = tokens(url).token().await.expect_err("it was refused");
         assert!(why.contains("go away") && !why.contains("hunter2"), "{why}");
     }

@@ -1,6 +1,6 @@
-//! The proxy that the environment names (`HTTP_PROXY`, `HTTPS_PROXY`, `ALL_PROXY`, `NO_PROXY`), and who is reached without it.
+//! The proxy that the environment names (`HTTP_PROXY`, `HTTPS_PROXY`, `ALL_PROXY`, `NO_PROXY`), and the hosts that bypass it.
 //!
-//! Requests to this machine never go through a proxy, as in Go programs: what listens on loopback is a neighbour.
+//! Requests to this machine never go through a proxy, as in Go programs.
 
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;

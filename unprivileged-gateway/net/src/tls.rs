@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// Names of the protocols, as a TLS client requests them.
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
@@ -74,7 +74,7 @@ impl FileVersion {
     }
 }
 
-/// What a look at the files brought.
+/// The result of checking the files.
 #[derive(Debug)]
 pub enum ReloadOutcome {
     Unchanged,
@@ -109,7 +109,7 @@ impl Server {
         TlsAcceptor::from(self.current()).accept(socket)
     }
 
-    /// Looks at the files once; reads them if they changed.
+    /// Checks the files once; reads them if they changed.
     pub fn check(&self) -> ReloadOutcome {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         // Stamped before reading: a change in between is seen the next time.
@@ -127,7 +127,7 @@ impl Server {
         }
     }
 
-    /// Looks at the files every [`CHECK_EVERY`], for ever.
+    /// Checks the files every [`CHECK_EVERY`]; never returns.
     pub async fn watch(self: Arc<Server>) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;

@@ -1,4 +1,4 @@
-//! Other gateways.
+//! Communication with other gateways.
 //!
 //! [`mod@cluster`] keeps the membership and assigns targets, [`edge`] transfers records over QUIC, [`leave`] hands undelivered records
 //! over at a permanent shutdown.

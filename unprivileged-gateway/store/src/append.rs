@@ -18,7 +18,7 @@ pub(super) const PENDING_MAX: usize = 24 << 20;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Share of a signal's space above which push clients are refused, and files, journal and stacks are not read.
 pub const PUSH_REFUSED_FROM: f64 = 0.85;
-/// Share of a signal's space above which our own series are skipped: they are small, and wanted most when room is short.
+/// Share of a signal's space above which our own series are skipped: they are small, and most needed when space is short.
 pub const SCRAPE_SKIPPED_FROM: f64 = 0.95;
 
 /// An appended frame whose sync can be awaited.
@@ -39,11 +39,11 @@ pub enum AppendResult {
     Trim { from: u64, to: u64 },
     /// Something before it is missing: go back to this number, or declare a gap. Nothing was stored.
     Rewind { to: u64 },
-    /// The operator wants nothing of it kept, and its source has no numbers that would have to be recorded.
+    /// `process` dropped all of it, and its source has no position that would have to be recorded.
     Dropped,
 }
 
-/// What became of an offer that was waited for.
+/// The result of [`Store::append_and_sync`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubmitResult {
     /// Stored and synced.
@@ -60,10 +60,10 @@ impl Store {
     /// Copies a frame into its log's open group and does not wait. `after`: the frame of the same source that it must not overtake;
     /// if that one was refused, so is this (reason `order`), and the sender goes back to it.
     ///
-    /// Errors: the sender still holds the frame. Counting what is accepted or refused is the caller's.
+    /// Errors: the sender still holds the frame. The caller counts accepted and refused records.
     pub fn append(&self, offered: &IncomingFrame, after: Option<Receipt>) -> Result<AppendResult, Refusal> {
         let l = self.log_for(offered.signal)?;
-        self.has_room(l, offered.source)?;
+        self.check_capacity(l, offered.source)?;
         let stages = self.0.stages.load();
         let worked = stages.as_ref().map(|stages| stages.apply(offered)).transpose()?.unwrap_or_default();
         let count = |worked| {
@@ -133,7 +133,7 @@ impl Store {
     /// Appends a frame and waits for its sync.
     pub async fn append_and_sync(&self, offered: IncomingFrame) -> Result<SubmitResult, Refusal> {
         let appended = self.append(&offered, None)?;
-        // The bytes are in the group's buffer: what was received can go before the sync.
+        // The bytes are in the group's buffer, so the request can be freed before the sync.
         drop(offered);
         let (receipt, taken) = match appended {
             AppendResult::New(receipt) => (receipt, SubmitResult::New),
@@ -145,7 +145,7 @@ impl Store {
         self.wait_synced(receipt).await.map(|()| taken)
     }
 
-    /// What is held of a numbered source and synced: where it continues after a start. None: it was never seen, or is forgotten.
+    /// The synced ranges of a numbered source: where it resumes after a start. None: it was never seen, or is forgotten.
     pub fn mark_synced(&self, signal: Signal, stream: &Stream) -> Option<Watermark> {
         self.log(signal)?.log.synced_watermark(stream)
     }
@@ -156,7 +156,7 @@ impl Store {
         })
     }
 
-    pub(super) fn has_room(&self, l: &SignalLog, source: Source) -> Result<(), Refusal> {
+    pub(super) fn check_capacity(&self, l: &SignalLog, source: Source) -> Result<(), Refusal> {
         let pressure = self.0.space.pressure(l.signal.name());
         if pressure.fraction >= refused_from(source) {
             return Err(self.full(l, pressure.fraction));
@@ -214,7 +214,7 @@ impl Intake for Store {
         let signal = offered.signal;
         match self.append_and_sync(offered).await? {
             SubmitResult::New | SubmitResult::Duplicate => Ok(()),
-            // A source that numbers its records appends through `offer`, which can report it.
+            // A numbered source calls `append` or `append_and_sync`, which can return this result.
             other => Err(unavailable("origin", format!("the {signal} log answered {other:?}"))),
         }
     }
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_numbered_source_learns_what_is_held_and_a_start_remembers_it() {
+    async fn a_numbered_source_is_deduplicated_across_restarts() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let first = store(dir.path(), false);
         assert_eq!(first.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::New));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Who holds bytes. Each share is guaranteed a part of the budget; what is left over (10 %) belongs to any share that borrows it.
+/// A user of the budget. Each share has a guaranteed part; any share may borrow the remaining 10 %.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BudgetShare {
     /// Requests being read, inflated, checked, and waiting for their sync.
@@ -52,7 +52,7 @@ impl BudgetShare {
     }
 }
 
-/// There was no room in time; the sender still holds the bytes.
+/// The memory was not available in time; the sender still holds the bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetExceeded {
     /// Others hold the memory; trying again later helps.
@@ -79,11 +79,11 @@ struct State {
     overdraft_holder: Option<(BudgetShare, u64)>,
     next_id: u64,
     queue: VecDeque<QueuedRequest>,
-    /// Readers that wait at the gate for any room at all.
+    /// Readers that wait in [`Permit::poll_capacity`] for any free memory.
     gate: Vec<Waker>,
 }
 
-/// A place in the queue.
+/// A request that waits for memory.
 struct QueuedRequest {
     share: BudgetShare,
     permit: u64,
@@ -119,7 +119,7 @@ impl Budget {
         Permit { inner: self.0.clone(), share, id: state.next_id, bytes: 0 }
     }
 
-    /// A permit for `bytes`, waiting at most `max_wait` for others to give back.
+    /// A permit for `bytes`, waiting at most `max_wait` for memory to be released.
     pub async fn take(&self, share: BudgetShare, bytes: u64, max_wait: Duration) -> Result<Permit, BudgetExceeded> {
         let mut permit = self.permit(share);
         permit.grow(bytes, max_wait).await?;
@@ -186,7 +186,7 @@ impl Inner {
     }
 }
 
-/// Bytes that may be held until it is dropped.
+/// A reservation of bytes, released when it is dropped.
 pub struct Permit {
     inner: Arc<Inner>,
     share: BudgetShare,
@@ -205,7 +205,7 @@ impl Permit {
         self.bytes
     }
 
-    /// Room for `more` bytes, waiting at most `max_wait`. On an error the permit is unchanged. Safe to cancel.
+    /// Reserves `more` bytes, waiting at most `max_wait`. On an error the permit is unchanged. Safe to cancel.
     pub async fn grow(&mut self, more: u64, max_wait: Duration) -> Result<(), BudgetExceeded> {
         if self.bytes.saturating_add(more) > self.inner.limit {
             return Err(BudgetExceeded::Never { wanted: self.bytes.saturating_add(more), limit: self.inner.limit });
@@ -223,13 +223,13 @@ impl Permit {
         Err(self.short(more, max_wait))
     }
 
-    /// Why there is no room, in numbers.
+    /// The error for a request that timed out, with the current usage.
     pub fn short(&self, wanted: u64, max_wait: Duration) -> BudgetExceeded {
         let used = self.inner.state().used.iter().sum();
         BudgetExceeded::Busy { wanted, timeout_ms: max_wait.as_millis() as u64, used, limit: self.inner.limit }
     }
 
-    /// Room for `more` bytes if it is there now and no request is in line for it.
+    /// Reserves `more` bytes if they are free now and no request is queued for them.
     pub fn try_grow(&mut self, more: u64) -> bool {
         let mut state = self.inner.state();
         let line = state
@@ -243,7 +243,7 @@ impl Permit {
         fits
     }
 
-    /// Gives back all but `bytes`; does nothing if it holds fewer.
+    /// Releases all but `bytes`; does nothing if it holds fewer.
     pub fn shrink_to(&mut self, bytes: u64) {
         if let Some(surplus @ 1..) = self.bytes.checked_sub(bytes) {
             self.bytes = bytes;
@@ -251,7 +251,7 @@ impl Permit {
         }
     }
 
-    /// True if there is room for at least one more byte; otherwise the task is woken when some comes free.
+    /// True if at least one byte is free; otherwise the task is woken when memory is released.
     ///
     /// Called in the very poll that takes a chunk off a socket, and followed by [`Permit::force_charge`] in the same poll: what is read without a
     /// declared length overshoots the budget by at most one chunk a worker thread.
@@ -299,7 +299,7 @@ impl Drop for Permit {
     }
 }
 
-/// A place in the queue that gives up cleanly: a waiter may be cancelled at any moment, before or after the grant.
+/// A queue entry that cleans up when dropped: a waiter may be cancelled at any moment, before or after the grant.
 struct QueueTicket {
     inner: Arc<Inner>,
     share: BudgetShare,
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_can_never_fit_is_reported_at_once() {
+    async fn a_request_above_the_limit_fails_immediately() {
         let budget = Budget::new(MIB);
         let never = timeout(SHORT, budget.take(BudgetShare::Ingest, 2 * MIB, LONG)).await;
         assert!(matches!(never, Ok(Err(BudgetExceeded::Never { .. }))));
@@ -387,7 +387,7 @@ mod tests {
         }
         let mut after = Box::pin(budget.take(BudgetShare::Ingest, MIB, LONG));
         assert!(timeout(SHORT, after.as_mut()).await.is_err());
-        drop(holder); // grants, but the one who waits is never polled again
+        drop(holder); // grants, but the waiter is never polled again
         assert_eq!(budget.used(), MIB);
         drop(after);
         assert_eq!(budget.used(), 0);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_gate_closes_at_the_limit_and_wakes_who_waits() -> Result<(), BudgetExceeded> {
+    async fn poll_capacity_is_false_at_the_limit_and_wakes_on_release() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
         let mut reader = budget.permit(BudgetShare::Ingest);
         let holder = budget.take(BudgetShare::ReadAhead, 8 * MIB, SHORT).await?;

@@ -1,9 +1,8 @@
 //! The commit thread of one WAL: one write and one `fdatasync` for all waiting requests.
 //!
-//! Algorithm: sleep until something waits; a request that finds the disk idle is committed immediately; while requests keep coming, commits start at
-//! least a [`CommitWindow`] apart, or as soon as [`ENOUGH`] bytes wait, so that a busy log pays one sync for many requests. Records for which no sender waits,
-//! such as scraped ones, are not urgent: they wait up to [`TIMEOUT`] for another commit. Once a second it commits without requests too, which carries
-//! cursors that moved. A log whose intake is closed is reopened here.
+//! A request that finds the disk idle is committed immediately. While requests keep arriving, commits start at least a [`CommitWindow`] apart, or as
+//! soon as [`ENOUGH`] bytes wait, so that many requests share one sync. Records for which no sender waits, such as scraped ones, wait up to
+//! [`TIMEOUT`] for another commit. Moved cursors are committed once a second even without requests. This thread also reopens a closed intake.
 //!
 //! Limitation: the pace is per log, not per device; five logs on one disk may sync five times in a window.
 
@@ -63,7 +62,7 @@ pub struct Committer {
 }
 
 impl Committer {
-    /// Errors: the operating system refuses a thread.
+    /// Errors: the thread cannot be spawned.
     pub fn start(name: &'static str, log: Log, window: Duration, telemetry: Telemetry) -> std::io::Result<Committer> {
         Committer::paced(name, log, (window, TIMEOUT), telemetry)
     }
@@ -158,7 +157,7 @@ impl Worker {
         }
     }
 
-    /// Counts damage that readers met since the last look, and tries to open an intake that has closed.
+    /// Counts damage that readers found since the last call, and tries to reopen a closed intake.
     fn look_after(&self, reopen: &mut Reopen, seen: &mut BTreeMap<&'static str, u64>) {
         let stats = self.log.stats();
         for (kind, count) in stats.damage {
@@ -277,7 +276,7 @@ mod tests {
         let append_frames = |urgent| {
             let Ok(Appended::New { seq }) = log.append(NewFrame { parts: &[b"x"], items: 1, ..NewFrame::default() })
             else {
-                panic!("an empty log has room")
+                panic!("an empty log has space")
             };
             committer.wake(1, urgent);
             seq

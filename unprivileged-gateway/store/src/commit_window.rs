@@ -1,7 +1,7 @@
 //! Chooses the time between commits, from a quarter of `storage.commit_window` to all of it.
 //!
-//! A sync costs as much CPU as hundreds of records, so waiting pays while requests keep arriving. Senders that wait for their answers fall silent
-//! instead, and waiting would only slow them.
+//! A sync costs as much CPU as hundreds of records, so waiting pays while requests keep arriving. Senders that wait for each response send nothing
+//! meanwhile, and waiting would only slow them.
 
 use std::time::Duration;
 
@@ -38,12 +38,12 @@ impl CommitWindow {
         self.current = wanted.clamp(self.max / 4, self.max);
     }
 
-    /// Whether many small requests arrive, whatever the answers.
+    /// Whether the window is at its maximum: many small requests arrive without waiting for responses.
     pub(super) fn is_widest(&self) -> bool {
         self.current == self.max && self.max / 4 < self.max
     }
 
-    /// See [`crate::Store::read_pause`]. None: this WAL gains nothing by a pause, and does not mind one.
+    /// See [`crate::Store::read_pause`]. None: a pause neither helps nor harms this WAL.
     pub(super) fn read_pause(&self) -> Option<Duration> {
         if self.is_group_large {
             Some(Duration::ZERO)

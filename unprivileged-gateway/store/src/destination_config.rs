@@ -1,4 +1,4 @@
-//! Who takes a signal, and under which name its account is kept: the configuration, seen from the log.
+//! Derives from the configuration the destinations of each signal and the labels of their ledgers.
 
 use config::destination::{push_url, url_of};
 use config::{Common, Config, Protocol};
@@ -6,7 +6,7 @@ use model::signal::Signal;
 use telemetry::{DestinationInfo, ExportProtocol};
 use wal::{Destination, DestinationId, From, OnRemove};
 
-/// Kind and name of the local view, which is registered like any destination and yields its place when room is needed.
+/// Kind and name of the local view, which is registered like any destination and is evicted when space is needed.
 pub const VIEW: (&str, &str) = ("view", "local");
 
 /// Every destination that the configuration gives a signal, the local view included.
@@ -59,7 +59,7 @@ fn destination(kind: &str, name: &str, common: &Common) -> Destination {
     }
 }
 
-/// The account's labels. A destination that the configuration does not know any more is an orphan: it keeps its name.
+/// The ledger's labels. A destination that is no longer configured is an orphan: it keeps its name.
 pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> DestinationInfo {
     let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
     let orphan = DestinationInfo::orphan(kind, name, vec![signal]);

@@ -8,12 +8,12 @@ use model::Malformed;
 use model::envelope::{self, IntakeMetadata, Kind};
 use wal::{Codec, Frame, PAYLOAD_BYTES_MAX};
 
-/// Below this a block saves less than its reader pays. Unit: bytes.
+/// Below this, compression saves less than decompression costs. Unit: bytes.
 const COMPRESS_FROM: usize = 512;
 /// The most that one byte of an LZ4 block can become: a match grows by 255 with each further byte.
 const RATIO_MAX: usize = 255;
 
-/// What was offered, and what was known then. `raw` borrows the frame where that is uncompressed.
+/// A frame's data and intake metadata. `raw` borrows the frame where that is uncompressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodedFrame {
     pub kind: Kind,
@@ -29,12 +29,12 @@ pub fn open(frame: &Frame) -> Result<DecodedFrame, Malformed> {
     Ok(DecodedFrame { kind, intake_meta, raw })
 }
 
-/// A frame's payload as it was before it was stored, for users to look at; unchanged, if it cannot be had otherwise.
+/// A frame's decompressed payload, for display; the stored bytes if decompression fails.
 pub fn raw_payload(frame: &Frame) -> Bytes {
     payload(frame.codec, frame.raw_len, &frame.payload).unwrap_or_else(|_| frame.payload.clone())
 }
 
-/// A payload as it was before it was stored. `raw_len`: what its header declares, bytes.
+/// Decompresses a stored payload. `raw_len`: the length in its header, bytes.
 pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malformed> {
     let wrong = |what| Malformed { part: "LZ4 block", what, at: 0 };
     if codec == Codec::Raw {
@@ -51,7 +51,7 @@ pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malf
     Ok(raw.into())
 }
 
-/// The block that a payload is stored as. None: as it is, because compressing is not worth it.
+/// The LZ4 block to store. None: store it uncompressed, because compressing is not worth it.
 pub(super) fn compress(kind: Kind, is_requested: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let raw_len: usize = parts.iter().map(|part| part.len()).sum();
     let pays = kind == Kind::Series || (is_requested && kind != Kind::Pprof);
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!(compress(Kind::Pprof, true, &[&raw]), None);
         assert_eq!(compress(Kind::Series, false, &[&raw[..COMPRESS_FROM - 1]]), None);
         let noise: Vec<u8> = (0..2_000u32).flat_map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
-        assert_eq!(compress(Kind::Series, false, &[&noise]), None, "what does not shrink lies as it is");
+        assert_eq!(compress(Kind::Series, false, &[&noise]), None, "incompressible data is stored unchanged");
     }
 
     #[test]

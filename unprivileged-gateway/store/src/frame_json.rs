@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use wal::{Codec, Frame, Origin, PAYLOAD_BYTES_MAX};
 
-/// A frame as it travels from a running gateway to the export command: everything on it, nothing opened.
+/// A frame as a running gateway sends it to the export command: all fields, with the payload undecoded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExportedFrame {
     /// The log it is in.
@@ -37,7 +37,7 @@ pub struct ExportedFrame {
     pub payload: Bytes,
 }
 
-/// Which start gave the number.
+/// The epoch that assigned the sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochName {
     pub counter: u64,
@@ -68,18 +68,18 @@ impl ExportedFrame {
         }
     }
 
-    /// The payload as it was before it was stored. Errors: a sentence.
+    /// The decompressed payload. Errors: a message.
     fn raw(&self) -> Result<Bytes, String> {
         let codec = if self.lz4 { Codec::Lz4 } else { Codec::Raw };
         frame_codec::payload(codec, self.raw_len, &self.payload).map_err(|e| e.to_string())
     }
 
-    /// As the log has it for the frame.
+    /// The content hash, as stored in the log.
     pub fn hash(&self) -> u128 {
         xxhash_rust::xxh3::xxh3_128(&self.payload)
     }
 
-    /// One line of an export, opened.
+    /// One line of an export, decoded.
     pub fn line(&self) -> Line<'_> {
         let contents = match self.raw() {
             Ok(raw) => Contents::open(&raw, usize::MAX),
@@ -126,7 +126,7 @@ pub struct Line<'a> {
     contents: Contents,
 }
 
-/// One quarantined piece, opened.
+/// One quarantined item, decoded.
 #[derive(Serialize)]
 pub struct QuarantinedItem {
     /// Its number in the quarantine log.
@@ -149,7 +149,7 @@ pub struct Contents {
     problem: Option<String>,
 }
 
-/// What was known at receipt.
+/// The intake metadata.
 #[derive(Serialize)]
 struct MetadataJson {
     received_at: String,
@@ -206,7 +206,7 @@ struct LokiEntry {
 }
 
 impl Contents {
-    /// Payloads of more than `limit` bytes stay closed.
+    /// Payloads of more than `limit` bytes are not decoded.
     fn open(raw: &Bytes, limit: usize) -> Contents {
         let (kind, intake_meta, decoded) = match envelope::decode(raw) {
             Ok(opened) => opened,
@@ -438,7 +438,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_scrape_is_shown_as_series_and_damage_as_bytes_with_a_word_on_it() {
+    fn a_scrape_is_shown_as_series_and_damage_as_bytes_with_the_error() {
         let mut writer = SeriesWriter::new(&[("job", "host")]);
         writer.sample("node_load1", &[], 0.5, 7);
         writer.sample("gone", &[], f64::NAN, 7);

@@ -10,7 +10,7 @@ use wal::{Index, Log};
 
 /// Pause between two walks when nothing old is left to read.
 const WALK_EVERY: Duration = Duration::from_secs(1);
-/// Folder of the index, beside the logs.
+/// Folder of the index, next to the logs.
 const FOLDER: &str = "index";
 
 /// Commands to the indexer thread.
@@ -28,7 +28,7 @@ pub(super) struct Indexer {
 }
 
 impl Indexer {
-    /// Errors: a refused thread.
+    /// Errors: the thread cannot be spawned.
     pub(super) fn start(storage: PathBuf, mut logs: Vec<Log>) -> std::io::Result<Indexer> {
         let shared = Arc::new((Mutex::<IndexerState>::default(), Condvar::new()));
         let mine = shared.clone();

@@ -24,18 +24,18 @@ pub struct IncomingFrame {
     pub origin: Option<wal::Origin>,
 }
 
-/// What kind of no: decides the gRPC status and the HTTP code.
+/// The class of a refusal: decides the gRPC status and the HTTP code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalClass {
     /// gRPC UNAVAILABLE, HTTP 503: starting, draining, the disk does not answer.
     Unavailable,
-    /// gRPC RESOURCE_EXHAUSTED with RetryInfo, HTTP 429 with Retry-After: no room.
+    /// gRPC RESOURCE_EXHAUSTED with RetryInfo, HTTP 429 with Retry-After: no capacity.
     Exhausted,
     /// gRPC INVALID_ARGUMENT, HTTP 400: sending it again will not help.
     Invalid,
 }
 
-/// The sender still holds the data. `reason` is a metric label from a small fixed set, `message` names the thing and the fix.
+/// The sender still holds the data. `reason` is a metric label from a small fixed set; `message` names the problem and the fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub class: RefusalClass,
@@ -50,9 +50,9 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The listener to the log, as receivers see it.
+/// The write path into the WAL, as receivers see it.
 pub trait Intake: Clone + Send + Sync + 'static {
-    /// False: what comes as OTLP of this signal is not taken: there is neither a destination nor a local view for it.
+    /// False: OTLP of this signal is refused, since it has neither a destination nor a local view.
     fn serves(&self, signal: Signal) -> bool;
 
     /// Whether what is pushed to `/ingest` has a destination: Pyroscope alone understands it.

@@ -1,8 +1,7 @@
-//! One destination, one signal: its account, and how it is doing.
+//! The counters and health of one destination and signal.
 //!
-//! accepted = sent + waiting + quarantined + dropped + damaged, in every snapshot: the cursor and the counts move under the lock of the account
-//! (`telemetry::Destination`), and a snapshot takes the same lock. Counts start at the recovered backlog and are not kept across restarts: `accepted`
-//! begins with what was waiting.
+//! Invariant: accepted = sent + waiting + quarantined + dropped + damaged in every snapshot, since the cursor and the counts move under one lock
+//! (`telemetry::Destination`) that a snapshot takes too. Counts are not kept across restarts: `accepted` begins with the recovered backlog.
 
 use crate::reader::cursor_tracker::CursorStep;
 use model::signal::Signal;
@@ -37,7 +36,7 @@ fn cut(text: &str) -> String {
 struct Announced {
     /// By reason: when, and how many records there were by then.
     records: BTreeMap<String, (Instant, u64)>,
-    /// Whose records the destination was blocked by, and when that was logged.
+    /// The source of the records that blocked the destination, and when that was logged.
     suspect: Option<(String, Instant)>,
 }
 
@@ -65,7 +64,7 @@ impl Announced {
     }
 }
 
-/// What the destination is doing.
+/// The destination's current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     pub state: DestinationState,
@@ -96,7 +95,7 @@ pub struct Ledger {
     set_aside: AtomicBool,
     /// Records below this number are dropped instead of sent.
     floor: AtomicU64,
-    /// Records behind the cursor that are counted already.
+    /// Records beyond the cursor that are already counted.
     ahead: AtomicU64,
 }
 
@@ -126,7 +125,7 @@ impl Ledger {
         }
     }
 
-    /// The cursor passes a step; the counts go with it.
+    /// Advances the cursor and the counts together.
     pub fn pass(&self, log: &Log, step: &CursorStep) {
         let quarantined: Vec<(&str, RecordsAndBytes)> =
             step.counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
@@ -145,7 +144,7 @@ impl Ledger {
         });
     }
 
-    /// One consistent look. `processed`: what `process` has dropped of this signal, by stage. It was accepted for this destination too.
+    /// A consistent snapshot. `processed`: what `process` has dropped of this signal, by stage. It counts as accepted for this destination too.
     pub fn look(&self, log: &Log, processed: &BTreeMap<String, u64>) -> LedgerSnapshot {
         let mut look = self.held(log);
         let since = |(rule, records): (&String, &u64)| {
@@ -200,7 +199,7 @@ impl Ledger {
         (health.next_try_ms, health.failing_since_ms) = (None, None);
     }
 
-    /// Nothing to send. What failed and waits stays a failure.
+    /// Nothing to send. A failure stays reported while its records wait.
     pub fn idle(&self) {
         let mut health = self.lock();
         if health.state == DestinationState::Ok {
@@ -208,7 +207,7 @@ impl Ledger {
         }
     }
 
-    /// Nothing waits any more: whatever failed is over.
+    /// Nothing waits any more: clears the failure.
     pub fn settled(&self) {
         let mut health = self.lock();
         if health.state == DestinationState::Retrying {
@@ -235,8 +234,8 @@ impl Ledger {
         self.announce(Instant::now());
     }
 
-    /// Logs what has happened since the last time: rejected records, records given up because more than `at_most` waited, and the records
-    /// that the destination stands still for. To be called now and then, so that the last ones are logged too.
+    /// Logs what has happened since the last call: rejected records, records dropped because more than `at_most` waited, and the records that block
+    /// the destination. Call it periodically, so that the last ones are logged too.
     pub fn announce(&self, now: Instant) {
         let health = self.health();
         let given_up = self.account.dropped(self.signal, AT_MOST);
@@ -261,10 +260,10 @@ impl Ledger {
         }
     }
 
-    /// What the destination fails on now; None: nothing.
+    /// Sets the records that the destination currently fails on.
     pub fn suspects(&self, suspects: Option<Suspects>) {
         if suspects.is_none() {
-            // It was meant for these records, not for the next ones.
+            // The operator's request applied to these records, not to the next ones.
             self.set_aside.store(false, Ordering::Relaxed);
         }
         self.lock().suspects = suspects;

@@ -1,4 +1,4 @@
-//! The store: one WAL for each signal, and the way into it.
+//! The store: one WAL for each signal, and the write path into them.
 //!
 //! Invariant: [`Store::append_and_sync`] returns success only after the [`commit`] thread has synced the frame. Before that it passes [`enrich`]
 //! and [`process`]; [`budget`] bounds its memory. A [`Ledger`] counts what became of it for each destination, [`QuarantineLog`] keeps
@@ -47,10 +47,10 @@ use std::time::Duration;
 use telemetry::{Processed, Telemetry, now_ns};
 use wal::{DestinationId, Folder, FolderError, Log, LogOptions, Space};
 
-/// Recent commits kept in memory for readers that keep up, a log. Unit: bytes.
+/// Recent commits kept in memory for readers that keep up, per log. Unit: bytes.
 const TAIL_BYTES: usize = 4 << 20;
 /// How long a start waits for a process that is just ending to release the folder.
-const LET_GO: Duration = Duration::from_secs(1);
+const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// Name of the fifth log.
 use wal::QUARANTINE;
 
@@ -61,7 +61,7 @@ pub enum StoreError {
     Folder(#[from] FolderError),
     #[error("the {log} log in {path} cannot be opened: {source}")]
     Open { log: String, path: String, source: wal::OpenError },
-    #[error("the {log} log could not write down its destinations: {source}")]
+    #[error("the {log} log could not register its destinations: {source}")]
     Register { log: String, source: wal::CommitFailed },
     #[error("storage folder {path}: {source}")]
     Io { path: String, source: std::io::Error },
@@ -73,7 +73,7 @@ pub struct SignalLog {
     pub log: Log,
     pub committer: Committer,
     ledgers: ArcSwap<Ledgers>,
-    /// Destinations that take nothing new (`intake: false`): every frame is born done for them.
+    /// Destinations with `intake: false`: every new frame is marked as done for them.
     draining: ArcSwap<Vec<DestinationId>>,
     /// Something in the configuration takes this signal. Without it the log stays open for what it holds, and takes nothing.
     served: AtomicBool,
@@ -87,13 +87,13 @@ pub type Ledgers = BTreeMap<DestinationId, Arc<Ledger>>;
 struct Inner {
     folder: Folder,
     space: Arc<Space>,
-    /// One place a signal; filled when something takes it for the first time, and never emptied.
+    /// One slot per signal; filled when the signal is first served, and never emptied.
     logs: BTreeMap<Signal, OnceLock<SignalLog>>,
     quarantine: QuarantineLog,
     indexer_thread: indexer::Indexer,
     path: String,
     telemetry: Telemetry,
-    /// What offers pass before they are appended.
+    /// The stages that frames pass before they are appended.
     stages: ArcSwapOption<Stages>,
 }
 
@@ -102,7 +102,7 @@ struct Inner {
 pub struct Store(Arc<Inner>);
 
 impl Store {
-    /// Opens the folder, recovers every served log, writes down the destinations and starts the commit threads.
+    /// Opens the folder, recovers every served log, registers the destinations and starts the commit threads.
     ///
     /// Nothing is accepted before this start's registrations are synced.
     pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
@@ -132,8 +132,8 @@ impl Store {
         Ok(Store(Arc::new(Inner { folder, space, logs, quarantine, indexer_thread, path: shown, telemetry, stages })))
     }
 
-    /// Makes the registered destinations those of `config`, synced before it returns; a signal that nothing took so far gets its log. The delivery
-    /// loop of a destination that is gone, renamed or another one now must have ended before.
+    /// Makes the registered destinations those of `config`, synced before it returns; a newly served signal gets its log. The delivery loop of a
+    /// removed, renamed or replaced destination must have ended before.
     pub fn reconfigure(&self, config: &Config) -> Result<(), StoreError> {
         let Inner { folder, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
         for (signal, place) in logs {
@@ -151,13 +151,13 @@ impl Store {
         Ok(())
     }
 
-    /// From the next offer on everything that enters here passes these; offers under way pass those before.
+    /// Sets the stages for subsequent frames; frames in progress use the previous ones.
     pub fn process(&self, stages: Option<Arc<Stages>>) {
         stages.iter().for_each(|stages| stages.announce(&self.0.telemetry));
         self.0.stages.store(stages);
     }
 
-    /// What the stages dropped since the start: it is in no log, and every destination's account knows of it.
+    /// Records that the stages dropped since the start: they are in no log, but counted in every destination's ledger.
     pub fn processed(&self) -> Processed {
         self.0.telemetry.processed_so_far()
     }
@@ -175,8 +175,8 @@ impl Store {
         self.0.logs.values().filter_map(OnceLock::get)
     }
 
-    /// How long a receiver with nothing to do should leave its sockets alone. While many small requests wait for the next commit anyway, reading
-    /// several at once is much cheaper than waking for each.
+    /// How long an idle receiver should pause before reading its sockets. While many small requests wait for the next commit anyway, reading several
+    /// together is much cheaper than waking for each.
     pub fn read_pause(&self) -> Duration {
         self.logs().filter_map(|l| l.committer.read_pause()).min().unwrap_or_default()
     }
@@ -257,7 +257,7 @@ impl SignalLog {
             .register(&wanted, now_ns())
             .map_err(|source| StoreError::Register { log: signal.name().into(), source })?;
         let known = self.ledgers();
-        // An account continues unless its destination has become another one, or was given up and came back.
+        // A ledger continues unless its destination was replaced, or was removed and added again.
         let goes_on = |d: &wal::DestinationStats| {
             let ledger = known.get(&d.id).filter(|_| before.contains(&d.id))?;
             let same = || **ledger.account().info() == destination_config::info_of(config, &d.id, signal);
@@ -285,7 +285,7 @@ fn folder(path: &Path) -> Result<Folder, FolderError> {
     let begun = std::time::Instant::now();
     loop {
         match Folder::open(path, &mut || fastrand::u64(..)) {
-            Err(FolderError::InUse { .. }) if begun.elapsed() < LET_GO => std::thread::sleep(LET_GO / 20),
+            Err(FolderError::InUse { .. }) if begun.elapsed() < LOCK_WAIT => std::thread::sleep(LOCK_WAIT / 20),
             result => return result,
         }
     }

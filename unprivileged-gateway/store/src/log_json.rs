@@ -1,8 +1,7 @@
-//! A log in JSON, whether this process holds it or not: the shapes of docs/wal-tools.md.
+//! Describes a WAL as JSON, in the shapes of docs/wal-tools.md.
 //!
-//! One photographer for both cameras: the running gateway and `gateway wal` beside a stopped one show the same picture. Times are
-//! milliseconds since 1970 as numbers. Quarantine is listed from its end; a running gateway keeps its totals ([`Summary`]), beside a
-//! stopped one all of it is read for them.
+//! A running gateway and `gateway wal` on a stopped one both use this code, so their output is the same. Times are Unix milliseconds as numbers.
+//! Quarantine is listed from its end; a running gateway keeps its totals ([`Summary`]), while for a stopped one all of it is read.
 
 use crate::QuarantineLog;
 use crate::frame_json::{EpochName, ExportedFrame, QuarantinedItem};
@@ -16,7 +15,7 @@ use wal::{DestinationId, Frame, OnRemove, QUARANTINE, StateFound};
 
 /// Segments of one log that are listed, the newest ones; all are counted.
 pub const SEGMENTS_SHOWN_MAX: usize = 1_000;
-/// Bytes of a backend's words and of labels that a row of the list shows.
+/// Bytes of a backend's error text and of labels that a row of the list shows.
 const ROW_TEXT_BYTES_MAX: usize = 1_024;
 /// A quarantined piece larger than this is shown as base64 instead of being decoded. Unit: bytes.
 pub const DECODED_BYTES_MAX: usize = 1 << 20;
@@ -89,7 +88,7 @@ fn segment(s: &SegmentInfo) -> Value {
     })
 }
 
-/// What reading every record found.
+/// The result of a verification.
 pub fn verified(name: &str, v: &Verified) -> Value {
     let shown = &v.segments[v.segments.len().saturating_sub(SEGMENTS_SHOWN_MAX)..];
     let one = |s: &wal::inspect::SegmentCheck| {
@@ -127,7 +126,7 @@ pub fn unreadable(log: &str, u: &Unreadable) -> Value {
     json!({"file": format!("{log}/{}", u.file), "from": u.from, "to": u.to, "was_synced": u.was_synced, "why": u.why})
 }
 
-/// Where the operator's quarantine begins: what is below was dropped to make room.
+/// The first sequence number of the quarantine: items below it were evicted or resolved.
 pub fn quarantine_start(view: &LogView) -> u64 {
     view.cursor(&QuarantineLog::retaining_destination().id()).map_or(0, |cursor| cursor.seq)
 }
@@ -138,7 +137,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     let start = quarantine_start(view);
     let mut end = before.unwrap_or(u64::MAX).min(view.next_seq);
     let (mut rows, mut width) = (Vec::new(), limit as u64);
-    // Numbers follow each other, so that as many as are wanted are usually enough.
+    // Sequence numbers are mostly consecutive, so a range of the wanted length usually suffices.
     while rows.len() < limit && end > start {
         let from = end.saturating_sub(width).max(start);
         let pieces = frames(view, from).take_while(|frame| frame.seq < end);
@@ -153,18 +152,18 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     json!({"total": total.pieces, "bytes": total.bytes, "records": total.records, "items": rows})
 }
 
-/// Frames of the pieces that an operator has not dealt with, oldest first.
+/// Frames of the unresolved items, oldest first.
 pub fn quarantined(view: &LogView) -> impl Iterator<Item = Frame> {
     let from = quarantine_start(view);
     let handled: BTreeSet<u128> = frames(view, from)
-        .filter_map(|frame| Some(quarantine::crossed_off(&frame.payload)?.collect::<Vec<_>>()))
+        .filter_map(|frame| Some(quarantine::resolved_hashes(&frame.payload)?.collect::<Vec<_>>()))
         .flatten()
         .collect();
     frames(view, from)
-        .filter(move |frame| !handled.contains(&frame.hash) && quarantine::crossed_off(&frame.payload).is_none())
+        .filter(move |frame| !handled.contains(&frame.hash) && quarantine::resolved_hashes(&frame.payload).is_none())
 }
 
-/// Every frame from this number on, pieces and notes.
+/// Every frame from this number on: items and resolution markers.
 pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
     view.walk(from).filter_map(|found| match found {
         Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(*frame),
@@ -210,18 +209,18 @@ pub fn piece(piece: &QuarantinedItem) -> Value {
     value
 }
 
-/// One page of an export: frames from `from` on, as stored, at least one and about `room` bytes. `next` is null at the end.
-pub fn export_page(view: &LogView, from: u64, mut room: usize) -> Value {
+/// One page of an export: frames from `from` on, as stored, at least one and about `space` bytes. `next` is null at the end.
+pub fn export_page(view: &LogView, from: u64, mut space: usize) -> Value {
     let (mut lines, mut bad, mut next) = (Vec::new(), Vec::new(), None);
     for found in view.walk(from) {
         match found {
             Found::Unreadable(u) if bad.len() < wal::inspect::STRETCHES_MAX => bad.push(unreadable(&view.name, &u)),
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
-                if room == 0 {
+                if space == 0 {
                     next = Some(frame.seq);
                     break;
                 }
-                room = room.saturating_sub(frame.payload.len().max(1));
+                space = space.saturating_sub(frame.payload.len().max(1));
                 lines.push(serde_json::to_value(ExportedFrame::new(&view.name, *frame)).unwrap_or_default());
             }
             _ => {}

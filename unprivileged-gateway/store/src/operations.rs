@@ -14,7 +14,7 @@ use wal::{DestinationId, Log, QUARANTINE};
 /// Rule under which records of a forgotten destination are counted as dropped.
 pub const FORGET_RULE: &str = "forget";
 
-/// Why a log could not be looked at.
+/// Why a log could not be inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum LookError {
     #[error(transparent)]
@@ -38,7 +38,7 @@ pub enum ForgetError {
     Failed(String),
 }
 
-/// What was given up with a destination, by log.
+/// The backlog dropped with a destination, by log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DroppedBacklog {
     pub log: String,
@@ -56,7 +56,7 @@ pub fn given(destination: &str, given: &[DroppedBacklog]) -> Value {
     })
 }
 
-/// Whether the configuration gives `log` this destination. The operator's own place in quarantine counts as configured.
+/// Whether the configuration gives `log` this destination. The operator's cursor in quarantine counts as configured.
 pub fn is_configured(config: &Config, log: &str, id: &DestinationId) -> bool {
     match Signal::ALL.into_iter().find(|s| s.name() == log) {
         Some(signal) => destinations_of(config, signal).iter().any(|d| d.id() == *id),
@@ -142,7 +142,7 @@ impl Store {
         Ok(view.map(|view| log_json::export_page(&view, start(&view), log_json::PAGE_BYTES)))
     }
 
-    /// Gives up what waits for a destination in every log where it is no longer configured; synced when it returns.
+    /// Drops a destination's backlog in every log where it is no longer configured; synced when it returns.
     pub fn forget(&self, destination: &DestinationId, config: &Config) -> Result<Vec<DroppedBacklog>, ForgetError> {
         let (mut known, mut kept, mut done) = (BTreeSet::new(), false, Vec::new());
         for log in self.open_logs() {
@@ -183,7 +183,7 @@ impl Store {
     }
 }
 
-/// Names for a sentence.
+/// Joins names for an error message.
 pub fn listed(names: &BTreeSet<String>) -> String {
     match names.is_empty() {
         true => "none".to_owned(),

@@ -23,7 +23,7 @@ use wal::{FileKey, PAYLOAD_BYTES_MAX};
 
 /// What stages may put into a request beyond its size. No batch of the journal can grow beyond it. Unit: bytes.
 const GROWN_BYTES: usize = 48 << 20;
-/// What is left for the envelope. Unit: bytes.
+/// Space reserved for the envelope. Unit: bytes.
 const ENVELOPE_BYTES: usize = 4 << 20;
 /// Files with an open line that are remembered.
 const OPEN_FILES_MAX: usize = 65_536;
@@ -50,7 +50,7 @@ struct ContinuedLine {
 }
 
 impl ContinuedLine {
-    /// What a piece is to know of the one before it.
+    /// The state that a chunk inherits from the previous one.
     fn behind(self, file: FileKey, offset: u64) -> ContinuedLines {
         let same = file == self.file;
         let follows = if self.rotated { !same && offset == 0 } else { same && offset == self.at };
@@ -58,10 +58,10 @@ impl ContinuedLine {
     }
 }
 
-/// What became of an offer.
+/// The result of applying the stages to a frame.
 #[derive(Default)]
 pub struct ProcessedFrame {
-    /// None: it continues as it came.
+    /// None: the frame is unchanged.
     pub offered: Option<IncomingFrame>,
     /// Nothing is left of it.
     pub is_gone: bool,
@@ -88,7 +88,7 @@ impl Stages {
             })
         };
         let chain = StagePipeline::new(&stages).map_err(emit)?;
-        // Every label can be requested, whichever of them a stream carries.
+        // Stages can match every label, whichever of them a stream carries.
         let labels = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
         Ok(Some(Arc::new(Stages { chain, labels: Arc::new(labels), pods: pods.clone(), open: Mutex::default() })))
     }
@@ -100,7 +100,7 @@ impl Stages {
         }
     }
 
-    /// Sends an offer through the stages of its signal. Errors: they would make it too large; a smaller piece may pass.
+    /// Passes a frame through the stages of its signal. Errors: they would make it too large; a smaller piece may pass.
     pub fn apply(&self, offered: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
         let Some(over) = over(offered.signal).filter(|over| self.chain.is_for(*over)) else {
             return Ok(ProcessedFrame::default());
@@ -177,7 +177,7 @@ impl Stages {
         known
     }
 
-    /// The offer is appended: what fell is counted, and an open line remembered.
+    /// Call after the append: counts the dropped records and remembers an open line.
     pub fn appended(&self, worked: ProcessedFrame, signal: Signal, telemetry: &Telemetry) {
         for (stage, records) in worked.dropped {
             telemetry.processed(signal, self.chain.name(stage), records.into());

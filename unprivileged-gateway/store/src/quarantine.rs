@@ -29,21 +29,21 @@ use wal::{Appended, Codec, DestinationId, NewFrame, Outcome, QUARANTINE, Refused
 
 /// The only reader that holds quarantined items back from deletion: the operator.
 const OPERATOR_READER: (&str, &str) = ("operator", "keep");
-/// Records dropped at a time when the quarantine is full. Unit: bytes.
-const MAKE_ROOM: usize = 1 << 20;
-/// How often room is made for one piece, and commits that are awaited for it.
-const MAKE_ROOM_MAX: u32 = 4;
+/// Amount evicted at a time when the quarantine is full. Unit: bytes.
+const EVICT_BYTES: usize = 1 << 20;
+/// Limit of evictions for one item, and of commits awaited for it.
+const EVICTIONS_MAX: u32 = 4;
 /// Pieces that are appended before their sync is awaited. Unit: bytes.
 const GROUP_BYTES: u64 = 4 << 20;
-/// What a start left behind is counted eagerly up to this size. Unit: bytes.
+/// A quarantine left by an earlier start is counted eagerly up to this size. Unit: bytes.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
 
-/// Format of a record that marks entries as handled; its bytes are the hashes of their frames.
+/// Format of a resolution marker, whose bytes are the hashes of the resolved frames.
 const NOTE: &str = "dealt_with";
 
 const UNSYNCED: &str = "the quarantine log could not be synced";
 
-/// What is known about a refused piece.
+/// Metadata of a quarantined item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub destination: String,
@@ -51,7 +51,7 @@ pub struct Header {
     /// The record in the signal's log it came from.
     pub seq: u64,
     pub reason: String,
-    /// The backend's own words.
+    /// The backend's error text.
     pub text: String,
     /// Label sets of the streams in it, separated by spaces.
     pub labels: String,
@@ -60,12 +60,12 @@ pub struct Header {
     pub format: String,
     /// Unix nanoseconds.
     pub at: u64,
-    /// `node.name` of the gateway that appended it aside: another one may have taken it over.
+    /// `node.name` of the gateway that quarantined it: another one may have taken it over.
     #[serde(default)]
     pub node: String,
 }
 
-/// Whether a piece is synced. A copy of it is another piece.
+/// Whether an item is synced. A clone counts as a new item.
 #[derive(Debug, Default)]
 struct Once(AtomicBool);
 
@@ -75,7 +75,7 @@ impl Clone for Once {
     }
 }
 
-/// A piece on its way into quarantine.
+/// An item to be quarantined.
 #[derive(Clone, Debug)]
 pub struct QuarantineItem {
     header: Header,
@@ -108,12 +108,12 @@ impl QuarantineItem {
         QuarantineItem { header, reason, items: 1, payload: Bytes::new(), is_kept: Once::default() }
     }
 
-    /// The backend's own words, or which limit it is over.
+    /// The backend's error text, or the limit that it exceeds.
     pub fn text(&self) -> &str {
         &self.header.text
     }
 
-    /// Whose record it is, as far as that is known.
+    /// The labels of its source, if known.
     pub fn labels(&self) -> &str {
         &self.header.labels
     }
@@ -136,13 +136,13 @@ impl QuarantineItem {
     }
 }
 
-/// Reads a quarantine frame's payload. None: not one, or a note.
+/// Reads a quarantine frame's payload. None: invalid, or a resolution marker.
 pub fn open(payload: &[u8]) -> Option<(Header, &[u8])> {
     read(payload).filter(|(header, _)| header.format != NOTE)
 }
 
-/// Hashes of the frames that such a record marks as handled. None: no note.
-pub fn crossed_off(payload: &[u8]) -> Option<impl Iterator<Item = u128>> {
+/// Hashes of the frames that a resolution marker resolves. None: the payload is not a marker.
+pub fn resolved_hashes(payload: &[u8]) -> Option<impl Iterator<Item = u128>> {
     let (_, hashes) = read(payload).filter(|(header, _)| header.format == NOTE)?;
     Some(hashes.as_chunks().0.iter().map(|hash| u128::from_le_bytes(*hash)))
 }
@@ -157,7 +157,7 @@ fn read(payload: &[u8]) -> Option<(Header, &[u8])> {
 struct Inner {
     log: wal::Log,
     summary: Mutex<Summary>,
-    /// Ours.
+    /// This gateway's `node.name`.
     node: String,
     committer: Committer,
     telemetry: Telemetry,
@@ -184,7 +184,7 @@ impl QuarantineLog {
         })))
     }
 
-    /// The destination that stands for the operator in the quarantine log.
+    /// The destination that represents the operator in the quarantine log.
     pub fn retaining_destination() -> wal::Destination {
         wal::Destination {
             kind: OPERATOR_READER.0.into(),
@@ -205,7 +205,7 @@ impl QuarantineLog {
 
     /// Resolves when the item is synced.
     ///
-    /// Errors: the quarantine log is full even after its oldest items went, or its disk fails; the caller keeps the piece.
+    /// Errors: the quarantine log is full even after evicting its oldest items, or its disk fails; the caller keeps the item.
     pub async fn store(&self, item: &QuarantineItem) -> Result<(), Refusal> {
         let seq = self.append_item(item).await?;
         self.wake();
@@ -253,12 +253,12 @@ impl QuarantineLog {
         self.append(frame(&[&head, &item.payload], items, item.header.at)).await
     }
 
-    /// What was appended is to be synced now.
+    /// Requests an immediate sync.
     fn wake(&self) {
         self.0.committer.wake(self.0.log.pending().bytes, true);
     }
 
-    /// Marks entries as handled by the hashes of their frames; resolves when that is synced. Makes no room: that would cost others.
+    /// Marks items as resolved by the hashes of their frames; returns when that is synced. Evicts nothing, since that would lose other items.
     ///
     /// Errors: the log is full, or its disk fails; the pieces are still there.
     pub async fn mark_resolved(&self, frames: &[u128]) -> Result<(), Refusal> {
@@ -270,21 +270,21 @@ impl QuarantineLog {
             Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
             Err(e) => return Err(refusal("full", e.to_string())),
         };
-        self.summary().cross_off(frames.iter().copied());
+        self.summary().add_resolved(frames.iter().copied());
         self.wake();
         self.synced(seq).await
     }
 
-    /// Everything older than the piece or note number `seq` is dealt with. Its room is given back with whole segments.
+    /// Everything below `seq` is resolved. Its space is freed in whole segments.
     pub fn release_up_to(&self, seq: u64, items: u64) {
         self.0.log.advance(&QuarantineLog::retaining_destination().id(), seq, items, seq);
     }
 
-    /// Appends a frame, evicting the oldest ones if there is no space. Gives its number, or that of what holds it already.
+    /// Appends a frame, evicting the oldest ones if there is no space. Returns its number, or that of the stored duplicate.
     pub async fn append_frames(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
-        // Another node's notes come this way.
-        if let Some(hashes) = frame.parts.first().and_then(|part| crossed_off(part)) {
-            self.summary().cross_off(hashes);
+        // Another node's resolution markers arrive here.
+        if let Some(hashes) = frame.parts.first().and_then(|part| resolved_hashes(part)) {
+            self.summary().add_resolved(hashes);
         }
         let seq = self.append(frame).await?;
         self.wake();
@@ -297,9 +297,9 @@ impl QuarantineLog {
             match self.0.log.append(frame) {
                 Ok(Appended::New { seq } | Appended::Duplicate { seq }) => return Ok(seq),
                 Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
-                Err(Refused::Full { .. }) if tries < MAKE_ROOM_MAX => {
+                Err(Refused::Full { .. }) if tries < EVICTIONS_MAX => {
                     tries += 1;
-                    let upto = self.make_room();
+                    let upto = self.evict_oldest();
                     self.0.committer.wake(usize::MAX, true);
                     self.passed(upto).await;
                 }
@@ -312,7 +312,7 @@ impl QuarantineLog {
     /// can be dropped. Gives up after a few commits.
     async fn passed(&self, upto: u64) {
         let retaining_destination = QuarantineLog::retaining_destination().id();
-        for _ in 0..MAKE_ROOM_MAX {
+        for _ in 0..EVICTIONS_MAX {
             // A commit that had begun before the cursor moved does not carry it.
             let mut rounds = self.0.committer.rounds();
             let is_synced = self.0.log.cursor_synced(&retaining_destination).is_some_and(|cursor| cursor.seq >= upto);
@@ -346,7 +346,7 @@ impl QuarantineLog {
         }
     }
 
-    /// Pieces that an operator has not dealt with. Unit: records.
+    /// Unresolved items. Unit: records.
     pub fn kept(&self) -> u64 {
         self.0
             .log
@@ -358,12 +358,12 @@ impl QuarantineLog {
             .unwrap_or_default()
     }
 
-    /// Totals and marked as delivered pieces, as far as they have been read.
+    /// Totals and resolved items, as far as they have been read.
     pub fn summary(&self) -> MutexGuard<'_, Summary> {
         self.0.summary.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads what was added since the last call, so that a look at quarantine finds it counted.
+    /// Reads what was added since the last call, so that a later listing need not count it.
     pub fn count(&self) {
         let counted = self.summary().upto();
         if counted < self.0.log.stats().synced_seq
@@ -373,7 +373,7 @@ impl QuarantineLog {
         }
     }
 
-    /// The same, unless so much is to be read that the destinations would feel it: then the first look at quarantine takes its time.
+    /// The same, unless reading that much would slow the destinations: then the first listing does it.
     pub(super) fn count_some(&self) {
         let bytes = self.0.log.waiting(&QuarantineLog::retaining_destination().id()).bytes;
         if self.summary().upto() > 0 || bytes <= COUNTED_AT_START_MAX {
@@ -382,10 +382,10 @@ impl QuarantineLog {
     }
 
     /// The oldest items are evicted and counted as lost. Returns the number of the oldest one that stays.
-    fn make_room(&self) -> u64 {
+    fn evict_oldest(&self) -> u64 {
         let id = DestinationId::new(OPERATOR_READER.0, OPERATOR_READER.1);
         let from = self.0.log.cursor(&id).map_or(0, |c| c.seq);
-        let Ok(batch) = self.0.log.reader(from).read(MAKE_ROOM) else { return from };
+        let Ok(batch) = self.0.log.reader(from).read(EVICT_BYTES) else { return from };
         let Some(last) = batch.frames.last() else { return from };
         self.count();
         let summary = self.summary();
@@ -406,7 +406,7 @@ impl QuarantineLog {
     }
 }
 
-/// What is in front of a piece's bytes.
+/// Encodes the envelope and header that precede an item's bytes.
 fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
     let known = rmp_serde::to_vec_named(header)
         .map_err(|e| refusal("encoding", format!("quarantine header cannot be encoded: {e}")))?;

@@ -19,7 +19,7 @@ pub struct Relayed<'a> {
     pub items: u32,
     pub codec: Codec,
     pub raw_len: u32,
-    /// This gateway counted.
+    /// Including this gateway.
     pub hops: u8,
     /// Destinations that have it from the sender, as [`DestinationId::delivered`] writes them.
     pub done: &'a [DestinationId],
@@ -30,7 +30,7 @@ impl Store {
     /// Appends a frame behind the one before it. False: it is held already. Err: the sender still holds it.
     pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
         let l = self.log_for(signal)?;
-        self.has_room(l, source)?;
+        self.check_capacity(l, source)?;
         let draining = l.draining.load();
         let both: Vec<DestinationId>;
         let done = match frame.done {
@@ -58,7 +58,7 @@ impl Store {
                 Ok(true)
             }
             Appended::Duplicate { .. } => Ok(false),
-            // What came before it was refused after all, by a disk that failed.
+            // An earlier frame was refused after its append, because the disk failed.
             Appended::Rewind { to } | Appended::Trim { from: to, .. } => {
                 Err(unavailable("order", format!("the {signal} log needs frame {to} before frame {}", frame.seq)))
             }
@@ -77,8 +77,7 @@ impl Store {
         l.log.begin_epoch(node, epoch, (first, next), now_ns()).map_err(|e| self.refusal(l, &e))
     }
 
-    /// Destinations for which another member's frames are waiting are known here too, and on the disk, before the first of them comes.
-    /// Blocks on the disk if one is new.
+    /// Registers and syncs the destinations of another member's frames before the first frame arrives. Blocks on the disk if one is new.
     pub fn adopt(&self, signal: Signal, ids: &[DestinationId]) -> Result<(), Refusal> {
         let l = self.log_for(signal)?;
         l.log.adopt(ids, now_ns()).map_err(|e| unavailable("closed", e.to_string()))
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_that_are_over_are_forgotten_and_no_others() {
+    fn only_finished_epochs_are_forgotten() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let store = store(dir.path());
         let appended = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, start(counter))).appended;
@@ -164,7 +163,7 @@ mod tests {
             [5, 6, 5, 8].map(|seq| append_frames(&store, start(1), seq)),
             [Ok(true), Ok(true), Ok(false), Err("order")]
         );
-        // The edge has started again. Its synced cursor is behind what we confirmed: the old start may come again.
+        // The edge has restarted. Its synced cursor lags our acknowledgement, so the old epoch may be sent again.
         assert!(begin(2, 6, 7).is_ok());
         assert_eq!(append_frames(&store, start(2), 7), Ok(true));
         assert_eq!((appended(1), appended(2)), (7, 8));

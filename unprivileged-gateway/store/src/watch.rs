@@ -32,7 +32,7 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Rece
 
 /// Logs when a signal's senders begin to be refused for lack of space, and when that is over.
 fn report_intake(store: &Store, refusing: &mut [bool]) {
-    /// A WAL at its limit crosses it all the time.
+    /// Hysteresis: a WAL at its limit crosses the threshold constantly.
     const MARGIN: f64 = 0.05;
     for signal in store.logs().map(|log| log.signal) {
         let (fill, refusing) = (store.space().pressure(signal.name()).fraction, &mut refusing[signal as usize]);
@@ -89,7 +89,7 @@ mod tests {
         let body = vec![vec![7_u8; 100 << 10].into()];
         let offered =
             IncomingFrame { signal, kind, items: 1, intake_meta, body, source: Source::OtlpHttp, origin: None };
-        store.accept(offered).await.expect("there is room");
+        store.accept(offered).await.expect("there is space");
     }
 
     #[tokio::test(flavor = "multi_thread")]

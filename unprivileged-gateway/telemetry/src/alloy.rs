@@ -123,7 +123,7 @@ pub(crate) fn status_bytes(keys: [&str; 2]) -> [u64; 2] {
     keys.map(|key| kib(key).unwrap_or(0) * 1024)
 }
 
-/// The three words of the collector for a record, with the family names that contain them; profiles have none.
+/// The collector's name for a signal's records, with the family names that contain it; profiles have none.
 struct SignalNames {
     signal: Signal,
     data_type: &'static str,
@@ -286,13 +286,13 @@ fn exporters(snapshot: &StatusSnapshot) -> Vec<Family> {
             let Some((id, exporter)) = exporter(&destination.info) else { continue };
             let labels = || with(component(&id), &[("exporter", &exporter)]);
             sent.count(labels(), ledger.sent);
-            // Scraped series have no OTLP form: that they stay away is no failure of the exporter.
+            // Scraped series have no OTLP form: leaving them out is not a failure of the exporter.
             let dropped = ledger.dropped_records() - ledger.dropped.get(NOT_OTLP).copied().unwrap_or_default();
             failed.count(labels(), ledger.quarantined_records() + dropped + ledger.damaged);
             enqueue.count(labels(), 0);
             let labels = || with(component(&id), &[("data_type", word.data_type), ("exporter", &exporter)]);
             size.count(labels(), ledger.waiting.bytes);
-            capacity.count(labels(), room(snapshot, word.signal));
+            capacity.count(labels(), queue_capacity(snapshot, word.signal));
         }
         families.extend([sent, failed, enqueue]);
     }
@@ -306,7 +306,7 @@ fn ledgers(snapshot: &StatusSnapshot, signal: Signal) -> impl Iterator<Item = (&
 }
 
 /// Never 0: dashboards divide by it.
-fn room(snapshot: &StatusSnapshot, signal: Signal) -> u64 {
+fn queue_capacity(snapshot: &StatusSnapshot, signal: Signal) -> u64 {
     let log = snapshot.logs.iter().find(|log| log.name == signal.name());
     log.map_or(0, |log| log.capacity_bytes).max(1)
 }

@@ -1,4 +1,4 @@
-//! Histogram bounds. Those of Alloy's names are Alloy's.
+//! Histogram bounds. Metrics with Alloy's names use Alloy's bounds.
 
 /// Seconds; the Prometheus client's defaults.
 pub(super) const REQUEST_S: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];

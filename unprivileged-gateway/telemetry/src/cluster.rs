@@ -1,4 +1,4 @@
-//! What a member of a cluster counts, under Alloy's names. A standalone gateway has none of them.
+//! The metrics of a cluster member, under Alloy's names. A standalone gateway has none of them.
 
 use crate::StatusSnapshot;
 use crate::exposition::Family;
@@ -137,7 +137,7 @@ pub struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
-    /// Of a member that has done nothing yet, for tests of what shows it.
+    /// A snapshot of a new member, for tests.
     #[cfg(test)]
     pub fn fake() -> ClusterSnapshot {
         ClusterSnapshot {
@@ -156,7 +156,7 @@ impl ClusterSnapshot {
     }
 }
 
-/// What is on a volume that no member has mounted.
+/// Undelivered data on a volume that no member has mounted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrphanedLog {
     /// Of the member that left.

@@ -25,7 +25,7 @@ pub enum ExportProtocol {
     None,
 }
 
-/// Who a destination is. Fixed from registration on.
+/// A destination's identity. Fixed from registration on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DestinationInfo {
     /// The configuration key: `loki`, `otlp`, `pyroscope`, `remote_write`, `edge`, `view`.
@@ -113,7 +113,7 @@ struct Account {
     retries: u64,
 }
 
-/// Requests that the pace is checked by: those of the last seconds, and no more than so many.
+/// The requests that the pace is computed from: those of the last seconds, up to a maximum number.
 const RECENT_S: u64 = 10;
 const RECENT_MAX: usize = 1024;
 
@@ -141,20 +141,20 @@ pub(super) struct RequestSizes {
     pub(super) age_s: Histogram,
 }
 
-/// The account of one registered destination, one book a signal. Made by `Telemetry::register`.
+/// The counters of one registered destination, by signal. Made by `Telemetry::register`.
 pub struct Destination {
     info: std::sync::Arc<DestinationInfo>,
     accounts: BTreeMap<Signal, Mutex<Account>>,
     /// By signal and status; the unit is that of `new_duration`.
     pub(super) durations: Mutex<BTreeMap<(Signal, i32), Histogram>>,
     pub(super) sizes: RequestSizes,
-    /// By kind of thing, for remote write.
+    /// Remote-write counters, by data type.
     pub remote: RemoteStorage,
     recent: Mutex<VecDeque<Recent>>,
     spans: std::sync::Arc<crate::spans::Spans>,
 }
 
-/// A panic elsewhere must not stop the counting: each update leaves the account whole.
+/// A panic elsewhere must not stop the counting: each update leaves the counters consistent.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -207,8 +207,8 @@ impl Destination {
         &self.info
     }
 
-    /// Books what left the waiting state and runs `advance`, which moves the cursor in the log, as one step for every reader.
-    /// `advance` is memory work only. A signal that was not registered runs `advance` and books nothing.
+    /// Counts finished records and runs `advance`, which moves the cursor in the log, atomically for every reader. `advance` must not do I/O. For an
+    /// unregistered signal it runs `advance` and counts nothing.
     pub fn record_finished<T>(&self, signal: Signal, settled: &FinishedRecords<'_>, advance: impl FnOnce() -> T) -> T {
         let Some(account) = self.accounts.get(&signal) else { return advance() };
         let mut account = lock(account);
@@ -277,7 +277,7 @@ impl Destination {
         Some(Pace { records_per_s: items as f64 / span, p99_ms: p99 * 1000.0 })
     }
 
-    /// The account of `signal` now; `held` queries the log and runs under the same lock as [`Destination::record_finished`].
+    /// The ledger of `signal` now; `held` queries the log and runs under the same lock as [`Destination::record_finished`].
     pub fn read(&self, signal: Signal, held: impl FnOnce() -> BacklogTotals) -> LedgerSnapshot {
         let mut ledger = LedgerSnapshot::new(signal);
         let fill = |ledger: &mut LedgerSnapshot, held: BacklogTotals| {

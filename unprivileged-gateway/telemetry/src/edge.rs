@@ -16,7 +16,7 @@ const CAUSES: [&str; 4] = ["damaged", "unused", "excluded", "quarantined"];
 /// A gateway that is connected to this one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Peer {
-    /// What it calls itself.
+    /// The name that it reports.
     pub name: String,
     /// Names of its certificate.
     pub certificate: Vec<String>,
@@ -83,7 +83,7 @@ impl Edges {
         }
     }
 
-    /// We went to another core.
+    /// This edge has switched to another core.
     pub fn moved(&self, destination: &str) {
         *lock(&self.0).moves.entry(destination.to_owned()).or_default() += 1;
     }
@@ -93,7 +93,7 @@ impl Edges {
         *lock(&self.0).repeated.entry((destination.to_owned(), signal)).or_default() += records;
     }
 
-    /// Records that left in bundles, because the path takes few bytes.
+    /// Records sent in bundles because the path is slow.
     pub fn bundled(&self, destination: &str, signal: Signal, records: u64) {
         *lock(&self.0).bundled.entry((destination.to_owned(), signal)).or_default() += records;
     }

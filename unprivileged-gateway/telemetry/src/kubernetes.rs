@@ -1,4 +1,4 @@
-//! What the Kubernetes watches have seen, under Prometheus' own names for it.
+//! The state of the Kubernetes watches, under Prometheus' metric names.
 
 use crate::StatusSnapshot;
 use crate::exposition::Family;
@@ -52,7 +52,7 @@ pub struct Watched {
     pub kind: &'static str,
     /// Objects known now.
     pub objects: usize,
-    /// The first list is in.
+    /// The first list has been received.
     pub listed: bool,
     /// Why it does not work at the moment, or nothing.
     pub trouble: Option<String>,

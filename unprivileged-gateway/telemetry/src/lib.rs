@@ -113,7 +113,7 @@ struct Inner {
     newest_metrics: AtomicU64,
 }
 
-/// The histogram keeps its count to itself, so it is kept here too, under the same lock.
+/// The histogram does not expose its count, so it is kept here too, under the same lock.
 #[derive(Default)]
 struct Commits {
     by_log: BTreeMap<&'static str, Histogram>,
@@ -223,12 +223,12 @@ impl Telemetry {
         lock(&self.0.processed).clone()
     }
 
-    /// Finds of recovery or of a reader in one log ([`Signal::name`] or [`QUARANTINE`]), by kind.
+    /// Damage found by recovery or a reader in one log ([`Signal::name`] or [`QUARANTINE`]), by kind.
     pub fn damaged(&self, log: &'static str, kind: &str, count: u64) {
         *lock(&self.0.damaged).entry((log, kind.to_owned())).or_default() += count;
     }
 
-    /// Until when the certificates in use are good, all of them again.
+    /// Replaces the expiry times of all certificates in use.
     pub fn certificates(&self, expiries: Expiries) {
         *lock(&self.0.certificates) = expiries;
     }
@@ -271,8 +271,8 @@ impl Telemetry {
         lock(&self.0.calls).entry(key).or_insert_with(new).observe(seconds * 1000.0);
     }
 
-    /// Opens the account of a destination, all at zero. The same destination again gives the account that is already open; the
-    /// same kind and name with another URL or other signals starts again.
+    /// Creates the counters of a destination, all at zero. The same destination again gets the existing ones; the same kind and name with another URL
+    /// or other signals starts at zero again.
     pub fn register(&self, info: DestinationInfo) -> Arc<Destination> {
         let mut destinations = lock(&self.0.destinations);
         if let Some(known) = destinations.iter().find(|d| **d.info() == info) {
@@ -291,7 +291,7 @@ impl Telemetry {
         config.ok_at_s = unix_ms() as f64 / 1000.0;
     }
 
-    /// One was refused; what runs is what ran before.
+    /// A configuration was refused; the previous one stays in effect.
     pub fn config_refused(&self) {
         let mut config = lock(&self.0.config);
         config.ok = false;
@@ -384,7 +384,7 @@ impl Telemetry {
         by_kind
     }
 
-    /// One row a source and signal that it can bring, those that never saw anything included; others once they have counted.
+    /// One row for each source and signal that it can carry, even at zero; others once they have counted.
     pub fn sources(&self) -> Vec<SourceTotals> {
         let refused = lock(&self.0.refused);
         let refused_of = |source, signal| {

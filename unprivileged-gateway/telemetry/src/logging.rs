@@ -9,7 +9,7 @@ use tracing_subscriber::EnvFilter;
 
 /// The watches of the Kubernetes API log a failure once; the library below them would log each attempt.
 const QUIET: &str = "kube_runtime=error,kube_client=error";
-/// The crates that `gateway` stands for in a filter.
+/// The crates that `gateway` means in a filter.
 const CRATES: [&str; 12] = [
     "admin",
     "config",
@@ -24,7 +24,7 @@ const CRATES: [&str; 12] = [
     "telemetry",
     "view",
 ];
-/// What `gateway::PART` stands for, where that is not the crate of this name.
+/// What `gateway::PART` means, where that is not the crate of this name.
 const PARTS: [(&str, &str); 18] = [
     ("budget", "store::budget"),
     ("cluster", "peers::cluster"),
@@ -87,7 +87,7 @@ pub fn set_filter(text: &str) -> Result<(), String> {
     let swap = SWAP.get().ok_or("this process keeps no log")?;
     swap(filter)?;
     let before = std::mem::replace(&mut *FILTER.lock().unwrap_or_else(PoisonError::into_inner), text.to_owned());
-    // Whatever the level, a reader learns why the log changes its tone.
+    // Logged as an error, so that the change is visible at every level.
     tracing::error!(before, now = text, "the log level was changed");
     Ok(())
 }
@@ -118,7 +118,7 @@ fn understood(text: &str) -> Result<EnvFilter, String> {
     EnvFilter::try_new(format!("{QUIET},{}", parts.join(","))).map_err(|e| wrong(e.to_string()))
 }
 
-/// A directive, and the same for the crates that it stands for.
+/// A directive, and the same for the crates that it covers.
 fn with_crates(directive: &str) -> Vec<String> {
     let mut directives = vec![directive.to_owned()];
     let Some(rest) = directive.strip_prefix("gateway") else { return directives };

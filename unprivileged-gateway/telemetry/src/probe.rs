@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_continues_where_it_stood_when_the_probe_starts_again() {
+    fn a_counter_continues_when_the_probe_restarts() {
         let probe = Probe::default();
         probe.status([1; 16], &status(100, 2));
         probe.status([1; 16], &status(150, 2));

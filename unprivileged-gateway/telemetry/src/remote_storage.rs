@@ -1,4 +1,4 @@
-//! What went to a receiver of remote write, by kind of thing; printed under Prometheus' names.
+//! Remote-write counters by data type, under Prometheus' names.
 //!
 //! The ledger counts records of the log, whatever they hold. Dashboards of remote write query samples, histograms and exemplars apart, and the
 //! concurrency limit: these counters are updated by the same answers that move the ledger. For scraped series the samples and histograms counted here
@@ -16,12 +16,12 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
-/// The names of one kind of thing.
+/// The metric names of one data type.
 struct Names {
     sent: &'static str,
     failed: &'static str,
     retried: &'static str,
-    /// Of what may also be left out or wait; descriptions of families cannot.
+    /// For types that can also be dropped or pending; metadata cannot.
     more: Option<[&'static str; 3]>,
 }
 
@@ -53,10 +53,10 @@ const EXEMPLARS: usize = 1;
 const HISTOGRAMS: usize = 2;
 const FAMILIES: usize = 3;
 
-/// Alloy's reasons; each exists at zero from the start. Ours beside them appear with their first count.
+/// Alloy's reasons; each exists at zero from the start. Our additional ones appear with their first count.
 const REASONS: [&str; 4] = ["too_old", "dropped_series", "unintentionally_dropped_series", CUSTOM_BUCKETS_DROPPED];
 
-/// Samples, exemplars, histograms, descriptions of families.
+/// Samples, exemplars, histograms, metadata.
 #[derive(Default)]
 struct Kinds([AtomicU64; 4]);
 
@@ -77,7 +77,7 @@ pub struct RemoteStorage {
     retried: Kinds,
     dropped: Mutex<BTreeMap<&'static str, u64>>,
     bytes: AtomicU64,
-    /// Of requests with descriptions of families.
+    /// Of metadata requests.
     metadata_bytes: AtomicU64,
     /// Unix milliseconds.
     newest: AtomicU64,
@@ -140,7 +140,7 @@ impl RemoteStorage {
         self.newest.fetch_max(newest / 1_000_000, Relaxed);
     }
 
-    /// Descriptions of families were taken by the receiver. `bytes`: of the body.
+    /// The receiver accepted metric metadata. `bytes`: of the body.
     pub fn described(&self, tally: ItemCounts, bytes: u64) {
         self.sent.add(tally);
         self.metadata_bytes.fetch_add(bytes, Relaxed);
@@ -160,12 +160,12 @@ impl RemoteStorage {
         *lock(&self.dropped).entry(rule).or_default() += u64::from(count);
     }
 
-    /// Counters of OTLP deltas that had to begin again.
+    /// Counters of OTLP deltas that were reset.
     pub fn restarted(&self, counters: u32) {
         self.restarted.fetch_add(counters.into(), Relaxed);
     }
 
-    /// Series that are alive, by the last record of each target.
+    /// Active series, by the last record of each target.
     pub fn active(&self, series: u64) {
         self.active.store(series, Relaxed);
     }
@@ -177,7 +177,7 @@ impl RemoteStorage {
     }
 }
 
-/// The reason under which a rule's victims appear, and which kind they are.
+/// The reason label for items dropped by a rule, and their data type.
 fn reason_of(rule: &str) -> (&str, usize) {
     match rule {
         RELABELLED => ("dropped_series", SAMPLES),

@@ -94,9 +94,9 @@ impl Summary {
 }
 
 impl Scrapes {
-    /// Whose targets are shown.
+    /// Sets the source of the scrape pools.
     pub fn watch(&self, pools: impl Fn() -> Pools + Send + Sync + 'static) {
-        // A second loop would be a second gateway.
+        // A gateway has one scrape loop, so this is set once.
         let _ = self.pools.set(Box::new(pools));
     }
 
@@ -129,7 +129,7 @@ impl Scrapes {
         intervals.entry(u64::try_from(configured.as_millis()).unwrap_or(u64::MAX)).or_default().note(real);
     }
 
-    /// How long the log took to take a scrape's record, sync included.
+    /// How long appending a scrape's record took, sync included.
     pub fn appended(&self, took: Duration) {
         self.fanout().observe(took.as_secs_f64());
     }
@@ -288,7 +288,7 @@ impl Scrapes {
 /// What has happened to the lists of targets since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiscoveryCounts {
-    /// The board was read.
+    /// Reads of the job registry.
     pub syncs: u64,
     /// Jobs that came with other settings.
     pub reloads: u64,

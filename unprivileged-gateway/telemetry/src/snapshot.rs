@@ -22,7 +22,7 @@ pub struct StatusSnapshot {
     pub logs: Vec<LogStatus>,
     /// Every registered destination, those that left the configuration included, and the local view (kind `view`, name `local`).
     pub destinations: Vec<DestinationStatus>,
-    /// Records that destinations refused permanently. Those that were sent again count along while an older one stays.
+    /// Records that destinations rejected permanently. Replayed ones still count while an older one stays.
     pub in_quarantine: u64,
     pub kubernetes: KubernetesSnapshot,
     /// What `process` dropped.
@@ -82,7 +82,7 @@ pub enum StorageState {
     Closed,
 }
 
-/// Shares of a log's room at which it is called warn, high and critical.
+/// Shares of a log's capacity at which it is called warn, high and critical.
 pub const THRESHOLDS: [f64; 3] = [0.70, 0.85, 0.95];
 
 impl StorageState {
@@ -97,7 +97,7 @@ impl StorageState {
         }
     }
 
-    /// The state of a log that has used `fill` of its room; 1.0 and above is full.
+    /// The state of a log that has used `fill` of its capacity; 1.0 and above is full.
     pub fn of_fill(fill: f64) -> StorageState {
         match fill {
             f if f >= 1.0 => StorageState::Full,
@@ -132,7 +132,7 @@ impl MemoryStatus {
     }
 }
 
-/// The name of the fifth log, beside the four of [`Signal::name`].
+/// The name of the fifth log, in addition to the four of [`Signal::name`].
 pub const QUARANTINE: &str = "quarantine";
 
 /// One log of the folder.
@@ -146,7 +146,7 @@ pub struct LogStatus {
     pub segments: u64,
     /// What this log may always use.
     pub guarantee_bytes: u64,
-    /// Guarantee plus what is free of the shared part now: the room that `fill` is a share of.
+    /// Guarantee plus what is free of the shared part now: the denominator of `fill`.
     pub capacity_bytes: u64,
     /// 0.0 to 1.0.
     pub fill: f64,
@@ -189,7 +189,7 @@ pub struct LastError {
     pub text: String,
 }
 
-/// Why a destination is slow or stands still, and what it rejected, over all its signals.
+/// Why a destination is slow or blocked, and what it rejected, over all its signals.
 #[derive(Clone, Debug, Default)]
 pub struct Condition {
     /// Since the start, by reason.
@@ -274,7 +274,7 @@ pub struct RecordsAndBytes {
     pub bytes: u64,
 }
 
-/// One destination's account of one signal. Units: records, unless named bytes.
+/// One destination's ledger of one signal. Units: records, unless named bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LedgerSnapshot {
     pub signal: Signal,
@@ -326,7 +326,7 @@ impl LedgerSnapshot {
         self.processed.values().sum()
     }
 
-    /// The law of the ledger: every accepted record is in exactly one place.
+    /// The ledger's invariant: every accepted record has exactly one outcome.
     pub fn adds_up(&self) -> bool {
         let dropped = self.dropped_records() + self.processed_records();
         self.accepted == self.sent + self.waiting.records + self.quarantined_records() + dropped + self.damaged
@@ -339,9 +339,9 @@ pub struct Rejection {
     pub records: u64,
     /// Unix milliseconds, of the newest.
     pub at_ms: u64,
-    /// The destination's own words for the newest.
+    /// The destination's error text for the newest.
     pub text: String,
-    /// Whose record the newest is: the labels of its stream, or its `service.name`. Empty: not known.
+    /// The source of the newest: the labels of its stream, or its `service.name`. Empty: not known.
     pub from: String,
 }
 
@@ -350,7 +350,7 @@ pub struct Rejection {
 pub struct Suspects {
     /// Records that wait because of it.
     pub records: u64,
-    /// Whose they are, as in [`Rejection::from`].
+    /// Their source, as in [`Rejection::from`].
     pub from: String,
     pub text: String,
     /// Unix milliseconds.

@@ -15,11 +15,11 @@ pub enum Source {
     Host,
     /// The gateway's own spans and series.
     SelfMetrics,
-    /// Targets that were requested their metrics.
+    /// Scraped targets.
     Scrape,
     /// Other gateways, over QUIC.
     Edge,
-    /// Members of the cluster that left, with what they still held.
+    /// Backlogs handed over by leaving members.
     HandOver,
 }
 

@@ -1,8 +1,7 @@
 //! The gateway's own spans: commits of the log and pushes to backends, a few a second.
 //!
-//! Sampled are of each second the first commit of each log and the first push to each destination, and beyond them those that were slow
-//! or failed, all within small numbers. A push is the child of the sampled commit that holds its last record. Spans go to the local
-//! view only, so they cause no further commits or pushes.
+//! Each second, the first commit of each log and the first push to each destination are sampled, plus slow or failed ones, all within small limits. A
+//! push is the child of the sampled commit that holds its last record. Spans go to the local view only, so they cause no further commits or pushes.
 
 use crate::destination::{DestinationInfo, ExportProtocol, Request, lock};
 use model::signal::Signal;
@@ -24,9 +23,9 @@ pub const SERVICE: &str = "bulkhead-gateway";
 const NAMES_PER_SECOND: usize = 8;
 /// Slow and failed commits and pushes that are kept beyond those, each second.
 const NOTABLE_PER_SECOND: u32 = 4;
-/// A commit that takes longer is worth a look. Seconds.
+/// A commit that takes longer counts as slow. Seconds.
 const SLOW_COMMIT_S: f64 = 0.1;
-/// A push that takes longer is worth a look. Seconds.
+/// A push that takes longer counts as slow. Seconds.
 const SLOW_PUSH_S: f64 = 1.0;
 /// Spans that wait for the view; further ones are left out.
 const WAITING_MAX: usize = 256;
@@ -175,7 +174,7 @@ impl Spans {
 }
 
 impl SpanBuffer {
-    /// Is there room for one more span of this name in this second?
+    /// Whether one more span of this name may be kept in this second.
     fn keeps(&mut self, name: &str, notable: bool, now_ns: u64) -> bool {
         let second = now_ns / 1_000_000_000;
         if second != self.second {
@@ -189,9 +188,9 @@ impl SpanBuffer {
             self.names.push(name.to_owned());
             return true;
         }
-        let room = notable && self.notable < NOTABLE_PER_SECOND;
-        self.notable += u32::from(room);
-        room
+        let has_space = notable && self.notable < NOTABLE_PER_SECOND;
+        self.notable += u32::from(has_space);
+        has_space
     }
 
     fn parent(&self, signal: Signal, seq: u64) -> Option<&Parent> {
@@ -204,7 +203,7 @@ impl SpanBuffer {
 fn new_span(name: String, kind: SpanKind, seconds: f64, now_ns: u64) -> Span {
     let length = (seconds.max(0.0) * 1e9) as u64;
     Span {
-        // All zero is no id; one in 2^64 is not worth a branch, a set bit is free.
+        // An all-zero id is invalid; setting one bit avoids it without a branch.
         trace_id: (fastrand::u128(..) | 1).to_be_bytes().to_vec(),
         span_id: (fastrand::u64(..) | 1).to_be_bytes().to_vec(),
         name,
@@ -311,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_unless_a_view_shows_it_and_never_more_than_there_is_room_for() {
+    fn spans_are_kept_only_with_a_view_and_only_up_to_the_limit() {
         let spans = Spans::default();
         spans.commit(&commit(0.001, 10), NOW);
         assert!(spans.take("n1").is_none());

@@ -49,7 +49,6 @@ fn mimir() -> DestinationInfo {
     }
 }
 
-/// Four forwarders and the logs they read, with a snapshot in which everything has happened once.
 /// One target of one job, which answered once and then no more.
 fn scraped(telemetry: &Telemetry) {
     use std::time::Duration;
@@ -60,6 +59,7 @@ fn scraped(telemetry: &Telemetry) {
     telemetry.scrapes().scraped(&Default::default(), Duration::from_millis(12), Some("timeout"));
 }
 
+/// Four forwarders and the logs they read, with a snapshot in which everything has happened once.
 fn busy() -> (Telemetry, StatusSnapshot) {
     let telemetry = Telemetry::new();
     telemetry.accepted(Source::OtlpGrpc, Signal::Logs, 10, 4000);
@@ -185,7 +185,7 @@ fn a_ledger_is_whole_whenever_it_is_read_while_records_move() {
     use std::sync::atomic::AtomicBool;
     let telemetry = Telemetry::new();
     let destination = telemetry.register(loki("logs"));
-    // (entered, finished): the log's side of the account.
+    // (entered, finished): the log's side of the ledger.
     let log = Arc::new(Mutex::new((0_u64, 0_u64)));
     let stop = Arc::new(AtomicBool::new(false));
     let mover = std::thread::spawn({
@@ -211,7 +211,7 @@ fn a_ledger_is_whole_whenever_it_is_read_while_records_move() {
 }
 
 #[test]
-fn nothing_reads_between_the_moved_cursor_and_the_booked_records() {
+fn moving_the_cursor_and_counting_records_is_atomic() {
     use std::sync::mpsc;
     use std::time::Duration;
     let telemetry = Telemetry::new();
@@ -262,7 +262,7 @@ fn alloys_names_show_the_same_numbers_as_ours() {
 }
 
 #[test]
-fn every_queue_has_room_even_before_its_log_is_known() {
+fn every_queue_has_capacity_even_before_its_log_is_known() {
     let (telemetry, mut snapshot) = busy();
     snapshot.logs.clear();
     let text = text_of(&telemetry, &snapshot, Format::Classic);
@@ -294,7 +294,7 @@ fn a_registered_destination_is_there_at_zero() {
 }
 
 #[test]
-fn registering_twice_keeps_the_account_and_a_new_url_opens_another() {
+fn registering_twice_keeps_the_counters_and_a_new_url_resets_them() {
     let telemetry = Telemetry::new();
     let first = telemetry.register(loki("logs"));
     first.record_finished(Signal::Logs, &FinishedRecords { sent: 4, ..FinishedRecords::default() }, || ());
@@ -424,7 +424,7 @@ fn promtool_accepts_the_classic_text() {
     let text = telemetry.exposition(Format::Classic, &snapshot).unwrap();
     child.stdin.take().unwrap().write_all(&text).unwrap();
     let output = child.wait_with_output().unwrap();
-    // 1 is a parse error; 3 is a matter of taste about names that Alloy has chosen.
+    // 1 is a parse error; 3 is a lint warning about names that Alloy has chosen.
     assert!(matches!(output.status.code(), Some(0 | 3)), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
@@ -437,7 +437,7 @@ fn the_pace_is_that_of_the_last_seconds_and_counts_what_was_accepted() {
     (0..50).for_each(|_| destination.request(request));
     (request.status, request.seconds) = (500, 0.4);
     destination.request(request);
-    let pace = destination.pace(Instant::now()).expect("it was asked");
+    let pace = destination.pace(Instant::now()).expect("a request was recorded");
     assert_eq!((pace.records_per_s, pace.p99_ms), (50_000.0, 400.0));
     assert_eq!(destination.pace(Instant::now() + Duration::from_secs(11)), None);
 }

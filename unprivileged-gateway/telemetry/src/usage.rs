@@ -1,7 +1,7 @@
-//! Who sends most: bytes and records by signal, service, namespace and application.
+//! Usage by sender: bytes and records by signal, service, namespace and application.
 //!
-//! At most [`SENDERS_MAX`] senders are told apart; one that has been silent for an hour gives up its place. `/metrics` has the [`EXPOSED_MAX`] largest.
-//! What arrives while a sender is not among them counts for `other`, so no counter ever falls.
+//! At most [`SENDERS_MAX`] senders are tracked; one that has been idle for an hour can be evicted. `/metrics` has the [`EXPOSED_MAX`] largest. What
+//! arrives while a sender is not among them counts for `other`, so no counter ever decreases.
 
 use crate::exposition::Family;
 use crate::lock;
@@ -127,7 +127,7 @@ impl Usage {
         rows
     }
 
-    /// Chooses the largest senders anew.
+    /// Selects the largest senders again.
     fn exposed(&self) -> Vec<(Signal, [String; 3], Amount)> {
         let Senders { by_hash, unexposed, .. } = &mut *lock(&self.senders);
         let mut senders: Vec<&mut Sender> = by_hash.values_mut().filter(|sender| sender.names != OTHER).collect();

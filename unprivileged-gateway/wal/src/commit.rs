@@ -27,8 +27,8 @@ const REFUSED_MAX: usize = 4_096;
 /// Name of the file that holds the reserve.
 pub(crate) const RESERVE: &str = "reserve";
 
-/// Proof that everything below `seq` is on the disk, or refused: the only thing that allows an acknowledgement. It is
-/// made in one place, behind the sync of data and of the directory.
+/// Proof that everything below `seq` is synced or refused; required for an acknowledgement. It is created in one place, after the sync of data and
+/// directory.
 #[derive(Debug)]
 #[must_use = "acknowledgements are issued from this value"]
 pub struct Synced {
@@ -70,7 +70,7 @@ pub struct CommitFailed {
     pub why: String,
 }
 
-/// What only the commit thread touches.
+/// State used by the commit thread only.
 pub(crate) struct Committer {
     pub(crate) nonce: Box<dyn FnMut() -> u64 + Send>,
     pub(crate) file: Option<Arc<dyn DiskFile>>,
@@ -103,7 +103,7 @@ pub(crate) struct Committer {
     pub(crate) stale_segments: Vec<u64>,
 }
 
-/// A group on its way.
+/// A group that is being committed.
 struct PendingCommit {
     group: Group,
     totals: RunningTotals,
@@ -112,7 +112,7 @@ struct PendingCommit {
     begun: Option<Segment>,
 }
 
-/// A panic in the carrier ends the process.
+/// Aborts the process if a commit panics.
 pub(crate) struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
@@ -129,11 +129,11 @@ impl Inner {
         let mut c = lock(&self.committer);
         let result = self.commit_locked(&mut c, now);
         self.delete(&mut c, now);
-        self.make_room(&mut c, now);
+        self.free_space(&mut c, now);
         result
     }
 
-    /// The group, without deletions.
+    /// Commits the group; deletes no segment.
     pub(crate) fn commit_locked(&self, c: &mut Committer, now: u64) -> Result<Synced, CommitFailed> {
         if let Some(why) = &c.dead {
             return Err(CommitFailed { log: self.name.clone(), why: why.clone() });
@@ -194,7 +194,7 @@ impl Inner {
             group.push_state(*kind, payload, self.epoch, &totals, now);
         }
         if !roll {
-            // A snapshot holds them already.
+            // The snapshot already contains them.
             let written =
                 cursors.iter().filter(|(uid, _)| registry.by_uid.get(uid).is_some_and(|d| d.synced.is_some()));
             for (uid, cursor) in written {
@@ -208,7 +208,7 @@ impl Inner {
         Ok(Some(PendingCommit { group, totals, cursors, begun }))
     }
 
-    /// A new segment's file and number. Its bytes come with the group.
+    /// Creates a new segment's file. Its header is written with the group.
     fn begin(&self, c: &mut Committer) -> io::Result<SegmentRef> {
         c.newest += 1;
         let file = self.disk.create(&segment::name(c.newest))?;
@@ -235,7 +235,7 @@ impl Inner {
         let (buf, segment) = segment_header(self, place, &shown.segments, intake.totals.next_seq, shown.totals, now);
         *begun = Some(segment);
         let mut group = Group::new(*place, 0, 0, buf);
-        // Numbers that were given are never given again, so the next one is the intake's; the counts are of what is synced.
+        // Sequence numbers are never reused, so the next one comes from the intake; the counts cover synced frames only.
         let totals = RunningTotals { next_seq: intake.totals.next_seq, ..shown.totals };
         let payload = state::snapshot(&totals, &registry.by_uid, &shown.marks);
         group.push_state(kind::SNAPSHOT, &payload, self.epoch, &shown.totals, now);
@@ -255,7 +255,7 @@ impl Inner {
         Ok(())
     }
 
-    /// The one place that makes a proof of sync.
+    /// Makes a synced group visible to readers and creates its [`Synced`].
     fn publish(&self, c: &mut Committer, load: PendingCommit, now: u64) -> Synced {
         let PendingCommit { group, totals, cursors, begun } = load;
         c.end = group.end();
@@ -309,7 +309,7 @@ impl Inner {
         Synced { seq: totals.next_seq, frames, bytes, wrote: true, _only_here: () }
     }
 
-    /// The segment ends where it was synced last. Again in the next one; then the intake closes.
+    /// Ends the segment at its last sync and retries in a new one. A second failure closes the intake.
     fn failed(
         &self,
         c: &mut Committer,
@@ -346,7 +346,7 @@ impl Inner {
         Err(CommitFailed { log: self.name.clone(), why })
     }
 
-    /// Fixes the end of the current segment, and lists one that never got as far as being shown.
+    /// Fixes the end of the current segment, and lists a new one that was never visible to readers.
     fn end_segment(&self, c: &mut Committer, load: Option<&PendingCommit>) {
         let mut shown = lock(&self.shown);
         shown.failures += 1;
@@ -363,7 +363,7 @@ impl Inner {
         self.space.set_used(&self.name, bytes);
     }
 
-    /// Intake closes: what was not synced is refused, marks go back to what is synced. Numbers never go back.
+    /// Closes the intake: unsynced frames are refused and watermarks revert to the synced ones. Sequence numbers never go back.
     pub(crate) fn close(&self, c: &mut Committer, why: String, dead: bool) {
         tracing::error!(log = self.name, why, "intake is closed");
         let mut intake = lock(&self.intake);
@@ -401,7 +401,7 @@ pub(crate) fn segment_header(
     totals: RunningTotals,
     now: u64,
 ) -> (BytesMut, Segment) {
-    let page = SegmentHeader {
+    let new_header = SegmentHeader {
         ignore_safe: 0,
         read_safe: 0,
         must_understand: 0,
@@ -417,7 +417,7 @@ pub(crate) fn segment_header(
         synced_before_rename: 0,
         ends: held.iter().map(|s| (s.n, s.end)).collect(),
     };
-    let bytes = page.bytes();
+    let bytes = new_header.bytes();
     let segment = Segment {
         n: place.segment,
         nonce: Some(place.nonce),

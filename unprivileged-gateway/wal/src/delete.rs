@@ -1,9 +1,9 @@
 //! Deletes segments, oldest first.
 //!
-//! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two later snapshots are
-//! on the disk. Under pressure an active segment that is delivered is rolled so that it can go, `retain` and yielding destinations are
-//! passed over, and a full disk's reserve is given up for cursors and deletions; intake opens again once it is allocated again.
-//! Limitation: one destination that never moves holds everything from its cursor on; status names it.
+//! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two later snapshots are on the disk.
+//! Under pressure a delivered active segment is rolled so that it can be deleted, and `retain` and evictable destinations are ignored. A full disk's
+//! reserve is released for cursors and deletions; the intake reopens once it is reallocated.
+//! Limitation: one destination that never advances retains everything from its cursor on; the status names it.
 
 use crate::commit::{Committer, RESERVE};
 use crate::log::{Inner, lock};
@@ -19,13 +19,13 @@ impl Inner {
         if !c.ready || c.frozen {
             return false;
         }
-        for ghost in std::mem::take(&mut c.stale_segments) {
-            let _ = self.disk.remove(&segment::name(ghost));
+        for stale in std::mem::take(&mut c.stale_segments) {
+            let _ = self.disk.remove(&segment::name(stale));
         }
         let mut any = false;
         while let Some(n) = self.deletable(c, now) {
-            // One unsynced removal at a time: a power cut may then bring back the newest deleted segment, but never an
-            // older one with a hole behind it.
+            // One unsynced removal at a time: a power cut may then bring back the newest deleted segment, but never an older one with a hole after
+            // it.
             if c.removal_pending && self.disk.sync_dir().is_err() {
                 break;
             }
@@ -71,7 +71,7 @@ impl Inner {
 
     /// Under pressure: rolls a delivered active segment (twice, because two snapshots must follow what is deleted), and opens the intake again once
     /// the reserve is allocated.
-    pub(crate) fn make_room(&self, c: &mut Committer, now: u64) {
+    pub(crate) fn free_space(&self, c: &mut Committer, now: u64) {
         if c.frozen {
             return;
         }
@@ -91,7 +91,7 @@ impl Inner {
         }
     }
 
-    /// Whether a further snapshot would let something go that holds frames.
+    /// Whether another snapshot would make a segment with frames deletable.
     fn would_free(&self, c: &Committer) -> bool {
         let registry = lock(&self.registry);
         let shown = lock(&self.shown);

@@ -9,10 +9,10 @@ use crate::log::{Inner, Log, lock};
 use crate::record::kind;
 use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, From, OnRemove, RegisteredDestination};
 
-/// What was given up with a destination.
+/// The backlog dropped when a destination is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct DroppedBacklog {
-    /// Records that had waited for it: dropped, by an operator's word.
+    /// Records that were waiting for it.
     pub items: u64,
     /// Their payload bytes.
     pub bytes: u64,
@@ -27,7 +27,7 @@ impl Log {
         let mut c = lock(&inner.committer);
         if c.dead.is_none() {
             inner.register_destination(&mut c, wanted, now);
-            // Appended frames must not be passed over by a registration at "now": both go out in one group.
+            // A registration at "now" must not skip appended frames: both are written in one group.
         }
         let written = inner.commit_locked(&mut c, now);
         if written.is_ok() {
@@ -36,8 +36,8 @@ impl Log {
         written.map(|_| ())
     }
 
-    /// Enters destinations of another node whose frames are about to come, synced before it returns. Those that are entered already stay as
-    /// they are; the others are kept like one that has left the configuration, until they are put back or forgotten by hand.
+    /// Registers the destinations of another node whose frames are about to arrive, synced before it returns. Registered ones are unchanged; the
+    /// others are kept like one that has left the configuration, until they are configured or an operator forgets them.
     pub fn adopt(&self, ids: &[DestinationId], now: u64) -> Result<(), CommitFailed> {
         let unknown = |id: &&DestinationId| lock(&self.0.registry).find(id).is_none();
         let Some(_) = ids.iter().find(unknown) else { return Ok(()) };
@@ -59,7 +59,7 @@ impl Log {
         inner.commit_locked(&mut c, now).map(|_| ())
     }
 
-    /// Crosses a destination off by hand. Unknown: nothing is forgotten.
+    /// Removes a destination and drops its backlog. Does nothing for an unknown one.
     pub fn forget(&self, d: &DestinationId, now: u64) -> Result<DroppedBacklog, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
@@ -154,7 +154,7 @@ impl Inner {
     }
 }
 
-/// Twice: one bad sector must not make the log forget whom it keeps data for.
+/// Queues the record twice, so that one bad sector cannot lose a destination.
 fn note(c: &mut Committer, op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) {
     let payload = state::destination_payload(op, d, dropped);
     c.state_records.push((kind::DESTINATION, payload.clone()));

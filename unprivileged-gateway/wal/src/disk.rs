@@ -31,7 +31,7 @@ pub trait DiskFile: Send + Sync {
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all of it, or reports an error after an unknown part of it was written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// `fdatasync`. After an error the kernel may have thrown the bytes away: never retried on the same file.
+    /// `fdatasync`. After an error the kernel may have discarded the bytes, so it is never retried on the same file.
     fn sync_data(&self) -> io::Result<()>;
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
@@ -53,7 +53,7 @@ impl RealDisk {
     /// Opens the folder, creating it (and syncing its parent) when it is missing.
     pub fn open(path: &Path) -> io::Result<RealDisk> {
         if !path.is_dir() {
-            // What is kept in here is third-party telemetry: its owner alone may look. A folder that exists keeps its mode.
+            // The folder holds third-party telemetry, so only its owner may read it. An existing folder keeps its mode.
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
             if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
                 File::open(parent)?.sync_all()?;

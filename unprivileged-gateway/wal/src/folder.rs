@@ -34,7 +34,7 @@ pub enum FolderError {
         /// The system's error.
         source: io::Error,
     },
-    /// The file system forgets everything at a power cut.
+    /// The file system does not survive a reboot.
     #[error("storage folder {} is on {fs}, which does not survive a reboot: use a persistent disk, or allow volatile storage", path.display())]
     Volatile {
         /// The folder.
@@ -99,7 +99,7 @@ impl Folder {
                 NodeId(id)
             }
         };
-        // A lost counter costs nothing: uniqueness comes from the random half.
+        // A lost counter is harmless: uniqueness comes from the random half.
         let last = load(path, "epoch", EPOCH_MAGIC).unwrap_or_default().unwrap_or_default();
         let mut t = Take(&last);
         let epoch = Epoch { counter: t.u64().unwrap_or(0).saturating_add(1), random: random() };
@@ -114,11 +114,11 @@ impl Folder {
     pub fn path(&self) -> &Path {
         &self.path
     }
-    /// Drawn once for this folder.
+    /// The node id, generated once for this folder.
     pub fn node(&self) -> NodeId {
         self.node
     }
-    /// Drawn for this start.
+    /// The epoch, generated for this start.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
@@ -149,7 +149,7 @@ fn take_lock(path: &Path) -> Result<Flock<File>, FolderError> {
     }
 }
 
-/// Name of a file system that lives in memory.
+/// The name of the file system, if it is memory-backed.
 fn volatile(path: &Path) -> Option<&'static str> {
     // linux/magic.h; ramfs has no constant in nix.
     const RAMFS_MAGIC: u64 = 0x8584_58f6;
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_folder_is_for_its_owner_alone() {
+    fn a_new_folder_is_accessible_to_its_owner_only() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_not_a_disk() {
+    fn a_memory_backed_file_system_is_refused() {
         let shm = Path::new("/dev/shm");
         if volatile(shm).is_none() {
             eprintln!("skipped: /dev/shm is no tmpfs here");

@@ -7,7 +7,7 @@ use crate::origin::ReceivedRange;
 use crate::record::{self, Header, MARKER_BYTES, MARKER_EVERY_BYTES, MARKER_MAGIC, Marker, kind};
 use bytes::BytesMut;
 
-/// A known place in a segment at least this often.
+/// Interval at which a frame position is recorded in a segment.
 pub(crate) const POINT_EVERY_BYTES: u64 = 1 << 20;
 
 /// The segment that a group is meant for.
@@ -19,7 +19,7 @@ pub(crate) struct SegmentRef {
     pub(crate) previous_end: u64,
 }
 
-/// Where a frame is, and how much came before it.
+/// A frame's position, and the totals before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FramePosition {
     pub(crate) seq: u64,
@@ -29,7 +29,7 @@ pub(crate) struct FramePosition {
     pub(crate) appended_at: u64,
 }
 
-/// Totals over all frames ever appended: what the next frame finds before it.
+/// Totals over all frames appended so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct RunningTotals {
     pub(crate) next_seq: u64,
@@ -102,7 +102,7 @@ impl Group {
         self.buf.extend_from_slice(&marker.bytes());
     }
 
-    /// Appends a record behind the others.
+    /// Appends a record.
     pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
         self.mark(record::HEADER_BYTES + ext.len() + payload, totals);
@@ -129,7 +129,7 @@ impl Group {
         record::write(&mut self.buf, (self.place.nonce, at), &header, ext, parts, rehash);
     }
 
-    /// A record of the log itself; it consumes no seq.
+    /// Appends a state record; it consumes no seq.
     pub(crate) fn push_state(
         &mut self,
         kind: u8,
@@ -159,8 +159,8 @@ impl Group {
         self.push(&header, &[], &[payload], totals, true);
     }
 
-    /// Copies frames and gaps of another group here, with the same seq, epoch and hash. State is written from memory instead, because memory knows
-    /// better.
+    /// Copies frames and gaps of another group, with the same seq, epoch and hash. State records are not copied: the state in memory is newer and is
+    /// written instead.
     pub(crate) fn rewrite_from(&mut self, other: &Group) {
         let b = &other.buf;
         let mut at = other.records_at;

@@ -16,14 +16,14 @@ pub const UNACKED_MAX: usize = 16 << 10;
 /// Read at a time. Unit: stored bytes.
 const READ_BYTES: usize = 512 << 10;
 
-/// Numbers of one start of this node, about to be handed over.
+/// The sequence numbers of one epoch that are about to be handed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochRange {
-    /// Whose numbers follow.
+    /// The epoch that assigned them.
     pub epoch: Epoch,
-    /// The lowest cursor that is on the disk: nothing below it will ever come again.
+    /// The lowest synced cursor: nothing below it will be sent again.
     pub first: u64,
-    /// Where it continues.
+    /// The first number to be sent.
     pub next: u64,
     /// Behind the newest number.
     pub last: u64,
@@ -45,41 +45,41 @@ pub enum HandOverItem {
     Frame {
         /// As it is in the log.
         frame: Frame,
-        /// Of the transfer's destinations, in their order, those that need it no more.
+        /// A bit for each destination of the transfer, in order, that no longer needs it.
         done: u64,
     },
-    /// Too much is not acknowledged.
+    /// Too many frames are unacknowledged.
     Wait,
-    /// All that there is under this start's numbers. What is acknowledged may leave more under the next one's.
+    /// The end of this epoch. After its acknowledgement the next epoch may have more.
     End,
 }
 
 /// A destination's cursor passes what another node has acknowledged. Unit: records, unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CursorAdvance {
-    /// Whose.
+    /// The destination.
     pub id: DestinationId,
     /// Everything below this number is done.
     pub upto: u64,
-    /// All records passed; the next ones are parts of it.
+    /// All records passed; the following counts are parts of it.
     pub items: u64,
-    /// Taken over.
+    /// Handed over.
     pub sent: u64,
     /// Their stored bytes.
     pub bytes: u64,
     /// Unreadable here.
     pub damaged: u64,
-    /// That the destination never had to take, by an operator's word.
+    /// Excluded from this destination by the operator.
     pub excluded: u64,
 }
 
-/// The other node has acknowledged what it was not given.
+/// The other node has acknowledged frames that were not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it confirms number {upto}, and was sent up to {sent}")]
+#[error("acknowledged frame {upto}, but only frames up to {sent} were sent")]
 pub struct InvalidAck {
     /// The acknowledged number.
     pub upto: u64,
-    /// What is true.
+    /// The end of what was sent.
     pub sent: u64,
 }
 
@@ -89,17 +89,17 @@ struct PendingDestination {
     from: u64,
 }
 
-/// On the batch, or passed over, and not acknowledged.
+/// A frame that was sent or skipped, and is not acknowledged.
 struct UnackedFrame {
     end: u64,
     items: u64,
     bytes: u64,
-    /// Bits of those that have nothing to do with it, by an operator's word.
+    /// A bit for each destination that the operator excluded from it.
     excluded: u64,
     damaged: bool,
 }
 
-/// Numbers of one start.
+/// Reads the frames of one epoch.
 struct EpochReader {
     epoch: Epoch,
     /// Behind the last number that was reported.
@@ -107,69 +107,69 @@ struct EpochReader {
     /// Behind the last number that was looked at.
     passed: u64,
     reader: Reader,
-    /// Read and not looked at; holes are before frames.
+    /// Read but not yet processed; holes precede frames.
     holes: VecDeque<Skipped>,
     frames: VecDeque<Frame>,
     ended: bool,
 }
 
-/// See the module.
+/// Reads the undelivered frames of one WAL and tracks their acknowledgement.
 pub struct HandOverReader {
     log: Log,
     owed: Vec<PendingDestination>,
     batch: Option<EpochReader>,
-    unsigned: VecDeque<UnackedFrame>,
+    unacked: VecDeque<UnackedFrame>,
 }
 
 impl HandOverReader {
-    /// What waits in `log` for the destinations for which `counts` holds.
+    /// A reader of the backlog in `log` of the destinations that `counts` selects.
     pub fn of(log: &Log, counts: impl Fn(&DestinationId) -> bool) -> HandOverReader {
         let registered = log.stats().destinations.into_iter().map(|d| d.id).filter(|id| counts(id));
         let owed = registered.filter_map(|id| Some(PendingDestination { from: log.cursor(&id)?.seq, id })).collect();
-        HandOverReader { log: log.clone(), owed, batch: None, unsigned: VecDeque::new() }
+        HandOverReader { log: log.clone(), owed, batch: None, unacked: VecDeque::new() }
     }
 
-    /// For whom something may wait. More than [`DESTINATIONS_MAX`] cannot be distinguished on the way.
+    /// The selected destinations. A transfer can distinguish at most [`DESTINATIONS_MAX`].
     pub fn destinations(&self) -> impl ExactSizeIterator<Item = &DestinationId> {
         self.owed.iter().map(|one| &one.id)
     }
 
     /// Unacknowledged frames.
     pub fn unacked_count(&self) -> usize {
-        self.unsigned.len()
+        self.unacked.len()
     }
 
     fn first(&self) -> Option<u64> {
         self.owed.iter().map(|one| one.from).min()
     }
 
-    /// Everything below `upto` is at the other node already: returns what that changes. Call it before anything is sent anywhere.
+    /// The other node already has everything below `upto`: returns the cursor movements. Call it before anything is sent anywhere.
     pub fn skip_to(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, ReadError> {
-        let mut crossed = Vec::new();
-        let Some(first) = self.first().filter(|first| *first < upto) else { return Ok(crossed) };
+        let mut movement = Vec::new();
+        let Some(first) = self.first().filter(|first| *first < upto) else { return Ok(movement) };
         let mut reader = self.log.reader(first);
         loop {
             let batch = reader.read(READ_BYTES)?;
-            let mut signed: Vec<UnackedFrame> = batch.skipped.iter().map(hole).collect();
-            signed.extend(batch.frames.iter().map(|frame| note(&self.owed, frame)));
-            signed.retain(|sent| sent.end <= upto);
-            if signed.is_empty() {
-                return Ok(crossed);
+            let mut acked: Vec<UnackedFrame> = batch.skipped.iter().map(hole).collect();
+            acked.extend(batch.frames.iter().map(|frame| note(&self.owed, frame)));
+            acked.retain(|sent| sent.end <= upto);
+            if acked.is_empty() {
+                return Ok(movement);
             }
-            crossed.extend(self.cursor_advances(&signed));
+            movement.extend(self.cursor_advances(&acked));
         }
     }
 
-    /// Begins with the oldest frame that a destination needs. None: nothing waits. All that was given before must be acknowledged, or is given again.
+    /// Begins with the oldest frame that a destination needs. None: nothing waits. Unacknowledged frames are returned again.
     pub fn open(&mut self) -> Result<Option<EpochRange>, ReadError> {
-        (self.batch, self.unsigned) = (None, VecDeque::new());
+        (self.batch, self.unacked) = (None, VecDeque::new());
         let Some(next) = self.first() else { return Ok(None) };
         let mut reader = self.log.reader(next);
         let batch = reader.read(READ_BYTES)?;
         if batch.frames.is_empty() && batch.skipped.is_empty() {
             return Ok(None);
         }
-        // A hole without a frame behind it is the newest thing there is.
+        // A hole with no frame after it belongs to the current epoch.
         let epoch = batch.frames.first().map_or(self.log.0.epoch, |frame| frame.epoch);
         let synced = self.owed.iter().filter_map(|one| self.log.cursor_synced(&one.id)).map(|c| c.seq).min();
         let opening = EpochRange {
@@ -189,13 +189,13 @@ impl HandOverReader {
         let Some(batch) = &mut self.batch else { return Ok(HandOverItem::End) };
         let all_destinations = bits(&self.owed, |_| true);
         while !batch.ended {
-            if self.unsigned.len() >= UNACKED_MAX {
+            if self.unacked.len() >= UNACKED_MAX {
                 // Frames that no destination needs are acknowledged too, but only after they were announced.
                 return Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::Wait));
             }
             if let Some(skipped) = batch.holes.pop_front() {
                 batch.passed = batch.passed.max(skipped.to);
-                self.unsigned.push_back(hole(&skipped));
+                self.unacked.push_back(hole(&skipped));
                 if let Some(gap) = batch.gap(skipped.to, skipped.items) {
                     return Ok(gap);
                 }
@@ -220,7 +220,7 @@ impl HandOverReader {
                 batch.next = frame.seq + 1;
             }
             batch.passed = frame.seq + 1;
-            self.unsigned.push_back(note(&self.owed, &frame));
+            self.unacked.push_back(note(&self.owed, &frame));
             if done != all_destinations {
                 return Ok(HandOverItem::Frame { frame, done });
             }
@@ -228,43 +228,43 @@ impl HandOverReader {
         Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::End))
     }
 
-    /// The other node has everything below `upto` on its disk: returns what that changes.
+    /// The other node has synced everything below `upto`: returns the cursor movements.
     pub fn ack(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, InvalidAck> {
         let sent = self.batch.as_ref().map_or(0, |batch| batch.next);
         if upto > sent {
             return Err(InvalidAck { upto, sent });
         }
-        let signed: Vec<UnackedFrame> =
-            std::iter::from_fn(|| self.unsigned.pop_front_if(|sent| sent.end <= upto)).collect();
-        Ok(self.cursor_advances(&signed))
+        let acked: Vec<UnackedFrame> =
+            std::iter::from_fn(|| self.unacked.pop_front_if(|sent| sent.end <= upto)).collect();
+        Ok(self.cursor_advances(&acked))
     }
 
-    /// For every destination that had not got it.
-    fn cursor_advances(&mut self, signed: &[UnackedFrame]) -> Vec<CursorAdvance> {
-        let Some(end) = signed.last().map(|last| last.end) else { return Vec::new() };
+    /// One for each destination that still needed the acknowledged frames.
+    fn cursor_advances(&mut self, acked: &[UnackedFrame]) -> Vec<CursorAdvance> {
+        let Some(end) = acked.last().map(|last| last.end) else { return Vec::new() };
         let mut all = Vec::new();
         for (at, one) in self.owed.iter_mut().enumerate().filter(|(_, one)| one.from < end) {
-            let mut crossed =
+            let mut movement =
                 CursorAdvance { id: one.id.clone(), upto: end, items: 0, sent: 0, bytes: 0, damaged: 0, excluded: 0 };
-            for sent in signed.iter().filter(|sent| sent.end > one.from) {
-                crossed.items += sent.items;
+            for sent in acked.iter().filter(|sent| sent.end > one.from) {
+                movement.items += sent.items;
                 match (sent.damaged, sent.excluded.checked_shr(at as u32).is_some_and(|bits| bits & 1 == 1)) {
-                    (true, _) => crossed.damaged += sent.items,
-                    (false, true) => crossed.excluded += sent.items,
+                    (true, _) => movement.damaged += sent.items,
+                    (false, true) => movement.excluded += sent.items,
                     (false, false) => {
-                        crossed.sent += sent.items;
-                        crossed.bytes += sent.bytes;
+                        movement.sent += sent.items;
+                        movement.bytes += sent.bytes;
                     }
                 }
             }
             one.from = end;
-            all.push(crossed);
+            all.push(movement);
         }
         all
     }
 }
 
-/// Bits of those for whom `which` holds.
+/// A bit for each destination that `which` selects.
 fn bits(owed: &[PendingDestination], which: impl Fn(&PendingDestination) -> bool) -> u64 {
     let bit = |at: usize| 1_u64.checked_shl(at as u32).unwrap_or_default();
     owed.iter().enumerate().filter(|(_, one)| which(one)).fold(0, |all, (at, _)| all | bit(at))
@@ -281,7 +281,7 @@ fn hole(skipped: &Skipped) -> UnackedFrame {
 }
 
 impl EpochReader {
-    /// None: there is no number to be missed.
+    /// The gap up to `to`. None: it is empty.
     fn gap(&mut self, to: u64, damaged: u64) -> Option<HandOverItem> {
         let from = self.next;
         (to > from).then(|| {

@@ -1,4 +1,4 @@
-//! A disposable index in sled: offsets at every MiB, times and counts of segments, and the quarantine list (ADR 13).
+//! A disposable index in sled: offsets at every MiB, times and counts of segments, and short notes on frames (ADR 13).
 //!
 //! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch discards the
 //! index, which is rebuilt from the segments. Without it a reader scans up to one segment.
@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex};
 const CACHE_BYTES: u64 = 4 << 20;
 /// A note longer than this is refused: sled puts large values into files that it never syncs.
 pub const NOTE_BYTES_MAX: usize = 4096;
-/// Burnt this often in one process, it stays burnt.
+/// After this many rebuilds in one process the index stays disabled.
 const REBUILDS_MAX: u64 = 8;
 
 /// What is known about one segment without opening it.
@@ -28,11 +28,11 @@ const REBUILDS_MAX: u64 = 8;
 pub struct SegmentSummary {
     /// Number of the file.
     pub segment: u64,
-    /// First seq, and behind the last.
+    /// First seq.
     pub first_seq: u64,
     /// Behind the last seq.
     pub upper: u64,
-    /// Append times of the first and last frame, unix nanoseconds.
+    /// Append time of the first frame, unix nanoseconds.
     pub first_time: u64,
     /// Of the last frame.
     pub last_time: u64,
@@ -55,7 +55,7 @@ pub struct Index {
 }
 
 impl Index {
-    /// Opens the index, or begins a new one if it is missing or in any doubt. Never fails: at worst there is no index.
+    /// Opens the index, or creates a new one if it is missing or unusable. Never fails: at worst there is no index.
     pub fn open(path: &Path) -> Arc<Index> {
         let index = Index {
             path: path.into(),
@@ -93,12 +93,12 @@ impl Index {
         lock(&self.db).is_some()
     }
 
-    /// Throws everything away and begins again.
+    /// Deletes the index and starts an empty one.
     pub fn discard(&self, why: &str) {
         let mut db = lock(&self.db);
         let n = self.rebuilds.fetch_add(1, AcqRel);
         tracing::warn!(path = %self.path.display(), why, "the index is discarded and built again from the segments");
-        // sled's own threads may still hold files of it; its destructor may panic as well as anything else in there.
+        // sled's threads may still hold its files, and its destructor may panic too.
         let old = db.take();
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
         remove_files(&self.path);
@@ -136,7 +136,7 @@ impl Index {
         rows.iter().filter_map(|(k, v)| read_summary(&prefix, k, v)).collect()
     }
 
-    /// A short note under a seq of a log, for instance what the quarantine list shows of a frame.
+    /// Stores a short note under a seq of a log.
     pub fn note(&self, log: &str, seq: u64, note: &[u8]) {
         if note.len() <= NOTE_BYTES_MAX {
             let key = key(b'n', log, &[seq]);
@@ -239,7 +239,7 @@ impl Index {
         }
     }
 
-    /// The one listener to sled. A panic or an error in there costs the index, never the caller.
+    /// Every call to sled goes through here. A panic or an error discards the index and does not reach the caller.
     fn with<T>(&self, f: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Option<T> {
         let db = lock(&self.db).clone()?;
         match catch_unwind(AssertUnwindSafe(|| f(&db))) {
@@ -292,7 +292,7 @@ fn count(sum: &mut SegmentSummary, points: &mut Vec<FramePosition>, at: u64, h: 
     }
 }
 
-/// kind, log name, zero, big-endian numbers: sorted as it reads.
+/// Kind, log name, a zero byte, big-endian numbers: byte order is numeric order.
 fn key(kind: u8, log: &str, numbers: &[u64]) -> Vec<u8> {
     let mut k = vec![kind];
     k.extend_from_slice(log.as_bytes());

@@ -1,10 +1,9 @@
 //! Read-only inspection of a WAL.
 //!
-//! [`Inspection`] opens a storage folder that no process holds, [`LogView::live`] looks at a log that this process holds. Neither writes a byte: no
-//! epoch is counted, no tail copied, no leftover removed; the disk they read through cannot write. What recovery would make of the folder is computed
-//! by recovery itself; every record is then read and checked ([`Walk`]). Segment by segment, so that memory does not grow with the backlog.
-//! Limitation: the lock is probed, not kept, so a process that starts meanwhile may change the folder under the reader's eyes;
-//! [`Inspection::still_free`] detects that.
+//! [`Inspection`] opens a storage folder that no process holds; [`LogView::live`] inspects a log that this process holds. Neither writes: no epoch is
+//! counted, no tail copied, no temporary file removed. The state is computed by the recovery code on a read-only disk; every record is then read and
+//! checked ([`Walk`]), one segment at a time, so that memory does not grow with the backlog.
+//! Limitation: the lock is tested but not held, so a process that starts meanwhile may change the folder; [`Inspection::still_free`] detects that.
 
 mod verify;
 mod walk;
@@ -33,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Why a folder cannot be looked at. Nothing was changed in it.
+/// Why a folder cannot be inspected. Nothing was changed in it.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
     /// A process holds it: query that one.
@@ -61,7 +60,7 @@ pub enum InspectError {
     },
 }
 
-/// Who has a storage folder.
+/// The holder of a storage folder's lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockHolder {
     /// The lock is free.
@@ -99,14 +98,14 @@ pub struct Inspection {
     pub node: Option<NodeId>,
     /// The last start.
     pub epoch: Option<Epoch>,
-    /// What is wrong with files beside the logs, a sentence each.
+    /// One message for each problem with a file outside the logs.
     pub problems: Vec<String>,
     /// Names of the logs: signals first, quarantine last.
     pub logs: Vec<String>,
 }
 
 impl Inspection {
-    /// Looks around. Errors: a process holds the folder; it is missing; it cannot be read.
+    /// Lists the folder. Errors: a process holds the folder; it is missing; it cannot be read.
     pub fn open(path: &Path) -> Result<Inspection, InspectError> {
         match holder(path)? {
             LockHolder::NoObserver => Inspection::look(path),
@@ -114,7 +113,7 @@ impl Inspection {
         }
     }
 
-    /// Looks around in a folder that this process holds, for logs that it has not opened. For open ones: [`LogView::live`].
+    /// Lists a folder that this process holds, for logs that it has not opened. For open ones: [`LogView::live`].
     pub fn of_open_folder(folder: &Folder) -> Result<Inspection, InspectError> {
         Inspection::look(folder.path())
     }
@@ -139,7 +138,7 @@ impl Inspection {
         Ok(seen)
     }
 
-    /// Whether still no process holds the folder.
+    /// Checks that no process has locked the folder since.
     pub fn still_free(&self) -> Result<(), InspectError> {
         match holder(&self.path)? {
             LockHolder::NoObserver => Ok(()),
@@ -226,7 +225,7 @@ pub enum HeaderCondition {
 pub struct SegmentInfo {
     /// Name below the log's folder.
     pub file: String,
-    /// Of the file.
+    /// Size of the file.
     pub bytes: u64,
     /// Where it ends for readers; what is beyond was left by a failed write and is never read.
     pub end: u64,
@@ -234,9 +233,9 @@ pub struct SegmentInfo {
     pub synced: u64,
     /// Its segment header.
     pub cover: HeaderCondition,
-    /// The start that began it.
+    /// The epoch that created it.
     pub epoch: Option<Epoch>,
-    /// Whose it is.
+    /// The node that wrote it.
     pub node: Option<NodeId>,
     /// The first frame has at least this number.
     pub first_seq: u64,
@@ -246,7 +245,7 @@ pub struct SegmentInfo {
     pub items_before: u64,
 }
 
-/// A registered destination, as the disk knows it.
+/// A registered destination, as stored on disk.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DestinationView {
     /// "kind/name".
@@ -255,13 +254,13 @@ pub struct DestinationView {
     pub registered_at: u64,
     /// What becomes of its backlog when it leaves the configuration.
     pub on_remove: OnRemove,
-    /// How far it is.
+    /// Its progress.
     pub cursor: Cursor,
-    /// What waits for it.
+    /// Its backlog.
     pub waiting: Waiting,
 }
 
-/// A log, to be looked at.
+/// A read-only view of one log.
 pub struct LogView {
     /// Its name.
     pub name: String,
@@ -280,7 +279,7 @@ pub struct LogView {
     disk: Arc<dyn Disk>,
     spans: Vec<SegmentRange>,
     registered: Vec<RegisteredDestination>,
-    /// Shortens a walk that begins inside a segment; believed only where the record is found.
+    /// Shortens a walk that begins inside a segment; an offset is used only if the record is found there.
     index: Option<Arc<Index>>,
     read: AtomicU64,
 }
@@ -299,28 +298,28 @@ struct SegmentRange {
 
 impl LogView {
     fn of_folder(name: &str, disk: Arc<dyn Disk>) -> io::Result<LogView> {
-        // The leftover that recovery would remove stays: this disk removes nothing.
+        // The temporary file that recovery would remove stays: this disk is read-only.
         let image = recover::run(&*disk)?;
         let mut ends = BTreeMap::new();
         let mut spans = Vec::new();
-        let mut pages = Vec::new();
+        let mut segment_files = Vec::new();
         for s in &image.segments {
-            pages.push(recover::open_page(&*disk, s.n, &mut ends)?);
+            segment_files.push(recover::open_segment_file(&*disk, s.n, &mut ends)?);
         }
-        for (page, s) in pages.iter().zip(&image.segments) {
-            let stated = ends.get(&page.n).copied();
-            let end = stated.unwrap_or(page.bytes);
+        for (segment_file, s) in segment_files.iter().zip(&image.segments) {
+            let stated = ends.get(&segment_file.n).copied();
+            let end = stated.unwrap_or(segment_file.bytes);
             let synced = if stated.is_some() { end } else { s.end.min(end) };
-            spans.push(SegmentRange::new(page, s, end, synced));
+            spans.push(SegmentRange::new(segment_file, s, end, synced));
         }
-        let RecoveredLog { state, report, ghosts, frozen, .. } = image;
+        let RecoveredLog { state, report, stale_numbers, frozen, .. } = image;
         Ok(LogView {
             name: name.into(),
             state: report.state,
             next_seq: state.next_seq,
             items: state.items,
             payload_bytes: state.bytes,
-            stale_segments: ghosts.into_iter().map(segment::name).collect(),
+            stale_segments: stale_numbers.into_iter().map(segment::name).collect(),
             frozen,
             disk,
             spans,
@@ -340,8 +339,8 @@ impl LogView {
         };
         let (mut spans, mut ends) = (Vec::new(), BTreeMap::new());
         for s in &segments {
-            match recover::open_page(&*inner.disk, s.n, &mut ends) {
-                Ok(page) => spans.push(SegmentRange::new(&page, s, s.end, s.end)),
+            match recover::open_segment_file(&*inner.disk, s.n, &mut ends) {
+                Ok(segment_file) => spans.push(SegmentRange::new(&segment_file, s, s.end, s.end)),
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => return Err(e),
             }
@@ -367,7 +366,7 @@ impl LogView {
         self.spans.iter().map(|s| &s.info)
     }
 
-    /// All registered destinations. Reads one frame a destination, for the age of what waits.
+    /// All registered destinations. Reads one frame for each, for the age of its backlog.
     pub fn destinations(&self) -> Vec<DestinationView> {
         let view = |r: &RegisteredDestination| DestinationView {
             id: r.id(),
@@ -392,7 +391,7 @@ impl LogView {
         Waiting { items, bytes, oldest_appended_at }
     }
 
-    /// How far a destination is; nothing is read for it. `None`: it is not registered.
+    /// A destination's cursor; reads nothing from disk. `None`: it is not registered.
     pub fn cursor(&self, id: &DestinationId) -> Option<Cursor> {
         self.registered.iter().find(|r| r.id() == *id).map(|r| r.cursor)
     }
@@ -410,29 +409,29 @@ impl LogView {
 }
 
 impl SegmentRange {
-    fn new(page: &SegmentFile, s: &recover::Segment, end: u64, synced: u64) -> SegmentRange {
-        let cover = match (&page.header, page.nonce) {
+    fn new(segment_file: &SegmentFile, s: &recover::Segment, end: u64, synced: u64) -> SegmentRange {
+        let cover = match (&segment_file.header, segment_file.nonce) {
             (Some(h), _) if h.understood() == Compatibility::Not => HeaderCondition::Later,
             (Some(_), _) => HeaderCondition::Whole,
             (None, Some(_)) => HeaderCondition::Lost,
             (None, None) => HeaderCondition::Unknown,
         };
         let info = SegmentInfo {
-            file: segment::name(page.n),
-            bytes: page.bytes,
+            file: segment::name(segment_file.n),
+            bytes: segment_file.bytes,
             end,
             synced,
             cover,
-            epoch: page.header.as_ref().map(|h| h.epoch),
-            node: page.header.as_ref().map(|h| h.node),
+            epoch: segment_file.header.as_ref().map(|h| h.epoch),
+            node: segment_file.header.as_ref().map(|h| h.node),
             first_seq: s.first_seq,
             first_time: s.first_time,
             items_before: s.items_before,
         };
         SegmentRange {
-            n: page.n,
-            nonce: page.nonce,
-            data_at: page.data_at,
+            n: segment_file.n,
+            nonce: segment_file.nonce,
+            data_at: segment_file.data_at,
             upper: s.upper,
             points: s.points.clone(),
             info,

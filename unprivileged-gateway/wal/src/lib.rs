@@ -1,19 +1,18 @@
-//! A durable log of opaque frames: an acknowledged frame is on the disk and stays until every destination has passed it.
+//! The write-ahead log (WAL): an acknowledged frame is on the disk and stays until every destination has passed it.
 //!
-//! One [`Log`] per signal in a locked [`Folder`], over a small [`Disk`] trait. The format is drawn in `docs/wire.md`;
-//! why it is our own is ADR 0002. No clock, no randomness and no runtime of its own: time (unix nanoseconds), nonces
-//! and threads come from outside.
+//! The types to know are [`Log`], one per signal in a locked [`Folder`], and the [`Disk`] trait beneath it. The format is in `docs/wire.md`; ADR 2
+//! explains why it is our own. The caller supplies time (unix nanoseconds), nonces and threads.
 //!
-//! | to learn | read |
+//! | topic | modules |
 //! |---|---|
-//! | how a frame gets in | [`log`](Log::append), `group`, `record` |
-//! | when it may be acknowledged | `commit` ([`Synced`]) |
-//! | who reads, how far | `register`, `state`, `reader`, `shown` |
-//! | what a restart does | `recover`, `start` |
-//! | where the room goes | `space`, `delete` |
-//! | what is in a folder no process holds | [`inspect`] |
-//! | how a reader finds its place sooner | [`Index`] |
-//! | how another node takes it over | [`HandOverReader`], `relay` |
+//! | appending | [`log`](Log::append), `group`, `record` |
+//! | syncing and acknowledging | `commit` ([`Synced`]) |
+//! | destinations, cursors, reading | `destinations`, `state`, `reader`, `visible` |
+//! | recovery | `recover`, `open` |
+//! | disk space | `space`, `delete` |
+//! | read-only inspection | [`inspect`] |
+//! | offset lookup | [`Index`] |
+//! | transfer to another node | `hand_over` ([`HandOverReader`]), `relay` |
 #![forbid(unsafe_code)]
 
 mod commit;

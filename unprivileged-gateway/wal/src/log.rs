@@ -26,13 +26,13 @@ pub const ROLL_AGE_NS: u64 = 60 * 1_000_000_000;
 /// Recent commits kept in memory for readers, unless the options specify otherwise.
 pub const TAIL_BYTES: usize = 8 << 20;
 
-/// What a log is made of.
+/// Parameters of a log.
 pub struct LogOptions {
     /// "logs", "traces", ..., "quarantine": known to [`Space`].
     pub name: String,
-    /// Whose log.
+    /// The node that owns the log.
     pub node: NodeId,
-    /// Which start.
+    /// The current start.
     pub epoch: Epoch,
     /// The byte cap shared with the other logs.
     pub space: Arc<Space>,
@@ -42,14 +42,14 @@ pub struct LogOptions {
     pub nonce: Box<dyn FnMut() -> u64 + Send>,
     /// Recent commits kept in memory for readers.
     pub tail_bytes: usize,
-    /// Delivered segments are kept this long while there is room, nanoseconds.
+    /// Delivered segments are kept this long while there is space, nanoseconds.
     pub retain_ns: u64,
     /// Destination kinds whose segments are deleted under pressure although they have not read them.
     pub evictable: Vec<String>,
 }
 
 impl LogOptions {
-    /// Sizes from the space, nothing retained, the local view yields.
+    /// Defaults: sizes from the space, no retention, and an evictable local view.
     pub fn new(
         name: &str,
         node: NodeId,
@@ -84,7 +84,7 @@ pub struct NewFrame<'a> {
     pub raw_len: u32,
     /// Nodes it has passed.
     pub hops: u8,
-    /// Where it comes from, if it has a number there.
+    /// Its position in the source, if the source is numbered.
     pub origin: Option<&'a Origin>,
     /// Destinations that need it no more.
     pub done: &'a [DestinationId],
@@ -94,10 +94,10 @@ pub struct NewFrame<'a> {
     pub after: u64,
 }
 
-/// What became of a frame that was taken.
+/// The result of an append that was not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
-    /// On the group under this number; acknowledge when it is synced.
+    /// Added to the open group with this sequence number; acknowledge when it is synced.
     New {
         /// Its number.
         seq: u64,
@@ -112,7 +112,7 @@ pub enum Appended {
         /// End of the contiguous part.
         to: u64,
     },
-    /// Part of it is held: offer the bytes of this range of the source alone, then what follows.
+    /// Part of it is stored already: append only this range of the source, then what follows.
     Trim {
         /// First source byte that is new.
         from: u64,
@@ -121,10 +121,10 @@ pub enum Appended {
     },
 }
 
-/// Why a frame was not taken. The sender still holds it.
+/// Why a frame was refused. The sender still holds it.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Refused {
-    /// No room under the cap.
+    /// No space under the cap.
     #[error("log {log} is full ({:.0} % of its share of storage.max): waits for destinations to take what is held", fraction * 100.0)]
     Full {
         /// Which log.
@@ -133,7 +133,7 @@ pub enum Refused {
         fraction: f64,
     },
     /// Intake is closed.
-    #[error("log {log} takes nothing at the moment: {why}")]
+    #[error("log {log} does not accept writes: {why}")]
     Closed {
         /// Which log.
         log: String,
@@ -148,7 +148,7 @@ pub enum Refused {
         /// See [`NewFrame::after`].
         after: u64,
     },
-    /// Never fits.
+    /// The frame exceeds the size limit.
     #[error("a frame of {bytes} bytes is too large for log {log} (limit {max}): send smaller batches")]
     TooLarge {
         /// Which log.
@@ -160,7 +160,7 @@ pub enum Refused {
     },
 }
 
-/// What may be reported about a number.
+/// Whether a sequence number may be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Wait.
@@ -174,9 +174,9 @@ pub enum Outcome {
 /// What the next commit would write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct PendingBytes {
-    /// On the group, headers included.
+    /// In the open group, headers included.
     pub bytes: usize,
-    /// On the group.
+    /// In the open group.
     pub frames: u64,
     /// Cursors have moved since they were written.
     pub cursors: bool,
@@ -216,9 +216,9 @@ pub(crate) struct Inner {
     pub(crate) shown: Mutex<VisibleState>,
     /// All frames below it are synced or refused.
     pub(crate) synced_seq: AtomicU64,
-    /// Shortens walks; may be missing, may be wrong.
+    /// Speeds up seeks; may be missing or wrong.
     pub(crate) index: Mutex<Option<Arc<crate::Index>>>,
-    /// A frame was refused for want of room: the next commit tries to make some.
+    /// A frame was refused for lack of space: the next commit tries to free some.
     pub(crate) out_of_space: AtomicBool,
 }
 
@@ -232,7 +232,7 @@ pub(crate) struct AppendState {
     pub(crate) spares: Vec<BytesMut>,
 }
 
-/// Who reads.
+/// The registered destinations.
 #[derive(Default)]
 pub(crate) struct Registry {
     pub(crate) by_uid: BTreeMap<u64, RegisteredDestination>,
@@ -249,8 +249,7 @@ impl Registry {
     }
 }
 
-/// A lock that a panicking thread left behind is taken all the same: the committer aborts the process on a panic, and
-/// nothing else leaves these structures half-changed.
+/// Ignores poisoning: the committer aborts the process on a panic, and nothing else leaves these structures half-changed.
 pub(crate) fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
     m.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -278,7 +277,7 @@ impl Log {
         if let Some(why) = &intake.closed {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
         }
-        // Under the intake's lock, which a closing intake holds while it refuses: in between, nothing can slip through.
+        // Checked under the intake's lock, which is also held while a closing intake refuses frames, so no refusal is missed.
         if frame.after > 0 && lock(&inner.shown).has_refused(frame.after) {
             return Err(Refused::Overtakes { log: inner.name.clone(), after: frame.after });
         }
@@ -291,7 +290,7 @@ impl Log {
         if ext.len() > u16::MAX as usize {
             return Err(Refused::TooLarge { log: inner.name.clone(), bytes: ext.len(), max: u16::MAX as usize });
         }
-        inner.has_room(&intake, Group::cost(ext.len(), payload))?;
+        inner.check_capacity(&intake, Group::cost(ext.len(), payload))?;
         let totals = intake.totals;
         let header = Header {
             kind: kind::FRAME,
@@ -338,7 +337,7 @@ impl Log {
         PendingBytes { bytes, frames, cursors }
     }
 
-    /// What may be reported about a number now. 0 is synced: see [`Appended::Duplicate`].
+    /// Whether a sequence number may be acknowledged now. 0 is synced: see [`Appended::Duplicate`].
     pub fn outcome(&self, seq: u64) -> Outcome {
         // The end is read first: a number below it whose refusal is not yet listed cannot exist, because refusals are
         // listed before the end moves over them.
@@ -348,8 +347,8 @@ impl Log {
         if lock(&self.0.shown).has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
     }
 
-    /// One write and one sync for everything on the group, the moved cursors and whatever else is due; rolls and deletes segments. Touches no disk
-    /// when there is nothing to do. One caller at a time; appends continue meanwhile.
+    /// One write and one sync for the open group, the moved cursors and other pending state; rolls and deletes segments. Does no I/O when there is
+    /// nothing to do. One caller at a time; appends continue meanwhile.
     pub fn commit(&self, now: u64) -> Result<Synced, crate::CommitFailed> {
         self.0.commit(now)
     }
@@ -396,8 +395,8 @@ impl Log {
         lock(&self.0.shown).closed.is_some()
     }
 
-    /// Moves a cursor in memory: `seq` is the lowest unfinished one, `items` were finished since the last call. It rides
-    /// in the next commit. A cursor never goes back and never passes what is synced.
+    /// Moves a cursor in memory: `seq` is the lowest unfinished one, `items` were finished since the last call. It is written with the next commit. A
+    /// cursor never goes back and never passes the synced end.
     pub fn advance(&self, d: &DestinationId, seq: u64, items: u64, sent_upto: u64) {
         let mut registry = lock(&self.0.registry);
         let Some(r) = registry.find_mut(d) else { return };
@@ -415,33 +414,33 @@ impl Log {
         r.cursor = Cursor { seq, items, bytes, sent_upto: r.cursor.sent_upto };
     }
 
-    /// What waits for a destination; nothing for an unknown one.
+    /// A destination's backlog; empty for an unknown one.
     pub fn waiting(&self, d: &DestinationId) -> Waiting {
         let registry = lock(&self.0.registry);
         registry.find(d).map_or(Waiting::default(), |r| lock(&self.0.shown).waiting(&r.cursor))
     }
 
-    /// What has been appended of a stream: intake trims against it.
+    /// The appended ranges of a stream; the intake deduplicates against them.
     pub fn watermark(&self, stream: &Stream) -> Option<Watermark> {
         lock(&self.0.intake).marks.get(stream).cloned()
     }
 
-    /// What has been appended of some streams.
+    /// The appended ranges of the selected streams.
     pub fn marks(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Watermark> {
         lock(&self.0.intake).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
     }
 
-    /// What is synced of some streams.
+    /// The synced ranges of the selected streams.
     pub fn marks_synced(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Watermark> {
         lock(&self.0.shown).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
     }
 
-    /// What is synced of a stream: all that may be acknowledged.
+    /// The synced ranges of a stream: only these may be acknowledged.
     pub fn synced_watermark(&self, stream: &Stream) -> Option<Watermark> {
         lock(&self.0.shown).marks.get(stream).cloned()
     }
 
-    /// The sender declares where a stream begins: what is before the first thing held is then missing, not unknown.
+    /// The sender declares where a stream begins: the range before the first stored item is then missing, not unknown.
     pub fn set_stream_start(&self, stream: &Stream, first: u64) {
         lock(&self.0.intake).marks.entry(stream.clone()).or_default().begin(first);
         lock(&self.0.shown).marks.entry(stream.clone()).or_default().begin(first);
@@ -489,7 +488,7 @@ impl Log {
         format!("{cursors:?} {:?} {segments:?} closed {:?} refused {:?}", shown.totals, shown.closed, shown.refused)
     }
 
-    /// The log at a glance.
+    /// Current statistics.
     pub fn stats(&self) -> Stats {
         let inner = &*self.0;
         let next_seq = lock(&inner.intake).totals.next_seq;
@@ -515,12 +514,12 @@ impl Log {
     }
 }
 
-/// What intake answers to a stamped frame without storing it. `None`: it is new.
+/// Checks a frame's origin against the watermarks. `None`: it is new and has to be stored.
 fn known(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, next_seq: u64) -> Option<Appended> {
     let (stream, from, to) = origin.range();
     let mark = marks.get(&stream)?;
     if mark.covers(from, to) {
-        // Held as appended: it is acknowledged with whatever is on the group now, or immediately.
+        // Already appended: it is acknowledged with the open group, or immediately if it is synced.
         return Some(Appended::Duplicate { seq: if synced() { 0 } else { next_seq.saturating_sub(1) } });
     }
     match origin {
@@ -539,7 +538,7 @@ impl Inner {
         lock(&self.shown).marks.get(&stream).is_some_and(|m| m.covers(from, to))
     }
 
-    fn has_room(&self, intake: &AppendState, cost: u64) -> Result<(), Refused> {
+    fn check_capacity(&self, intake: &AppendState, cost: u64) -> Result<(), Refused> {
         let held = intake.group.buf.len();
         if held + cost as usize > PENDING_BYTES_MAX {
             let why = format!("{held} bytes wait for the disk, which is slower than the senders");

@@ -1,18 +1,18 @@
-//! How far back the newest bytes of a log reach: for a destination that keeps only so many.
+//! Finds where the newest N bytes of a log begin, for a destination with a limited backlog.
 //!
-//! Answered from places that are known (segments, a place at each MiB of what this process wrote, places that readers passed). Only where
-//! none is near, as in what an earlier process wrote, the log is read between the two that are nearest; that leaves new places behind.
+//! Uses known positions: segment starts, one at each MiB that this process wrote, and those that readers passed. Only where none is near, as in data
+//! of an earlier process, is the log read between the two nearest; that records new positions.
 
 use crate::group::{FramePosition, POINT_EVERY_BYTES};
 use crate::log::{Log, lock};
 use crate::reader::ReadError;
 use crate::visible::VisibleState;
 
-/// A place this much behind the exact one is near enough. Unit: payload bytes.
+/// Tolerance of the result. Unit: payload bytes.
 const NEAR_BYTES: u64 = 2 * POINT_EVERY_BYTES;
 
 impl Log {
-    /// A number from which on at most `bytes` of payload are held; the lowest one, or one up to about 2 MiB behind it.
+    /// A sequence number from which at most `bytes` of payload are stored: the lowest one, or one up to about 2 MiB after it.
     pub fn newest(&self, bytes: u64) -> Result<u64, ReadError> {
         let (border, (below, above)) = {
             let shown = lock(&self.0.shown);

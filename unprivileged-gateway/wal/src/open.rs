@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 /// The tail is copied in pieces of about this size.
 const COPY_BYTES: usize = 4 << 20;
 
-/// Empty log around options; everything in it comes from recovery.
+/// Creates an empty log from the options and fills it by recovery.
 pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, Recovery)> {
     let capacity = usize::try_from(options.space.capacity(&options.name)).unwrap_or(usize::MAX);
     let inner = Inner {
@@ -78,8 +78,8 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
 }
 
 impl Log {
-    /// Once the disk takes data again: recovery's own function, keeping what memory knows better (cursors). Numbers
-    /// that were refused stay refused. Fails, and changes nothing, while the disk still refuses.
+    /// Runs recovery again after a disk failure, keeping the newer cursors in memory. Refused sequence numbers stay refused. Fails, and changes
+    /// nothing, while the disk still rejects writes.
     pub fn reopen(&self, now: u64) -> Result<(), crate::CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
@@ -106,7 +106,7 @@ impl Inner {
         let mut image = recover::run(&*self.disk)?;
         let mut report = image.report.clone();
         c.frozen = image.frozen.is_some();
-        c.stale_segments.clone_from(&image.ghosts);
+        c.stale_segments.clone_from(&image.stale_numbers);
         c.oldest_for_all |= matches!(report.state, StateFound::PartlyDamaged | StateFound::Lost);
         c.with_snapshot = image.clean.clone();
         let first = c.newest == 0;
@@ -157,13 +157,12 @@ impl Inner {
         let before =
             first.map_or(after, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
         let (buf, mut segment) = segment_header(self, &place, &image.segments, state.next_seq, before, now);
-        let page = SegmentHeader::read(&buf).map(|(page, _)| page);
+        let new_header = SegmentHeader::read(&buf).map(|(new_header, _)| new_header);
         let file = self.disk.create(TEMPORARY)?;
         let mut group = Group::new(place, 0, 0, buf);
         group.push_state(kind::SNAPSHOT, &state.snapshot(), self.epoch, &before, now);
         for t in &image.tail {
-            // Read once by recovery, so whole then; should the disk have changed its mind, the record is left out and
-            // its seq is missing, which readers report.
+            // Recovery has read this record intact; if it is unreadable now, it is left out and readers report its seq as missing.
             let len = t.header.record_bytes();
             let b = scan::read(&*t.file, t.at, len);
             if b.len() < len {
@@ -180,9 +179,9 @@ impl Inner {
             }
         }
         file.write_all_at(&group.buf, group.base)?;
-        if let Some(page) = page {
+        if let Some(new_header) = new_header {
             // Written last, because only now it is known; the name comes after the sync, so a reader may rely on it.
-            file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..page }.bytes(), 0)?;
+            file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..new_header }.bytes(), 0)?;
         }
         file.sync_data()?;
         self.disk.rename(TEMPORARY, &segment::name(n))?;
@@ -197,7 +196,7 @@ impl Inner {
         Ok(segment)
     }
 
-    /// Memory becomes what the disk holds; cursors that memory knows to be further stay there.
+    /// Replaces the state in memory with the recovered one, except cursors that are further ahead in memory.
     fn take_over(&self, c: &mut Committer, image: RecoveredLog, begun: Option<Segment>) {
         let mut intake = lock(&self.intake);
         let mut registry = lock(&self.registry);
@@ -240,5 +239,5 @@ impl Inner {
     }
 }
 
-/// Kept beside [`record`] so that the largest copy is bounded by the largest record.
+/// The copy buffer must be smaller than the largest [`record`], which then bounds the largest copy.
 const _: () = assert!(COPY_BYTES < record::PAYLOAD_BYTES_MAX);

@@ -1,9 +1,8 @@
-//! Where a frame came from, and what has been seen of that source: a stamp in the same checksummed record as the frame.
+//! The origin of a frame, and the watermarks that deduplicate by it.
 //!
-//! A [`Stream`] is a numbered source (an epoch of another node, a file, a probe start, a journal). A [`Watermark`] is what is
-//! held of it: the contiguous end plus the islands beyond it, normally none. Intake trims against marks; nothing can be
-//! stored twice because the stamp and the frame live or die together. Limitation: a stream forgotten (a file not seen
-//! for 7 days, more than 65,536 of them) is read again.
+//! A [`Stream`] is a numbered source (an epoch of another node, a file, a probe start, a journal). A [`Watermark`] lists its stored ranges: the
+//! contiguous part and, rarely, separate ranges beyond it. The intake trims frames against watermarks. Invariant: origin and frame are one
+//! checksummed record, so nothing is stored twice. Limitation: a forgotten stream (a file not seen for 7 days, or beyond 65,536 files) is read again.
 
 use crate::record::Epoch;
 use crate::wire::{Put, Take};
@@ -28,12 +27,12 @@ pub struct FileKey {
     pub generation: u32,
 }
 
-/// The stamp of one frame.
+/// A frame's position in its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A frame of another node, by hop or by hand-over.
+    /// A frame of another node, from an edge or a hand-over.
     Gateway {
-        /// Whose log.
+        /// The sending node.
         node: NodeId,
         /// Which of its starts.
         epoch: Epoch,
@@ -67,7 +66,7 @@ pub enum Origin {
     },
 }
 
-/// A source of numbered things.
+/// A source whose items are numbered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stream {
     /// One start of another node.
@@ -93,7 +92,7 @@ impl Origin {
         }
     }
 
-    /// Text worth remembering with the mark: the journal's cursor.
+    /// Text stored with the watermark: the journal's cursor.
     pub(crate) fn text(&self) -> &str {
         match self {
             Origin::Journal { cursor, .. } => cursor,
@@ -188,10 +187,10 @@ impl Stream {
     }
 }
 
-/// What is held of a stream: disjoint half-open ranges, ascending.
+/// The stored part of a stream: disjoint half-open ranges, ascending.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Watermark {
-    /// The first is the contiguous part, the others are islands.
+    /// The first is the contiguous part; the others come after gaps.
     pub ranges: Vec<(u64, u64)>,
     /// When the stream was last appended to, unix nanoseconds.
     pub touched_at: u64,
@@ -204,7 +203,7 @@ impl Watermark {
     pub fn contiguous_end(&self) -> Option<u64> {
         self.ranges.first().map(|r| r.1)
     }
-    /// Behind the highest thing held.
+    /// End of the last range.
     pub fn end(&self) -> Option<u64> {
         self.ranges.last().map(|r| r.1)
     }
@@ -232,7 +231,7 @@ impl Watermark {
         }
         self.ranges.splice(at..upto, [(from, to)]);
     }
-    /// What of `[from, to)` is new: the first missing piece of it.
+    /// The first part of `[from, to)` that is not stored yet.
     pub(crate) fn trim(&self, mut from: u64, mut to: u64) -> (u64, u64) {
         for &(a, b) in &self.ranges {
             if a <= from && from < b {
@@ -249,10 +248,10 @@ impl Watermark {
     }
 }
 
-/// Marks of all streams.
+/// Watermarks of all streams.
 pub(crate) type Watermarks = BTreeMap<Stream, Watermark>;
 
-/// One thing seen, to be applied to marks.
+/// A received range, to be added to the watermarks.
 #[derive(Clone, Debug)]
 pub(crate) struct ReceivedRange {
     pub(crate) stream: Stream,
@@ -283,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_keeps_islands_apart_until_they_touch() {
+    fn a_watermark_merges_ranges_only_when_they_touch() {
         let mut m = Watermark::default();
         m.add(0, 10);
         m.add(20, 30);

@@ -34,7 +34,7 @@ pub struct Frame {
     pub hops: u8,
     /// Unix nanoseconds.
     pub appended_at: u64,
-    /// Its stamp.
+    /// Its position in the source.
     pub origin: Option<Origin>,
     /// Destinations that need it no more ("kind/name").
     pub done: Vec<String>,
@@ -70,7 +70,7 @@ impl Frame {
         self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX).unwrap_or(id) == d.as_str())
     }
 
-    /// Whether that is because another node has delivered it there.
+    /// Whether another node has already delivered it to that destination.
     pub fn was_delivered(&self, d: &DestinationId) -> bool {
         self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX) == Some(d.as_str()))
     }
@@ -85,7 +85,7 @@ pub enum SkipReason {
     Deleted,
 }
 
-/// Frames that will never come.
+/// Frames that are permanently missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Skipped {
     /// First missing seq.
@@ -183,17 +183,17 @@ impl Reader {
     /// Frames up to about `max_bytes` of payload, at least one if there is any.
     pub fn read(&mut self, max_bytes: usize) -> Result<ReadBatch, ReadError> {
         let mut batch = ReadBatch::default();
-        let mut room = max_bytes;
+        let mut bytes_left = max_bytes;
         loop {
             let more = match self.here() {
                 ReadSource::CaughtUp { next, items } => {
                     self.caught_up(next, items, &mut batch);
                     false
                 }
-                ReadSource::Memory(chunk) => self.walk_memory(&chunk, &mut batch, &mut room),
-                ReadSource::Disk(on_disk) => self.walk_disk(&on_disk, &mut batch, &mut room)?,
+                ReadSource::Memory(chunk) => self.walk_memory(&chunk, &mut batch, &mut bytes_left),
+                ReadSource::Disk(on_disk) => self.walk_disk(&on_disk, &mut batch, &mut bytes_left)?,
             };
-            if !more || room == 0 {
+            if !more || bytes_left == 0 {
                 break;
             }
         }
@@ -210,7 +210,7 @@ impl Reader {
         if self.next >= shown.totals.next_seq {
             return ReadSource::CaughtUp { next: shown.totals.next_seq, items: shown.totals.items };
         }
-        // A chunk serves what it begins with or holds. The first one does not, when something older is on disk only.
+        // A group in memory serves the position if it begins with or contains it. Older frames are on disk only.
         let i = shown.chunks.partition_point(|c| c.next_seq <= self.next);
         if let Some(chunk) = shown.chunks.get(i)
             && self.kept.is_none()
@@ -268,7 +268,7 @@ impl Reader {
         batch.skipped.push(Skipped { from: self.next, to, items, why });
     }
 
-    fn walk_memory(&mut self, chunk: &SyncedGroup, batch: &mut ReadBatch, room: &mut usize) -> bool {
+    fn walk_memory(&mut self, chunk: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> bool {
         let from = if self.resume.0 == chunk.first_seq { self.resume.1 } else { chunk.records_at };
         for (at, h) in frames_from(chunk, from) {
             if h.seq < self.next {
@@ -280,12 +280,12 @@ impl Reader {
             self.resume = (chunk.first_seq, at + h.record_bytes());
             let ext = chunk.bytes.slice(at + HEADER_BYTES..at + h.payload_at());
             let payload = chunk.bytes.slice(at + h.payload_at()..at + h.record_bytes());
-            self.take(h, &ext, payload, batch, room);
-            if *room == 0 {
+            self.take(h, &ext, payload, batch, bytes_left);
+            if *bytes_left == 0 {
                 break;
             }
         }
-        if self.next < chunk.next_seq && *room > 0 {
+        if self.next < chunk.next_seq && *bytes_left > 0 {
             self.next = chunk.next_seq;
         }
         true
@@ -295,11 +295,11 @@ impl Reader {
         &mut self,
         on_disk: &DiskPosition,
         batch: &mut ReadBatch,
-        room: &mut usize,
+        bytes_left: &mut usize,
     ) -> Result<bool, ReadError> {
         let &DiskPosition { segment, nonce, at, end, known } = on_disk;
         let Some(nonce) = nonce else {
-            // Neither page nor marker is readable: all of it is a hole; continue behind it.
+            // Neither header nor marker is readable: skip the whole segment as a hole.
             self.gap_ahead = true;
             lock(&self.inner.shown).count("segments");
             self.tried.push(segment);
@@ -313,7 +313,7 @@ impl Reader {
                 self.tried.push(segment);
             }
             if gone {
-                // Deleted between the look at the table and now: what it held is reported with the frame that follows.
+                // Deleted since the table was read: its frames are reported as missing with the next frame.
                 return Ok(true);
             }
             let mut disk = opened?;
@@ -324,10 +324,10 @@ impl Reader {
             }
         }
         let (mut first, mut last) = (None, None);
-        while *room > 0 {
+        while *bytes_left > 0 {
             let Some(r) = self.step(end) else { break };
             if r.header.seq < self.next {
-                // Read before, or below the place we were requested.
+                // Already read, or below the requested position.
                 self.items = Some(self.items.unwrap_or(0).max(r.header.items_before + u64::from(r.header.items)));
                 continue;
             }
@@ -340,14 +340,14 @@ impl Reader {
             let bytes_before = header.bytes_before + payload.len() as u64;
             let (seq, items_before) = (header.seq + 1, header.items_before + u64::from(header.items));
             last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
-            self.take(header, &ext, payload, batch, room);
+            self.take(header, &ext, payload, batch, bytes_left);
         }
         let mut shown = lock(&self.inner.shown);
         first.into_iter().chain(last).for_each(|p| shown.note(p));
         Ok(true)
     }
 
-    /// Queries the index for a nearer place, and believes it only when the frame is there.
+    /// Queries the index for a nearer position, and uses it only if the frame is there.
     fn look_up(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
         let index = lock(&self.inner.index).clone()?;
         let p = index.place(&self.inner.name, disk.segment, disk.nonce, self.next)?;
@@ -355,7 +355,7 @@ impl Reader {
             return None;
         }
         if !disk.scanner.is_frame_at(p.offset, p.seq) {
-            index.discard("a place does not hold the frame it names");
+            index.discard("an indexed offset does not hold the expected frame");
             return None;
         }
         disk.scanner.at = disk.scanner.at.max(p.offset);
@@ -395,7 +395,7 @@ impl Reader {
         }
     }
 
-    /// Looks at what is between the last frame and this one. False: frames already in the batch go out first.
+    /// Checks for a gap between the last frame and this one. False: frames already in the batch are returned first.
     fn check_gap(&mut self, h: &Header, batch: &mut ReadBatch) -> bool {
         let lost = h.items_before.saturating_sub(self.items.unwrap_or(h.items_before));
         if h.seq > self.next && (self.gap_ahead || lost > 0) {
@@ -408,8 +408,8 @@ impl Reader {
         true
     }
 
-    fn take(&mut self, h: Header, ext: &[u8], payload: Bytes, batch: &mut ReadBatch, room: &mut usize) {
-        *room = room.saturating_sub(payload.len().max(1));
+    fn take(&mut self, h: Header, ext: &[u8], payload: Bytes, batch: &mut ReadBatch, bytes_left: &mut usize) {
+        *bytes_left = bytes_left.saturating_sub(payload.len().max(1));
         self.next = h.seq + 1;
         self.tried.clear();
         self.items = Some(h.items_before + u64::from(h.items));
@@ -422,7 +422,7 @@ fn point(offset: u64, h: &Header) -> FramePosition {
     FramePosition { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
 }
 
-/// Frames of a written group, as our own hands appended them: not checked again. Index in the chunk, header.
+/// Offset and header of each frame in a written group. The bytes never left memory, so they are not checked again.
 pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
     frames_from(chunk, chunk.records_at)
 }

@@ -1,8 +1,8 @@
 //! One WAL record: a header with length and position, and a payload, each with a checksum.
 //!
-//! The seed of either CRC32C is made from the segment's random nonce and the offset, so that neither a log line that looks like a record nor an old
-//! block that comes back can pass for one. Drawn byte by byte in `docs/wire.md`. The limitation: a CRC is no signature; any process that can write
-//! the folder can write records.
+//! Invariant: both CRC32Cs are seeded with the segment's random nonce and the offset, so neither a log line that looks like a record nor a stale disk
+//! block passes as one. The layout is in `docs/wire.md`. Limitation: a CRC is not a signature; any process that can write the folder can write
+//! records.
 
 use crate::origin::Origin;
 use crate::wire::{Put, Take};
@@ -14,14 +14,14 @@ pub(crate) const MARKER_MAGIC: [u8; 8] = *b"BHsync1\n";
 pub(crate) const HEADER_BYTES: usize = 104;
 /// Bytes of a sync marker.
 pub(crate) const MARKER_BYTES: usize = 80;
-/// A marker is between records at least this often, so that damage costs little more.
+/// Largest distance between sync markers; it bounds the loss after damage.
 pub(crate) const MARKER_EVERY_BYTES: u64 = 64 * 1024;
 /// Largest payload of one record; a length above it is damage, never an allocation.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Version written into every record.
 pub(crate) const VERSION: u8 = 1;
 
-/// What a record holds. Other numbers are read past.
+/// Record types. Unknown ones are skipped.
 pub(crate) mod kind {
     pub(crate) const FRAME: u8 = 1;
     pub(crate) const SNAPSHOT: u8 = 2;
@@ -33,7 +33,7 @@ pub(crate) mod kind {
 /// How a payload is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Codec {
-    /// As it is.
+    /// Uncompressed.
     #[default]
     Raw,
     /// One LZ4 block; `raw_len` is the length after decompression.
@@ -61,7 +61,7 @@ impl Codec {
 pub struct Epoch {
     /// Starts of this folder, counted from 1.
     pub counter: u64,
-    /// Drawn at the start.
+    /// Generated at the start.
     pub random: u64,
 }
 
@@ -98,7 +98,7 @@ impl Header {
     }
 }
 
-/// Both checksums start here.
+/// The seed of both checksums.
 pub(crate) fn seed(nonce: u64, offset: u64) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), &offset.to_le_bytes())
 }
@@ -144,7 +144,7 @@ fn header_crc(sum: u32, header_and_ext: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(sum, &header_and_ext[..100]), &header_and_ext[HEADER_BYTES..])
 }
 
-/// Fields of a header at the front of `b`, unchecked. `None`: not even the shape of one.
+/// Fields of a header at the front of `b`, unchecked. `None`: it cannot be a header.
 pub(crate) fn peek(b: &[u8]) -> Option<Header> {
     let mut t = Take(b.get(..HEADER_BYTES)?);
     if t.array::<4>()? != MAGIC {
@@ -232,7 +232,7 @@ pub(crate) struct Marker {
     /// The next frame's seq, and the items of all frames before it.
     pub(crate) next_seq: u64,
     pub(crate) items_before: u64,
-    /// The segment before this one and where it ends: the most important line of the segment header, repeated.
+    /// The previous segment and its end, repeated from the segment header in case that is lost.
     pub(crate) previous: u64,
     pub(crate) previous_end: u64,
 }
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_says_where_it_stands() {
+    fn a_marker_records_its_own_position() {
         let m = Marker {
             nonce: 1,
             segment: 2,

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// Name of the segment that is being written by a recovery.
 pub(crate) const TEMPORARY: &str = "new.tmp";
-const PAGE_READ_BYTES: usize = 8 * 1024;
+const HEADER_READ_BYTES: usize = 8 * 1024;
 /// Ranges listed in a report; more are counted.
 const RANGES_MAX: usize = 1_000;
 
@@ -93,17 +93,17 @@ pub(crate) struct UnsyncedRecord {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) at: u64,
     pub(crate) header: Header,
-    /// What it records has been seen of a source. It counts once the record is known to be synced, or has been copied.
+    /// The source range that it covers. It counts once the record is known to be synced, or has been copied.
     pub(crate) seen: Option<ReceivedRange>,
 }
 
-/// Everything a start knows before it writes.
+/// The result of recovery, before anything is written.
 #[derive(Default)]
 pub(crate) struct RecoveredLog {
     pub(crate) state: State,
     pub(crate) segments: Vec<Segment>,
     /// Numbers of files that a power cut brought back after they were deleted.
-    pub(crate) ghosts: Vec<u64>,
+    pub(crate) stale_numbers: Vec<u64>,
     /// Segments below whose synced end a whole snapshot is stored: the base, as far as recovery has looked.
     pub(crate) clean: Vec<u64>,
     /// Highest segment number ever seen.
@@ -126,61 +126,65 @@ pub(crate) struct SegmentFile {
 pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     let names = disk.list()?;
     if names.iter().any(|n| n == TEMPORARY) {
-        // A leftover of a recovery that never came to its end: nothing in it was ever shown to a reader.
+        // Left by an interrupted recovery: nothing in it was ever visible to a reader.
         let _ = disk.remove(TEMPORARY);
     }
     let mut numbers: Vec<u64> = names.iter().filter_map(|n| segment::number(n)).collect();
     numbers.sort_unstable();
     let mut image = RecoveredLog { newest: numbers.last().copied().unwrap_or(0), ..RecoveredLog::default() };
-    let mut pages = Vec::new();
+    let mut segment_files = Vec::new();
     let mut ends = BTreeMap::new();
     for n in &numbers {
-        pages.push(open_page(disk, *n, &mut ends)?);
+        segment_files.push(open_segment_file(disk, *n, &mut ends)?);
     }
-    drop_stale_segments(&mut pages, &mut image);
-    image.report.segments = pages.len();
-    let base = find_base(&pages, &ends);
+    drop_stale_segments(&mut segment_files, &mut image);
+    image.report.segments = segment_files.len();
+    let base = find_base(&segment_files, &ends);
     let mut walk = Walk { state: State { next_seq: 1, ..State::default() }, ..Walk::default() };
-    for (i, page) in pages.iter().enumerate() {
-        if let Some(h) = page.header.as_ref().filter(|h| h.understood() != Compatibility::Fully) {
+    for (i, segment_file) in segment_files.iter().enumerate() {
+        if let Some(h) = segment_file.header.as_ref().filter(|h| h.understood() != Compatibility::Fully) {
             image.frozen.get_or_insert(format!(
                 "segment {} was written by a later version (masks {:#x}, {:#x}): run that version",
-                segment::name(page.n),
+                segment::name(segment_file.n),
                 h.read_safe,
                 h.must_understand
             ));
         }
-        let stated = ends.get(&page.n).copied();
-        let known = base.is_some_and(|b| page.n < b) && stated.is_some();
-        let s = if known { untouched(page, stated.unwrap_or(0)) } else { walk.segment(page, stated, base, i) };
+        let stated = ends.get(&segment_file.n).copied();
+        let known = base.is_some_and(|b| segment_file.n < b) && stated.is_some();
+        let s = if known {
+            untouched(segment_file, stated.unwrap_or(0))
+        } else {
+            walk.segment(segment_file, stated, base, i)
+        };
         image.segments.push(s);
     }
-    finish(&mut image, walk, base, &pages);
+    finish(&mut image, walk, base, &segment_files);
     Ok(image)
 }
 
-pub(crate) fn open_page(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) -> io::Result<SegmentFile> {
+pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) -> io::Result<SegmentFile> {
     let file = disk.open(&segment::name(n))?;
     let bytes = file.len()?;
-    let mut head = scan::read(&*file, 0, PAGE_READ_BYTES);
+    let mut head = scan::read(&*file, 0, HEADER_READ_BYTES);
     if let Some(len) = SegmentHeader::whole_len(&head).filter(|len| *len > head.len()) {
         head = scan::read(&*file, 0, len);
     }
-    let mut page = SegmentFile { n, file, bytes, header: None, nonce: None, data_at: 0 };
+    let mut segment_file = SegmentFile { n, file, bytes, header: None, nonce: None, data_at: 0 };
     match SegmentHeader::read(&head).filter(|(h, _)| h.segment == n) {
         Some((header, len)) => {
             ends.extend(header.ends.iter().map(|(k, v)| (*k, *v)));
-            page.nonce = (header.understood() != Compatibility::Not).then_some(header.nonce);
-            page.data_at = len;
-            page.header = Some(header);
+            segment_file.nonce = (header.understood() != Compatibility::Not).then_some(header.nonce);
+            segment_file.data_at = len;
+            segment_file.header = Some(header);
         }
         None => {
-            // The page is gone: a marker further on still knows the nonce and where the segment before ends.
+            // The header is lost: a later marker still has the nonce and the end of the previous segment.
             let mut at = 0;
-            while at < bytes && page.nonce.is_none() {
-                let b = scan::read(&*page.file, at, scan::WINDOW_BYTES);
+            while at < bytes && segment_file.nonce.is_none() {
+                let b = scan::read(&*segment_file.file, at, scan::WINDOW_BYTES);
                 if let Some(m) = segment::find_marker(&b, at, n, None) {
-                    page.nonce = Some(m.nonce);
+                    segment_file.nonce = Some(m.nonce);
                     if m.previous != 0 {
                         ends.insert(m.previous, m.previous_end);
                     }
@@ -192,32 +196,34 @@ pub(crate) fn open_page(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) 
             }
         }
     }
-    Ok(page)
+    Ok(segment_file)
 }
 
 /// A segment header names every earlier segment that was held; one it does not name had been deleted.
-fn drop_stale_segments(pages: &mut Vec<SegmentFile>, image: &mut RecoveredLog) {
-    let Some((newest, held)) = pages.iter().rev().find_map(|p| Some((p.n, p.header.as_ref()?.ends.clone()))) else {
+fn drop_stale_segments(segment_files: &mut Vec<SegmentFile>, image: &mut RecoveredLog) {
+    let Some((newest, held)) = segment_files.iter().rev().find_map(|p| Some((p.n, p.header.as_ref()?.ends.clone())))
+    else {
         return;
     };
-    pages.retain(|p| {
-        let ghost = p.n < newest && !held.contains_key(&p.n);
-        if ghost {
-            image.ghosts.push(p.n);
+    segment_files.retain(|p| {
+        let stale = p.n < newest && !held.contains_key(&p.n);
+        if stale {
+            image.stale_numbers.push(p.n);
         }
-        !ghost
+        !stale
     });
 }
 
 /// The newest segment with a whole snapshot below its own stated end.
-fn find_base(pages: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option<u64> {
-    pages.iter().rev().find(|p| snapshot(p, ends.get(&p.n).copied()).is_some()).map(|p| p.n)
+fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option<u64> {
+    segment_files.iter().rev().find(|p| snapshot(p, ends.get(&p.n).copied()).is_some()).map(|p| p.n)
 }
 
-fn snapshot(page: &SegmentFile, stated: Option<u64>) -> Option<State> {
-    let end = stated.unwrap_or(page.bytes);
-    let mut scanner = Scanner::new(page.file.clone(), page.n, page.nonce?, page.data_at, end);
-    // At most: what is left of the page, a marker, a torn marker, the snapshot.
+fn snapshot(segment_file: &SegmentFile, stated: Option<u64>) -> Option<State> {
+    let end = stated.unwrap_or(segment_file.bytes);
+    let mut scanner =
+        Scanner::new(segment_file.file.clone(), segment_file.n, segment_file.nonce?, segment_file.data_at, end);
+    // At most: the rest of the header, a marker, a torn marker, the snapshot.
     for _ in 0..4 {
         match scanner.next() {
             ScanStep::Record(r) if r.header.kind == kind::SNAPSHOT => return State::read(&r.payload),
@@ -229,14 +235,14 @@ fn snapshot(page: &SegmentFile, stated: Option<u64>) -> Option<State> {
 }
 
 /// A segment that recovery has no reason to read.
-fn untouched(page: &SegmentFile, end: u64) -> Segment {
-    let h = page.header.as_ref();
+fn untouched(segment_file: &SegmentFile, end: u64) -> Segment {
+    let h = segment_file.header.as_ref();
     Segment {
-        n: page.n,
-        nonce: page.nonce,
-        data_at: page.data_at,
+        n: segment_file.n,
+        nonce: segment_file.nonce,
+        data_at: segment_file.data_at,
         end,
-        file_bytes: page.bytes,
+        file_bytes: segment_file.bytes,
         first_seq: h.map_or(0, |h| h.first_seq),
         upper: 0,
         items_before: h.map_or(0, |h| h.items_before),
@@ -274,23 +280,23 @@ struct Walk {
 }
 
 impl Walk {
-    fn segment(&mut self, page: &SegmentFile, stated: Option<u64>, base: Option<u64>, index: usize) -> Segment {
+    fn segment(&mut self, segment_file: &SegmentFile, stated: Option<u64>, base: Option<u64>, index: usize) -> Segment {
         self.first_walked.get_or_insert(index);
-        let born = page.header.as_ref().map_or(0, |h| h.synced_before_rename);
-        let end = stated.unwrap_or(page.bytes.max(born));
-        let mut s = untouched(page, end);
-        let Some(nonce) = page.nonce else {
-            if page.bytes > 0 && end > 0 {
-                self.open.push((self.state.next_seq, page.bytes, true));
-                self.unreadable += page.bytes;
+        let synced_at_rename = segment_file.header.as_ref().map_or(0, |h| h.synced_before_rename);
+        let end = stated.unwrap_or(segment_file.bytes.max(synced_at_rename));
+        let mut s = untouched(segment_file, end);
+        let Some(nonce) = segment_file.nonce else {
+            if segment_file.bytes > 0 && end > 0 {
+                self.open.push((self.state.next_seq, segment_file.bytes, true));
+                self.unreadable += segment_file.bytes;
             }
             s.end = stated.unwrap_or(0);
             return s;
         };
-        let replay = base.is_none_or(|b| page.n >= b);
-        let mut scanner = Scanner::new(page.file.clone(), page.n, nonce, page.data_at, end);
-        let mut expect = if page.header.is_some() { s.first_seq } else { 0 };
-        let (mut holes, mut synced): (Vec<UnreadableRange>, u64) = (Vec::new(), born);
+        let replay = base.is_none_or(|b| segment_file.n >= b);
+        let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, end);
+        let mut expect = if segment_file.header.is_some() { s.first_seq } else { 0 };
+        let (mut holes, mut synced): (Vec<UnreadableRange>, u64) = (Vec::new(), synced_at_rename);
         let first_tail = self.tail.len();
         loop {
             match scanner.next() {
@@ -307,7 +313,7 @@ impl Walk {
                     holes.push(UnreadableRange { at: from, bytes: to - from, from: expect, to: None });
                 }
                 ScanStep::Record(r) => {
-                    self.whole_ends.insert(page.n, scanner.at);
+                    self.whole_ends.insert(segment_file.n, scanner.at);
                     synced = synced.max(r.header.synced);
                     close_hole(&mut holes, r.header.seq);
                     if r.header.kind == kind::FRAME {
@@ -317,11 +323,11 @@ impl Walk {
                         s.upper = s.upper.max(expect);
                     }
                     if replay {
-                        self.replay(page, &r, base);
+                        self.replay(segment_file, &r, base);
                     }
                     if r.header.kind != kind::SNAPSHOT {
                         let seen = seen_in(&r).filter(|_| replay);
-                        let (file, header) = (page.file.clone(), r.header.clone());
+                        let (file, header) = (segment_file.file.clone(), r.header.clone());
                         self.tail.push(UnsyncedRecord { file, at: r.at, header, seen });
                     }
                 }
@@ -331,7 +337,7 @@ impl Walk {
         let synced = stated.unwrap_or(synced);
         self.forget_synced(first_tail, synced);
         self.sort_holes(holes, synced);
-        self.look_beyond(page, nonce, end);
+        self.look_beyond(segment_file, nonce, end);
         s.end = synced.min(end);
         s
     }
@@ -346,10 +352,10 @@ impl Walk {
         }
     }
 
-    fn replay(&mut self, page: &SegmentFile, r: &scan::ScannedRecord, base: Option<u64>) {
+    fn replay(&mut self, segment_file: &SegmentFile, r: &scan::ScannedRecord, base: Option<u64>) {
         let h = &r.header;
         match h.kind {
-            kind::SNAPSHOT if Some(page.n) == base => {
+            kind::SNAPSHOT if Some(segment_file.n) == base => {
                 self.snapshot_end = r.at + h.record_bytes() as u64;
                 if let Some(s) = State::read(&r.payload) {
                     self.state = s;
@@ -377,9 +383,9 @@ impl Walk {
         (s.next_seq, s.items, s.bytes) = (s.next_seq.max(next_seq), s.items.max(items), s.bytes.max(bytes));
     }
 
-    /// What a failed sync left behind a segment's end is not read, but its numbers are not given again.
-    fn look_beyond(&mut self, page: &SegmentFile, nonce: u64, end: u64) {
-        let mut scanner = Scanner::new(page.file.clone(), page.n, nonce, end, page.bytes);
+    /// Records that a failed sync left past a segment's end are not read, but their numbers are not reused.
+    fn look_beyond(&mut self, segment_file: &SegmentFile, nonce: u64, end: u64) {
+        let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, end, segment_file.bytes);
         loop {
             match scanner.next() {
                 ScanStep::End => return,
@@ -407,7 +413,7 @@ impl Walk {
     }
 }
 
-/// What a frame's origin or a gap records has been seen.
+/// The source range covered by a frame's origin or by a gap record.
 fn seen_in(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
     match r.header.kind {
         kind::FRAME => {
@@ -436,12 +442,12 @@ fn note_point(s: &mut Segment, at: u64, h: &Header) {
     }
 }
 
-fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, pages: &[SegmentFile]) {
+fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_files: &[SegmentFile]) {
     let cursors: Vec<_> = walk.state.destinations.values().map(|d| d.cursor).collect();
     for c in cursors {
         walk.count(c.seq, c.items, c.bytes);
     }
-    // As many numbers as the unreadable bytes could have held are never given again.
+    // Skip as many sequence numbers as the unreadable bytes could have held.
     let held: u64 = walk.open.iter().map(|(_, bytes, _)| bytes / HEADER_BYTES as u64 + 1).sum();
     walk.state.next_seq += held;
     let (mut torn, mut damaged) = (std::mem::take(&mut walk.torn), std::mem::take(&mut walk.damaged));
@@ -465,9 +471,9 @@ fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, pages: &[
     bound_upper(&mut image.segments, walk.first_walked, &walk.state);
     image.clean =
         image.segments.iter().filter(|s| Some(s.n) == base && s.end >= walk.snapshot_end).map(|s| s.n).collect();
-    let newest = pages.last().map(|p| p.n);
+    let newest = segment_files.last().map(|p| p.n);
     image.report.state = match base {
-        _ if pages.is_empty() => StateFound::Empty,
+        _ if segment_files.is_empty() => StateFound::Empty,
         None if walk.frames_seen || walk.unreadable > 0 => StateFound::Lost,
         None => StateFound::Empty,
         Some(_) if walk.unreadable > 0 || base != newest => StateFound::PartlyDamaged,

@@ -12,7 +12,7 @@ use crate::record::Epoch;
 pub struct StreamProgress {
     /// Everything below it is on the disk, or declared missing there.
     pub synced: u64,
-    /// Everything below it will be with the next commit, unless that fails.
+    /// Everything below it is synced by the next commit, unless that fails.
     pub appended: u64,
 }
 
@@ -21,8 +21,8 @@ fn end(mark: Option<Watermark>) -> u64 {
 }
 
 impl Log {
-    /// Another node begins to send the frames of one of its starts. `first`: nothing below it will ever come again, so earlier starts that end below
-    /// it are forgotten. `next`: what is between was acknowledged to it, by this node or by another.
+    /// Another node begins to send the frames of one epoch. Nothing below `first` will be sent again, so earlier epochs that end below it are
+    /// forgotten. Frames from `first` to `next` were acknowledged to it, by this node or by another.
     pub fn begin_epoch(&self, node: NodeId, epoch: Epoch, (first, next): (u64, u64), now: u64) -> Result<(), Refused> {
         let stream = Stream::Gateway(node, epoch);
         self.forget_streams(&|s, mark| match s {

@@ -100,7 +100,7 @@ impl Scanner {
         at == self.end || (at < self.end && (self.marker_at(at).is_some() || self.header_at(at).is_some()))
     }
 
-    /// The header at `at` is unreadable: over it, by its length if that can be trusted, else to the next marker.
+    /// Skips an unreadable header at `at`: by its length if that can be trusted, else to the next marker.
     fn resync(&mut self, at: u64) -> ScanStep {
         let stated = self.get(at, HEADER_BYTES).and_then(|b| record::peek(&b)).map(|h| at + h.record_bytes() as u64);
         let to = match stated {

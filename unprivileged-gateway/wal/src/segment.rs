@@ -82,7 +82,7 @@ impl SegmentHeader {
         b
     }
 
-    /// How many bytes the whole page has, from its first [`FIXED_BYTES`]. `None`: no page of ours.
+    /// Length of the whole header, from its first [`FIXED_BYTES`]. `None`: not a segment header.
     pub(crate) fn whole_len(b: &[u8]) -> Option<usize> {
         let b = b.get(..FIXED_BYTES)?;
         if b[..8] != MAGIC {
@@ -92,7 +92,7 @@ impl SegmentHeader {
         (FIXED_BYTES + 4..=FIXED_BYTES + 4 + ENDS_MAX * 16).contains(&len).then_some(len)
     }
 
-    /// The page, if every byte of it is as written. Its length in bytes comes second.
+    /// The header and its length in bytes, if it is intact.
     pub(crate) fn read(b: &[u8]) -> Option<(SegmentHeader, u64)> {
         let len = SegmentHeader::whole_len(b)?;
         let b = b.get(..len)?;
@@ -108,7 +108,7 @@ impl SegmentHeader {
         let name: [u8; 16] = t.array()?;
         let used = name.iter().position(|c| *c == 0).unwrap_or(16);
         let log = String::from_utf8_lossy(&name[..used]).into_owned();
-        let born = t.u64()?;
+        let synced_at_rename = t.u64()?;
         let mut ends = BTreeMap::new();
         for _ in 0..count {
             ends.insert(t.u64()?, t.u64()?);
@@ -126,7 +126,7 @@ impl SegmentHeader {
             bytes_before,
             first_time,
             log,
-            synced_before_rename: born,
+            synced_before_rename: synced_at_rename,
             ends,
         };
         Some((header, len as u64))
@@ -154,7 +154,7 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     u64::from_str_radix(hex, 16).ok()
 }
 
-/// The nonce of a segment whose segment header is lost: the first marker that is at the offset that it declares.
+/// Finds the first marker that is at the offset it declares; it gives the nonce of a segment whose header is lost.
 pub(crate) fn find_marker(bytes: &[u8], at: u64, segment: u64, nonce: Option<u64>) -> Option<Marker> {
     let mut from = 0;
     while let Some(i) = find(&bytes[from..], &MARKER_MAGIC) {

@@ -1,18 +1,18 @@
-//! A disk that forgets: everything written since the last sync may be gone, whole or in sectors, in any order, names too.
+//! An in-memory disk on which unsynced data and names may be lost, whole or by sector, in any order.
 //!
-//! It lives in memory. What was written is readable immediately (the page cache); what was synced survives [`power_cut`]. Of the rest a power cut
-//! keeps any 512-byte sector in any version it has had, any file length, and any of the pending changes to names. A failed sync leaves ghosts: bytes
-//! that read back well, that a second sync claims to have written, and that the next power cut takes. A fault strikes at a counted operation, so that
-//! a seed is a whole bug report. The limitation: it forgets sectors, it never writes them to the wrong place.
+//! Written data is readable immediately (the page cache); synced data survives [`power_cut`]. Of the rest a power cut keeps any 512-byte sector in
+//! any version it has had, any file length, and any of the pending changes to names. A failed sync leaves bytes that read back correctly, that a
+//! second sync claims to have written, and that the next power cut loses. Faults are injected at a counted operation, so a seed reproduces a run.
+//! Limitation: sectors are lost, but never written to the wrong place.
 //!
-//! [`power_cut`]: ForgetfulDisk::power_cut
+//! [`power_cut`]: SimulatedDisk::power_cut
 
 use crate::disk::{Disk, DiskFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What survives a power cut or not, as one.
+/// The unit that a power cut keeps or loses.
 pub const SECTOR_BYTES: usize = 512;
 
 /// What goes wrong at an operation.
@@ -21,15 +21,15 @@ pub enum Fault {
     /// The process dies: this operation and all later ones fail, until [`SimulatedDisk::restart_process`] or a power cut. A write
     /// may have got partly through.
     Crash,
-    /// The operation fails. A write gets partly through; a sync makes some of the bytes durable and ghosts of the rest.
+    /// The operation fails. A write is partly applied; a sync makes some bytes durable and leaves the rest in the cache only.
     Fail,
 }
 
 #[derive(Clone, Default)]
 struct Inode {
-    /// What reads back.
+    /// The contents as read, page cache included.
     now: Vec<u8>,
-    /// What is on the platter.
+    /// The durable contents.
     durable: Vec<u8>,
     /// Sectors written since the last sync, with every version they have had.
     dirty: BTreeMap<usize, Vec<Vec<u8>>>,
@@ -62,7 +62,7 @@ struct DiskState {
     bad_reads: BTreeSet<(u64, usize)>,
 }
 
-/// See the module.
+/// A [`Disk`] in memory, with fault injection and power cuts.
 #[derive(Clone, Default)]
 pub struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
@@ -88,19 +88,19 @@ impl SimulatedDisk {
         self.lock().ops
     }
 
-    /// A fault strikes at the `after`-th writing operation from now (0: the next one). Several may be armed.
+    /// Injects a fault at the `after`-th writing operation from now (0: the next one). Several may be armed.
     pub fn arm(&self, after: u64, fault: Fault) {
         let mut p = self.lock();
         let at = p.ops + after;
         p.faults.push((at, fault));
     }
 
-    /// Takes back faults that have not struck.
+    /// Cancels faults that have not occurred.
     pub fn disarm(&self) {
         self.lock().faults.clear();
     }
 
-    /// Whether a crash has struck.
+    /// Whether a crash has occurred.
     pub fn is_dead(&self) -> bool {
         self.lock().dead
     }
@@ -127,7 +127,7 @@ impl SimulatedDisk {
         self.lock().read_only = read_only;
     }
 
-    /// Everything that was not synced is up for grabs; then the machine is up again.
+    /// Loses a random part of the unsynced data, then restarts the machine.
     pub fn power_cut(&self) {
         let mut p = self.lock();
         let pending = std::mem::take(&mut p.pending);
@@ -149,7 +149,7 @@ impl SimulatedDisk {
         p.faults.clear();
     }
 
-    /// Flips one bit of a file, on the platter and in the cache. False: there is no such byte.
+    /// Flips one bit of a file, on disk and in the cache. False: there is no such byte.
     pub fn flip(&self, name: &str, offset: usize, bit: u8) -> bool {
         let mut p = self.lock();
         let Some(node) = p.names.get(name).copied().and_then(|n| p.nodes.get_mut(&n)) else { return false };
@@ -288,7 +288,7 @@ impl DiskState {
     }
 
     fn below(&mut self, n: usize) -> usize {
-        // xorshift64*: the disk brings its own dice.
+        // xorshift64*.
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
         self.random ^= self.random >> 27;
@@ -417,8 +417,8 @@ impl DiskFile for SimulatedFile {
             // `node` is taken out of the table while it is written, so its own bytes are added here.
             let used = p.used() + node.now.len() as u64;
             if p.capacity.is_some_and(|c| used + grows > c) {
-                let room = (p.capacity.unwrap_or(0).saturating_sub(used) as usize).min(bytes.len());
-                node.write(&bytes[..room], offset as usize);
+                let space = (p.capacity.unwrap_or(0).saturating_sub(used) as usize).min(bytes.len());
+                node.write(&bytes[..space], offset as usize);
                 return Err(io::ErrorKind::StorageFull.into());
             }
             node.write(bytes, offset as usize);
@@ -461,7 +461,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_synced_survives_and_what_was_not_may_not() {
+    fn a_power_cut_keeps_synced_data_and_may_lose_the_rest() {
         let (mut kept, mut lost) = (0, 0);
         for seed in 1..200 {
             let disk = SimulatedDisk::new(seed);
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_leaves_ghosts_that_a_second_sync_does_not_save() {
+    fn a_second_sync_does_not_save_the_bytes_of_a_failed_one() {
         let lost = (1..100).filter(|seed| {
             let disk = SimulatedDisk::new(*seed);
             let file = disk.create("a").unwrap();

@@ -1,9 +1,8 @@
 //! Shares `storage.max` between the WALs.
 //!
 //! Used bytes are what the segments hold on disk. Each served log is guaranteed an eighth of the cap and quarantine a fiftieth; 70, 85, 95 and 100 %
-//! are checked per log against its guarantee plus what is free of the shared part. The limitation: bytes appended but not yet committed by *other*
-//! logs are not counted, so the cap may be passed by a group; and a log that comes later gets its share immediately, though the others may still hold
-//! it.
+//! are checked per log against its guarantee plus what is free of the shared part. Limitations: uncommitted bytes of *other* logs are not counted, so
+//! the cap may be exceeded by one group; and a log activated later gets its share immediately, though the others may still occupy it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -34,12 +33,12 @@ pub enum Level {
     Full,
 }
 
-/// A reading of the dipstick.
+/// How much of its available space a log uses.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Pressure {
     /// Used part of what this log may use now, 0 to 1 (above 1 when urgent writes went past the cap).
     pub fraction: f64,
-    /// The same, in steps.
+    /// The threshold that it has reached.
     pub level: Level,
 }
 
@@ -48,7 +47,7 @@ struct LogShare {
     name: String,
     guarantee: u64,
     used: AtomicU64,
-    /// False: it may come later, and has no share until then.
+    /// False: not activated yet, so it has no share.
     here: AtomicBool,
 }
 
@@ -65,7 +64,7 @@ impl Space {
         Space::with_later(max, logs, &[])
     }
 
-    /// The same, where `later` may be served one day: see [`Space::activate`].
+    /// The same, where `later` may be served after a reload: see [`Space::activate`].
     pub fn with_later(max: u64, logs: &[&str], later: &[&str]) -> Arc<Space> {
         let part = |name: &&str, here| LogShare {
             name: name.to_string(),
@@ -105,7 +104,7 @@ impl Space {
         self.parts.iter().map(|p| p.used.load(Relaxed)).sum()
     }
 
-    /// The share promised to a log, in bytes.
+    /// The share guaranteed to a log, in bytes.
     pub fn guarantee(&self, log: &str) -> u64 {
         self.part(log).map_or(0, |p| p.guarantee)
     }
@@ -137,7 +136,7 @@ impl Space {
         self.part(log).map_or(0, |p| p.guarantee + over(p) + shared.saturating_sub(taken))
     }
 
-    /// Whether `more` bytes fit beside what the log holds.
+    /// Whether the log has space for `more` additional bytes.
     pub(crate) fn fits(&self, log: &str, more: u64) -> bool {
         self.part(log).is_some_and(|p| p.used.load(Relaxed) + more <= self.capacity(log))
     }
@@ -166,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dead_neighbour_never_takes_the_guaranteed_share() {
+    fn a_stalled_log_never_takes_the_guaranteed_share_of_another() {
         let s = Space::new(1600, &["logs", "traces", QUARANTINE]);
         assert_eq!((s.guarantee("logs"), s.guarantee(QUARANTINE)), (200, 32));
         let shared = 1600 - 100 - 200 - 200 - 32;

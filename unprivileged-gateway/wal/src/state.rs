@@ -24,11 +24,11 @@ impl DestinationId {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-    /// How it is in a done set once another node has delivered the frame to it.
+    /// Its form in a done set once another node has delivered the frame to it.
     pub fn delivered(&self) -> DestinationId {
         DestinationId(format!("{DELIVERED_PREFIX}{}", self.0))
     }
-    /// What is before the slash.
+    /// The part before the slash.
     pub fn kind(&self) -> &str {
         self.0.split('/').next().unwrap_or_default()
     }
@@ -49,7 +49,7 @@ impl std::fmt::Display for DestinationId {
 /// Where a destination starts that was never seen before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum From {
-    /// Behind everything that is held.
+    /// After the newest stored frame.
     #[default]
     Now,
     /// At the oldest frame that is held.
@@ -59,7 +59,7 @@ pub enum From {
 /// What becomes of the backlog of a destination that leaves the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OnRemove {
-    /// It stays registered, named in status with bytes and age, until it is put back or forgotten by hand.
+    /// It stays registered, shown in the status with bytes and age, until it is configured again or an operator forgets it.
     #[default]
     Keep,
     /// A counted tombstone is written.
@@ -88,7 +88,7 @@ impl Destination {
     }
 }
 
-/// How far a destination is.
+/// A destination's progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Cursor {
     /// Lowest unfinished seq.
@@ -232,7 +232,7 @@ pub(crate) fn snapshot(
     b
 }
 
-/// What a gap record covers is not to be waited for.
+/// Reads the range of a gap record, which counts as received.
 pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<ReceivedRange> {
     let mut t = Take(payload);
     Some(ReceivedRange { stream: Stream::read(&mut t)?, from: t.u64()?, to: t.u64()?, at, text: String::new() })
@@ -316,7 +316,7 @@ pub(crate) const FILES_MAX: usize = 65_536;
 /// Probe starts and journals remembered.
 pub(crate) const OTHER_STREAMS_MAX: usize = 1_024;
 
-/// Starts of other nodes remembered: their senders release those that are over, unless they never come back.
+/// Epochs of other nodes remembered. Senders release finished ones, unless they never reconnect.
 pub(crate) const HOP_STREAMS_MAX: usize = 16_384;
 
 /// Forgets what a snapshot need not carry.

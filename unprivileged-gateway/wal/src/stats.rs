@@ -4,7 +4,7 @@ use crate::space::Pressure;
 use crate::state::{Cursor, DestinationId};
 use std::collections::BTreeMap;
 
-/// What waits for a destination. Items are exact; bytes are payload bytes.
+/// A destination's backlog. Items are exact; bytes are payload bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Waiting {
     /// Records inside the frames.
@@ -24,15 +24,15 @@ pub struct DestinationStats {
     pub configured: bool,
     /// When it was first registered, unix nanoseconds.
     pub registered_at: u64,
-    /// How far it is, in memory.
+    /// Its cursor in memory.
     pub cursor: Cursor,
-    /// What waits for it.
+    /// Its backlog.
     pub waiting: Waiting,
     /// Segments that could be deleted but for this destination and others like it.
     pub holds_segments: usize,
 }
 
-/// A log at a glance.
+/// Statistics of one log.
 #[derive(Clone, Debug)]
 pub struct Stats {
     /// Of all segment files.
@@ -55,7 +55,7 @@ pub struct Stats {
     pub destinations: Vec<DestinationStats>,
     /// How full.
     pub pressure: Pressure,
-    /// Groups synced, segments begun, and segments deleted since this start.
+    /// Groups synced since this start.
     pub commits: u64,
     /// Segments begun since this start.
     pub rolls: u64,

@@ -1,4 +1,4 @@
-//! What readers may see. Invariant: all of it is synced.
+//! The state visible to readers. Invariant: all of it is synced.
 //!
 //! The segment table, totals and marks of what is synced, and the last written groups, kept in memory up to a limit so that a reader that keeps up
 //! never touches the disk. Places that readers have passed are noted, so that a cursor's bytes and age are exact where a reader looked and estimated
@@ -31,7 +31,7 @@ pub(crate) struct SyncedGroup {
     pub(crate) bytes: Bytes,
 }
 
-/// What readers may see.
+/// The state visible to readers.
 #[derive(Default)]
 pub(crate) struct VisibleState {
     pub(crate) segments: Vec<Segment>,
@@ -52,7 +52,7 @@ pub(crate) struct VisibleState {
 }
 
 impl VisibleState {
-    /// Whether a number was given and then refused.
+    /// Whether a sequence number was assigned and then refused.
     pub(crate) fn has_refused(&self, seq: u64) -> bool {
         self.refused.iter().any(|&(a, b)| a <= seq && seq < b)
     }
@@ -171,7 +171,7 @@ impl VisibleState {
     }
 }
 
-/// A group to be used again, unless it is a very large one.
+/// The buffer for reuse, unless it is very large.
 fn reusable_buffer(mut buf: BytesMut) -> Option<BytesMut> {
     buf.clear();
     (buf.capacity() <= SPARE_BYTES_MAX).then_some(buf)

@@ -1,7 +1,7 @@
 //! Little-endian numbers and short strings, written and read one after the other.
 //!
-//! Reading never panics and never allocates more than what is there: a reader that runs past the end answers `None`
-//! and the caller calls the whole thing unreadable.
+//! Reading never panics and never allocates more than the input holds: past the end it returns `None`, and the caller treats the record as
+//! unreadable.
 
 /// Appends a little-endian field to a buffer.
 pub(crate) trait Put {

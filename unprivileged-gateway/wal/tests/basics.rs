@@ -1,4 +1,5 @@
-//! The log on a real folder: what goes in comes out, across rolls and restarts.
+//! Scenario: a log in a real folder is written, rolled and reopened.
+//! Guarantee: every frame is read back in order.
 
 use std::sync::Arc;
 use wal::*;

@@ -92,7 +92,7 @@ fn segments(disk: &SimulatedDisk) -> Vec<(String, usize)> {
 }
 
 #[test]
-fn one_flipped_bit_costs_at_most_its_neighbourhood() {
+fn one_flipped_bit_loses_only_nearby_frames() {
     let disk = written();
     let files = segments(&disk);
     assert!(files.len() >= 4, "{files:?}");
@@ -146,7 +146,7 @@ fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
             damaged.fail_reads(name, block);
             evaluate(&look(&damaged), 40, &format!("{name} block {block}"));
         }
-        // Nothing states where the newest segment ends but what is in it: of a missing end only the rest of a record shows.
+        // Only its contents show where the newest segment ends, so a truncation is detected only by a partial record.
         let newest = Some(name) == files.last().map(|f| &f.0);
         for cut in [1, len / 3, len - 1].into_iter().filter(|_| !newest) {
             let damaged = disk.fork();
@@ -162,7 +162,7 @@ fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
 }
 
 #[test]
-fn many_flips_never_panic_and_rubbish_is_no_segment() {
+fn many_flips_never_panic_and_garbage_is_not_read_as_a_segment() {
     let disk = written();
     let files = segments(&disk);
     let mut rng = Prng(17);
@@ -183,7 +183,7 @@ fn many_flips_never_panic_and_rubbish_is_no_segment() {
 fn with_every_snapshot_gone_an_unknown_destination_starts_at_the_oldest_frame() {
     let disk = written();
     for (name, len) in segments(&disk) {
-        // Every snapshot begins right behind page and marker.
+        // Every snapshot begins right after the segment header and a marker.
         let page = u32::from_le_bytes(disk.content(&name).unwrap()[12..16].try_into().unwrap()) as usize;
         assert!(page + 200 < len && disk.flip(&name, page + 80 + 104 + 3, 0));
     }
@@ -195,7 +195,7 @@ fn with_every_snapshot_gone_an_unknown_destination_starts_at_the_oldest_frame() 
     assert_eq!(log.cursor(&b.id()).unwrap().seq, 1, "from: now is not believed when the state is gone");
 }
 
-/// Deletion waits for two snapshots, so that one of them may rot.
+/// Deletion waits for two snapshots, so that one of them may be damaged.
 #[test]
 fn one_damaged_snapshot_loses_no_destination() {
     let disk = SimulatedDisk::new(4);

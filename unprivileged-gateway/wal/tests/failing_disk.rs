@@ -129,7 +129,7 @@ fn a_frame_does_not_overtake_the_refused_one_it_follows() {
 }
 
 #[test]
-fn a_full_disk_takes_cursors_and_gives_segments_back_and_opens_again_by_itself() {
+fn a_full_disk_still_stores_cursors_deletes_segments_and_reopens() {
     let disk = SimulatedDisk::new(7);
     let space = Space::new(1 << 20, &["logs"]);
     let (log, _) = open(&disk, &space, 1);
@@ -164,7 +164,7 @@ fn a_full_disk_takes_cursors_and_gives_segments_back_and_opens_again_by_itself()
 }
 
 #[test]
-fn the_cap_refuses_and_delivered_segments_make_room() {
+fn the_cap_refuses_frames_until_delivered_segments_are_deleted() {
     let disk = SimulatedDisk::new(8);
     let space = Space::new(1 << 20, &["logs"]);
     let (log, _) = open(&disk, &space, 1);

@@ -67,7 +67,7 @@ fn append(log: &Log, i: u64, origin: Option<&Origin>) -> u64 {
     }
 }
 
-/// The tool: writes the log, then tears the last group.
+/// Writes the golden log, then tears its last group.
 fn write() -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     let (log, _) = open(&disk, EPOCH);
@@ -171,7 +171,7 @@ fn u64_at(b: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(b[at..at + 8].try_into().unwrap())
 }
 
-/// Kinds of record in file order, 'm' for a marker; stops where nothing whole stands.
+/// Kinds of record in file order, 'm' for a marker; stops at the first incomplete record.
 fn decode(b: &[u8]) -> (Vec<(char, u64)>, usize) {
     assert_eq!(&b[..8], b"BULKWAL1");
     let page = u32_at(b, 12) as usize;
@@ -206,7 +206,7 @@ fn decode(b: &[u8]) -> (Vec<(char, u64)>, usize) {
 }
 
 #[test]
-fn the_golden_log_is_what_the_drawing_says() {
+fn the_golden_log_matches_the_documented_format() {
     let disk = golden();
     let names = names(&disk);
     let mut kinds = String::new();

@@ -38,7 +38,7 @@ fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
 
     let mut transfer = HandOverReader::of(&log, |_| true);
     let Some(EpochRange { mut next, .. }) = transfer.open().unwrap() else { panic!("something waits") };
-    let (mut frames, mut waits, mut crossed) = (0, 0, Vec::new());
+    let (mut frames, mut waits, mut advances) = (0, 0, Vec::new());
     loop {
         match transfer.next_item().unwrap() {
             HandOverItem::Gap { from, to, damaged: 0 } if from == next && to > from => next = to,
@@ -46,7 +46,7 @@ fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
             HandOverItem::Frame { frame, done: 2 } if frame.seq == next => (next, frames) = (next + 1, frames + 1),
             HandOverItem::Wait => {
                 assert_eq!(transfer.unacked_count(), UNACKED_MAX);
-                crossed.extend(transfer.ack(next).unwrap());
+                advances.extend(transfer.ack(next).unwrap());
                 waits += 1;
             }
             HandOverItem::End => break,
@@ -54,10 +54,10 @@ fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
         }
     }
     assert_eq!(transfer.ack(next + 1), Err(InvalidAck { upto: next + 1, sent: next }));
-    crossed.extend(transfer.ack(next).unwrap());
+    advances.extend(transfer.ack(next).unwrap());
     assert!(frames == many && waits > 1 && transfer.unacked_count() == 0, "{frames} frames, {waits} waits");
     let sum = |name: &str, what: fn(&CursorAdvance) -> u64| {
-        crossed.iter().filter(|c| c.id == sink(name)).map(what).sum::<u64>()
+        advances.iter().filter(|c| c.id == sink(name)).map(what).sum::<u64>()
     };
     let both = 2 * many as u64;
     assert_eq!((sum("a", |c| c.items), sum("a", |c| c.excluded), sum("a", |c| c.sent)), (both, both / 2, both / 2));

@@ -1,4 +1,4 @@
-//! The index shortens the way and is never needed.
+//! The index speeds up seeks; a missing, damaged or foreign one changes no result.
 
 mod sim;
 
@@ -58,13 +58,13 @@ fn a_reader_far_behind_finds_its_place_through_the_index_and_without_it() {
     assert!(known.iter().all(|s| s.items == s.frames && s.bytes == s.frames * 20_016), "{known:?}");
     index.note("quarantine", 7, b"loki/a: too old");
     assert_eq!(index.notes("quarantine", 0, 10), [(7, b"loki/a: too old".to_vec())]);
-    index.discard("a test says so");
+    index.discard("requested by the test");
     assert!(index.notes("quarantine", 0, 10).is_empty() && index.segments("logs").is_empty());
     assert_eq!(one(&log, 333), 333);
 }
 
 #[test]
-fn an_index_full_of_rubbish_is_discarded() {
+fn an_index_overwritten_with_garbage_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let log = log(dir.path(), 1);
     fill(&log, 300);
@@ -84,7 +84,7 @@ fn an_index_full_of_rubbish_is_discarded() {
 }
 
 #[test]
-fn an_index_of_another_log_is_not_believed() {
+fn an_index_of_another_log_is_not_used() {
     let dir = tempfile::tempdir().unwrap();
     let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fill(&log(a.path(), 1), 400);

@@ -1,4 +1,4 @@
-//! Looking into a log without touching it.
+//! Inspection reads a log, reports its damage, and changes no file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -191,7 +191,7 @@ fn damage_is_named_with_file_and_offset_and_the_rest_is_still_read() {
 }
 
 #[test]
-fn a_lost_segment_header_costs_a_page_and_a_missing_segment_is_counted() {
+fn a_lost_segment_header_costs_only_itself_and_a_missing_segment_is_counted() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     fill(&open(&held, "logs"));
@@ -214,7 +214,7 @@ fn frames_that_a_failed_segment_left_twice_are_read_once_and_in_order() {
     let held = folder(dir.path());
     fill(&open(&held, "logs"));
     drop(held);
-    // A copy of a segment under the next free number: its records are not valid there, but nothing of it may disturb.
+    // A copy of a segment under the next free number: its records are not valid there, and must not affect the result.
     let view = Inspection::open(dir.path()).unwrap().log("logs").unwrap();
     let last = view.segments().last().unwrap().file.clone();
     let next = format!("{:016x}.seg", u64::from_str_radix(&last[..16], 16).unwrap() + 1);
@@ -239,7 +239,7 @@ fn a_walk_from_a_number_begins_near_it() {
         let _ = log.commit(2).unwrap();
     }
     let view = LogView::live(&log).unwrap();
-    assert_eq!(view.segments().count(), 1, "all of it lies in one file");
+    assert_eq!(view.segments().count(), 1, "all of it is in one file");
     assert_eq!(seqs(&view, 99), [99, 100]);
     assert!(view.bytes_read() < 2 << 20, "{} bytes", view.bytes_read());
     assert_eq!(view.cursor(&destination("a").id()).map(|cursor| cursor.seq), Some(1));

@@ -1,7 +1,7 @@
 //! Scenario: seeded sequences of crashes, failed writes and syncs, full disks, renames and discards.
 //! Guarantee: the invariants of `sim` hold; a failing sequence is shrunk and printed.
 //!
-//! `BULKHEAD_STORIES=5000` runs more, `BULKHEAD_SEED=n` one again.
+//! `BULKHEAD_STORIES=5000` runs more sequences; `BULKHEAD_SEED=n` repeats one.
 
 mod sim;
 
@@ -30,9 +30,9 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn every_story_keeps_the_rules() {
-    let (first, stories) = (number("BULKHEAD_SEED", 1), number("BULKHEAD_STORIES", 400));
-    for seed in first..first + stories {
+fn every_simulated_run_keeps_the_invariants() {
+    let (first, runs) = (number("BULKHEAD_SEED", 1), number("BULKHEAD_STORIES", 400));
+    for seed in first..first + runs {
         let mut rng = Prng(seed.wrapping_mul(77));
         let weights = match seed % 4 {
             0 => MIXED,
@@ -45,7 +45,7 @@ fn every_story_keeps_the_rules() {
             eprintln!("seed {seed}: {first}");
             let (ops, why) = shrink::shrink(ops, |ops| run_case(seed, ops).err());
             let _ = Sim::new(seed, 1500 + (seed % 5) * 2500, 1 << 26).run_verbose(&ops);
-            panic!("seed {seed}: {why}\nshortest story: {ops:?}");
+            panic!("seed {seed}: {why}\nshortest run: {ops:?}");
         }
     }
 }

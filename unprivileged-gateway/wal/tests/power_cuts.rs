@@ -1,7 +1,7 @@
 //! Scenario: the power fails at any point.
 //! Guarantee: every acknowledged frame is recovered.
 //!
-//! `BULKHEAD_POWER_CUTS=1000` runs more (200 by default), `BULKHEAD_SEED=n` one campaign again.
+//! `BULKHEAD_POWER_CUTS=1000` runs more (200 by default); `BULKHEAD_SEED=n` repeats one run.
 
 mod sim;
 
@@ -37,8 +37,8 @@ fn campaign(seed: u64) -> (Vec<Op>, Weights) {
     (history(&mut rng, 60, &w), w)
 }
 
-/// An index accompanies every story. At half of the starts it is deleted first; at the others it is what the last run left behind, and may know
-/// segments that no longer exist.
+/// Every run uses an index. At half of the starts it is deleted first; at the others it is left from the previous start, and may list segments that
+/// no longer exist.
 fn run_case(seed: u64, ops: &[Op]) -> Result<SimCounters, String> {
     let dir = tempfile::tempdir().map_err(|e| e.to_string())?;
     let path = dir.path().join("index");
@@ -79,7 +79,7 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
             Err(first) => {
                 eprintln!("seed {seed}: {first}");
                 let (ops, why) = shrink::shrink(ops, |ops| run_case(seed, ops).err());
-                panic!("seed {seed}: {why}\nshortest story: {ops:?}");
+                panic!("seed {seed}: {why}\nshortest run: {ops:?}");
             }
         }
         seed += 1;
@@ -88,8 +88,8 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
     assert!(sum.acked > wanted && sum.deleted > 0 && sum.rolls > 0 && sum.torn > 0 && sum.failures > 0, "{sum:?}");
 }
 
-/// The places where a cut hurts most, each tried at every disk operation: before the first cursor, inside a roll, inside
-/// and right behind a failed sync, inside deletions, all beside a destination that never acknowledges.
+/// The most critical moments, each with a cut at every disk operation: before the first cursor, during a roll, during and right after a failed sync,
+/// and during deletions, all with a destination that never acknowledges.
 #[test]
 fn a_cut_at_any_disk_operation_loses_nothing() {
     use wal::simulated_disk::Fault;

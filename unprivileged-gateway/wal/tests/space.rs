@@ -36,7 +36,7 @@ fn append(log: &Log, fid: u64) -> Result<u64, Refused> {
 }
 
 #[test]
-fn the_local_view_gives_way_before_a_sender_is_refused() {
+fn the_local_view_is_evicted_before_a_sender_is_refused() {
     let space = Space::new(1 << 20, &["logs"]);
     let log = open(&SimulatedDisk::new(1), "logs", &space, 0);
     let (sink, view) = (destination("loki", "a"), destination("view", "local"));
@@ -61,7 +61,7 @@ fn the_local_view_gives_way_before_a_sender_is_refused() {
 }
 
 #[test]
-fn delivered_segments_are_retained_while_there_is_room_and_no_longer() {
+fn delivered_segments_are_retained_only_while_there_is_space() {
     let space = Space::new(1 << 20, &["logs"]);
     let log = open(&SimulatedDisk::new(1), "logs", &space, 10 * MINUTE);
     let sink = destination("loki", "a");
@@ -104,7 +104,7 @@ fn a_log_that_is_never_emptied_leaves_the_others_their_share() {
     assert!(taken > 2 << 20, "a lonely log uses the shared part: {taken}");
     assert_eq!(space.pressure("logs").level, Level::Ok);
     let left = fill(&logs);
-    // The promised eighth is 524,288 bytes of segments; headers, markers and snapshots have their part of it.
+    // The guaranteed eighth is 524,288 bytes of segments, including headers, markers and snapshots.
     assert!(left > 450_000, "the promised eighth is there: {left}");
 }
 
@@ -120,7 +120,7 @@ fn nothing_is_deleted_before_the_registrations_of_this_start_are_synced() {
         let _ = log.commit(2).unwrap();
     }
     log.advance(&sink.id(), 41, 40, 40);
-    // Writes the cursor and looks for nothing to delete.
+    // Writes the cursor and deletes nothing.
     log.register(wanted, 3).unwrap();
     assert_eq!(log.stats().deleted, 0);
     drop(log);

@@ -1,4 +1,5 @@
-//! Appenders, the committer and readers at the same time, on a real folder.
+//! Scenario: appenders, the committer and readers run concurrently on a real folder.
+//! Guarantee: every reader gets every frame once, in order.
 
 mod sim;
 
@@ -98,7 +99,7 @@ fn every_frame_reaches_every_reader_once_and_in_order_while_all_run_together() {
     });
     let _ = log.commit(3).unwrap();
     assert_eq!(log.stats().items, APPENDERS * FRAMES);
-    // How many segments the race began depends on the machine; a few more frames make sure that old ones go.
+    // The number of segments so far depends on the machine; a few more frames ensure that old ones are deleted.
     for _ in 0..200 {
         if log.stats().deleted > 0 {
             break;

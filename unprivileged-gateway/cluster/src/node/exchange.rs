@@ -1,4 +1,4 @@
-//! Streams: how a node joins, and how two members put together all they know.
+//! Exchanges over streams: how a node joins, and how two members merge their states.
 //!
 //! ```text
 //!     newcomer                        member
@@ -6,14 +6,14 @@
 //!       |------------------------------>|
 //!       |          Challenge(cookie)    |   names the member's session; nothing is stored
 //!       |<------------------------------|
-//!       | Push(cookie, all I know)      |   fits this member alone, and the cookie is seconds old: the newcomer is here
+//!       | Push(cookie, full state)      |   valid for this member only, and the cookie is seconds old: not a replay
 //!       |------------------------------>|
-//!       |            State(all I know)  |   or Same
+//!       |            State(full state)  |   or Same
 //!       |<------------------------------|
 //! ```
 //!
-//! Members begin with `Compare(digest)`, which is answered by `Same` nearly always. If the answer shows that the other lacks
-//! something, or that it took the asker for dead, a `Push` follows.
+//! Members begin with `Compare(digest)`, which is nearly always answered by `Same`. If the answer shows that the peer lacks something, or considers
+//! the requester dead, a `Push` follows.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -36,9 +36,9 @@ pub(super) struct PendingExchange {
     /// The other's session; 0: not known.
     session: u64,
     cookie: u64,
-    /// Requests made in this conversation.
+    /// Requests made in this exchange.
     rounds: u8,
-    /// A peer takes this member for dead, and we do not: the answer decides.
+    /// A peer considers this member dead and this node does not: the answer decides.
     disputed: Option<Id>,
 }
 
@@ -47,7 +47,7 @@ const ROUNDS_MAX: u8 = 5;
 const DISPUTES_MAX: usize = 8;
 
 impl Node {
-    /// Starts a conversation, unless there is one with this address.
+    /// Starts an exchange, unless one with this address is in progress.
     pub(super) fn start_exchange(&mut self, now: Duration, to: SocketAddr, kind: Kind) {
         self.refute_dispute(now, to, kind, None);
     }
@@ -78,7 +78,7 @@ impl Node {
         self.todo.push_back(Effect::Exchange { to, request });
     }
 
-    /// What goes back for a request.
+    /// The response to a request.
     pub(super) fn answer(&mut self, now: Duration, request: &[u8]) -> Result<Vec<u8>, Refused> {
         if self.left {
             return Err(Refused::Left);
@@ -138,7 +138,7 @@ impl Node {
         }
         self.store_view(now, head.from, &entries);
         self.merge(now, entries);
-        // What the news has brought about comes first: an objection raises the incarnation that is answered with.
+        // Process the updates first: refuting a suspicion raises the incarnation that the response carries.
         self.run_detector(now);
         Ok(self.handle_compare(theirs))
     }
@@ -163,7 +163,7 @@ impl Node {
         }
         let body = self.open(head, Recipient { session: self.me.session, request: requested.number }, bytes)?;
         if head.from == self.me.session || self.peers.get(&head.from).is_some_and(|peer| peer.id.addr != with) {
-            // A seed can be a second address of a known member, or of ourselves: no need to look there again.
+            // A seed can be a second address of a known member, or of this node: no need to contact it again.
             self.seeds.retain(|seed| *seed != with);
             if head.from == self.me.session {
                 return Ok(());
@@ -234,13 +234,13 @@ impl Node {
         window.accept(head.number).then_some(()).ok_or(Refused::Replay)
     }
 
-    /// Takes in what another member knows.
+    /// Merges another member's state.
     pub(super) fn merge(&mut self, now: Duration, entries: Vec<Entry>) {
         self.counters.states_merged += 1;
         let (mut news, mut newcomers) = (Vec::new(), 0);
         for notified in entries.iter().map(|entry| &entry.member) {
             if notified.state() == foca::State::Down && self.is_living(notified.id()) {
-                // After a split both sides hold each other for dead. Gossip alone must not remove a member that can be probed directly.
+                // After a partition each side considers the other dead. Gossip alone must not remove a member that can be probed directly.
                 if self.pending_exchanges.values().filter(|a| a.disputed.is_some()).count() < DISPUTES_MAX {
                     self.refute_dispute(now, notified.id().addr, Kind::Push, Some(*notified.id()));
                 }

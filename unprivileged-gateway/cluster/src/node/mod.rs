@@ -50,12 +50,12 @@ pub struct Node {
     seal: Seal,
     cookies: JoinCookies,
     key: SessionKey,
-    /// Of the last message that was closed.
+    /// Number of the last sealed message.
     number: u64,
     me: Id,
     info: MemberRecord,
     since: Duration,
-    /// How often this node has objected to being suspected, as far as announced.
+    /// How often this node has refuted a suspicion, as far as announced.
     incarnation: u16,
     foca: Foca<Id, Codec, Prng, NoCustomBroadcast>,
     out: AccumulatingRuntime<Id>,
@@ -66,7 +66,7 @@ pub struct Node {
     /// Requests under way.
     pending_exchanges: BTreeMap<SocketAddr, PendingExchange>,
     seeds: Vec<SocketAddr>,
-    /// Who should be here and is not: since when, and when to look again.
+    /// Expected members that are missing: since when, and when to retry.
     missing: BTreeMap<SocketAddr, (Duration, Duration)>,
     /// Sessions whose records have changed, and how often they are still to be gossiped.
     pending_gossip: BTreeMap<u64, u8>,
@@ -76,19 +76,19 @@ pub struct Node {
     timers: TimerQueue<Task>,
     todo: VecDeque<Effect>,
     changed: bool,
-    /// What the last [`Effect::Changed`] was about.
+    /// The members at the last [`Effect::Changed`].
     shown: Vec<MemberInfo>,
     last_conflict_at: Duration,
     left: bool,
     counters: Counters,
 }
 
-/// News of a member rides on this many messages of each node that receives it.
+/// Each node that receives an update piggybacks it on this many messages.
 const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(9).unwrap();
 /// How many members receive one round of gossip, or help with a probe.
 const FAN_OUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 
-/// Far enough, and small enough to be added to any clock.
+/// Far in the future, yet small enough to add to any time without overflow.
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Node {
@@ -114,7 +114,7 @@ impl Node {
             remove_down_after: None,
             max_packet_size: NonZeroUsize::new(PACKET_BYTES_MAX - OVERHEAD).expect("a packet is larger than its seal"),
             notify_down_members: true,
-            // Done by `chores`, which is silent when there is nothing to gossip.
+            // Done by `periodic`, which sends nothing when there is nothing to gossip.
             periodic_announce: None,
             periodic_announce_to_down_members: None,
             periodic_gossip: None,
@@ -153,7 +153,7 @@ impl Node {
         node
     }
 
-    /// A datagram came.
+    /// Handles a received datagram.
     pub fn packet(&mut self, now: Duration, from: SocketAddr, bytes: &[u8]) -> Result<(), Refused> {
         self.timers.resumed(now);
         self.counters.packets_in += 1;
@@ -163,7 +163,7 @@ impl Node {
         outcome.map_err(|why| self.counters.refuse(why))
     }
 
-    /// A request came over a stream. The answer goes back the same way; if there is none, close the stream.
+    /// Handles a request from a stream. Send the response on the same stream; if there is none, close it.
     pub fn exchange(&mut self, now: Duration, _from: SocketAddr, request: &[u8]) -> Result<Vec<u8>, Refused> {
         self.timers.resumed(now);
         self.counters.exchanges_in += 1;
@@ -243,7 +243,7 @@ impl Node {
         }
     }
 
-    /// How long a goodbye takes.
+    /// How long announcing the departure takes.
     pub const LEAVE_DURATION: Duration = Duration::from_millis(250);
 
     pub fn counters(&self) -> &Counters {
@@ -263,13 +263,13 @@ impl Node {
             + self.foca.updates_backlog()
     }
 
-    /// Closes one message of ours.
+    /// Seals an outgoing message.
     fn close(&mut self, kind: Kind, to: Recipient, body: &[u8]) -> Vec<u8> {
         self.number += 1;
         self.seal.close(&self.key, MessageHeader { kind, from: self.me.session, number: self.number }, to, body)
     }
 
-    /// Hands news of members to the failure detector.
+    /// Passes member updates to the failure detector.
     fn apply(&mut self, news: Vec<Notified<Id>>) {
         if self.foca.apply_many(news.into_iter(), true, &mut self.out).is_err() {
             self.counters.faults += 1;

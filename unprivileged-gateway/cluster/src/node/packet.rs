@@ -1,4 +1,4 @@
-//! Datagrams: opened, checked, handed to the failure detector; and what it wants sent.
+//! Opens and checks datagrams, passes them to the failure detector, and sends its messages.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -66,9 +66,9 @@ impl Node {
         if let Message::Ack(number) = swim.header.message {
             self.take_ack(now, from, number);
         }
-        let last_words =
+        let own_departure =
             |notified: &Notified<Id>| notified.id().session == from.session && notified.state() == foca::State::Down;
-        if swim.updates.iter().any(last_words) {
+        if swim.updates.iter().any(own_departure) {
             self.peers.entry(from.session).and_modify(|peer| peer.left = true);
         }
         let mut newcomers = 0;
@@ -90,7 +90,7 @@ impl Node {
         self.probe.as_ref().is_some_and(|probe| probe.to == *probed)
     }
 
-    /// A stream has shown that this member lives: that answers a probe as well as a datagram would.
+    /// An exchange has shown that this member is alive; that counts as the ack of a probe.
     pub(super) fn mark_alive(&mut self, now: Duration, session: u64) {
         self.peers.entry(session).and_modify(|peer| peer.received_at = now);
         if let Some(probe) = self.probe.take_if(|probe| probe.to.session == session) {
@@ -103,12 +103,12 @@ impl Node {
         }
     }
 
-    /// May this news go to the failure detector? `newcomers`: how many that it does not know yet go there together with it.
+    /// Whether this update may go to the failure detector. `newcomers`: the number of unknown members passed to it together with this one.
     pub(super) fn accepts_update(&mut self, now: Duration, notified: &Notified<Id>, newcomers: &mut usize) -> bool {
         let id = notified.id();
         if id.addr == self.me.addr {
             if id.session != self.me.session && foca::Identity::win_addr_conflict(id, &self.me) {
-                // We have restarted, and the clock went backwards in between: others take us for the older one.
+                // This node restarted with a clock that went backwards: other members consider it the older incarnation.
                 self.reclaim_address(now, id.start);
             }
             return *id == self.me;
@@ -119,16 +119,16 @@ impl Node {
         if known.is_some() && !returns {
             return true;
         }
-        let room = self.foca.num_members() + *newcomers + 1 < self.settings.members_max;
-        if !room {
+        let has_space = self.foca.num_members() + *newcomers + 1 < self.settings.members_max;
+        if !has_space {
             self.counters.refuse(Refused::Full);
         }
-        let comes = room && notified.state() != foca::State::Down;
+        let comes = has_space && notified.state() != foca::State::Down;
         *newcomers += usize::from(comes);
         comes
     }
 
-    /// At most once a second: two nodes that claim one address must not shout each other down.
+    /// At most once a second, so that two nodes that claim one address do not flood the cluster.
     fn reclaim_address(&mut self, now: Duration, start: u64) {
         if now >= self.last_conflict_at {
             self.last_conflict_at = now + Duration::from_secs(1);
@@ -144,11 +144,11 @@ impl Node {
         self.me = id;
         self.incarnation = 0;
         self.update_own_record();
-        // The detector takes up its work again once it has any input.
+        // Any input reactivates the detector.
         self.apply(Vec::new());
     }
 
-    /// Carries out what the failure detector has decided, until it wants nothing more.
+    /// Runs the failure detector's actions until none is left.
     pub(super) fn run_detector(&mut self, now: Duration) {
         loop {
             if let Some(note) = self.out.to_notify() {
@@ -179,7 +179,7 @@ impl Node {
             }
             Note::Rename(before, id) => {
                 self.counters.updated += 1;
-                // A restarted node is what it was until it announces otherwise.
+                // A restarted node keeps its record until it announces a new one.
                 let info = self.peers.get(&before.session).and_then(|peer| peer.info.clone());
                 let peer = self.add_peer(now, id);
                 if peer.info.is_none() {

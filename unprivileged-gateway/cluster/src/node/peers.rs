@@ -1,4 +1,4 @@
-//! Who is there, as this node sees it.
+//! This node's view of the members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,11 +15,11 @@ use crate::member::{Member, MemberInfo, MemberState, PeerView};
 use crate::ring::Name;
 use crate::seal::{Kind, ReplayWindow, SessionKey};
 
-/// One session that this node reads.
+/// A session whose messages this node accepts.
 pub(super) struct Peer {
     pub(super) id: Id,
     pub(super) key: SessionKey,
-    /// `None`: other members have named it, and nothing came from itself yet.
+    /// `None`: known from other members only; nothing was received from it yet.
     pub(super) window: Option<ReplayWindow>,
     pub(super) info: Option<MemberRecord>,
     pub(super) rtt: Option<Duration>,
@@ -32,11 +32,11 @@ pub(super) struct Peer {
     view: Option<PeerView>,
 }
 
-/// News goes to all members directly in a cluster up to this size; in a larger one it is passed on.
+/// Up to this cluster size updates go to all members directly; above it they are gossiped.
 const STRAIGHT_MAX: usize = 32;
 
 impl Node {
-    /// Members as this node sees them, itself included, sorted by name. Who has not introduced itself yet is left out.
+    /// Members as this node sees them, itself included, sorted by name. Those whose record has not arrived are left out.
     pub fn members(&self) -> Vec<Member> {
         let info = self.info.info(self.me);
         let mut all = vec![Member { info, is_self: true, rtt: None, since: self.since }];
@@ -61,7 +61,7 @@ impl Node {
         self.living().filter_map(|id| self.peers.get(&id.session)?.view.clone()).collect()
     }
 
-    /// The address of an older member that bears this node's name. While there is one, this node owns nothing.
+    /// The address of an older member with this node's name. While there is one, this node owns nothing.
     pub fn conflict(&self) -> Option<SocketAddr> {
         let namesakes = self.living().filter(|id| self.record_of(id).is_some_and(|info| info.name == self.info.name));
         namesakes
@@ -80,7 +80,7 @@ impl Node {
         self.living().any(|living| living == *id)
     }
 
-    /// A random living member.
+    /// A random live member.
     pub(super) fn random_alive_peer(&mut self) -> Option<SocketAddr> {
         let all: Vec<Id> = self.living().collect();
         self.rng.sample(all, 1).first().map(|id| id.addr)
@@ -94,7 +94,7 @@ impl Node {
         self.peers.get(&id.session)?.info.as_ref()
     }
 
-    /// From now on this node reads what `id` sends.
+    /// Starts accepting messages from `id`.
     pub(super) fn add_peer(&mut self, now: Duration, id: Id) -> &mut Peer {
         let key = || self.seal.session(id.session);
         let peer = self.peers.entry(id.session).or_insert_with(|| Peer {
@@ -117,7 +117,7 @@ impl Node {
         peer
     }
 
-    /// A member record has come, from its owner or by others.
+    /// Applies a member record, received from its owner or by gossip.
     pub(super) fn update_info(&mut self, session: u64, info: MemberRecord) {
         self.counters.lamport = self.counters.lamport.max(info.time);
         let Some(peer) = self.peers.get_mut(&session) else { return };
@@ -125,10 +125,10 @@ impl Node {
             return;
         }
         let (id, newcomer) = (peer.id, peer.info.is_none());
-        let namesake =
+        let has_same_name =
             |other: &Id| other.session != session && self.record_of(other).is_some_and(|c| c.name == info.name);
         if newcomer
-            && (self.info.name == info.name || self.living().any(|other| namesake(&other)))
+            && (self.info.name == info.name || self.living().any(|other| has_same_name(&other)))
             && self.is_living(&id)
         {
             self.counters.conflicts += 1;
@@ -166,7 +166,7 @@ impl Node {
         Entry { member: member.clone(), info: info.cloned() }
     }
 
-    /// Equal on two members exactly when they see the same members with the same records. Who is dead does not count: some forget sooner.
+    /// Equal on two members exactly when they see the same members with the same records. Dead members are excluded: some nodes forget them sooner.
     pub(super) fn digest(&self) -> u64 {
         let mut all: Vec<(Id, u64)> = self.living().map(|id| (id, self.record_of(&id).map_or(0, |c| c.time))).collect();
         all.push((self.me, self.info.time));
@@ -179,7 +179,7 @@ impl Node {
         xxh64(&bytes, 0)
     }
 
-    /// Reports it if what [`Node::members`] gives has changed.
+    /// Emits [`Effect::Changed`] if [`Node::members`] has changed.
     pub(super) fn publish_changes(&mut self) {
         if std::mem::take(&mut self.changed) {
             let shown: Vec<MemberInfo> = self.members().into_iter().map(|member| member.info).collect();
@@ -212,8 +212,8 @@ impl Node {
         }
     }
 
-    /// Removes nodes that are in no list any more. Nodes that tried to join and were not taken stay long enough for their cookie to go stale, so that
-    /// a copy of their request finds its tick.
+    /// Removes nodes that are in no list any more. Nodes whose join was refused stay until their cookie expires, so that a replay of their request is
+    /// still detected.
     pub(super) fn remove_unlisted_peers(&mut self, now: Duration) {
         let listed: BTreeMap<u64, ()> = self.foca.iter_membership_state().map(|m| (m.id().session, ())).collect();
         let fresh = |peer: &Peer| now < peer.since + Duration::from_secs(30);

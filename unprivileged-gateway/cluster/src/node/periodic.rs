@@ -1,4 +1,4 @@
-//! What a node does by the clock, and only while there is something to do.
+//! A node's timers; each runs only while it has work.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,32 +13,32 @@ use crate::settings::PACKET_BYTES_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
-    /// Something that the failure detector wanted to be reminded of.
+    /// A timer of the failure detector.
     Detect(Timer<Id>),
     /// A suspect is probed over a stream, before it is declared dead.
     ProbeOverStream(SocketAddr),
-    /// News goes to a few members.
+    /// Updates are sent to a few members.
     Gossip,
-    /// All that is known is compared with one member.
+    /// The full state is compared with one member.
     Sync,
-    /// Who is missing is looked for; who is long gone is forgotten.
+    /// Missing members are retried; long-dead ones are forgotten.
     Cleanup,
-    /// A goodbye is repeated.
+    /// The departure is announced again.
     AnnounceLeave(Vec<Id>),
 }
 
-/// Streams that a suspect is probed over, spread evenly over the time it has.
+/// Probes of a suspect over a stream, spread evenly over the suspicion timeout.
 pub(super) const RECHECKS: u32 = 2;
 
 const TIDY_EVERY: Duration = Duration::from_secs(1);
-/// The dead are looked for this long.
+/// How long dead members are retried.
 const LOOK_FOR: Duration = Duration::from_secs(3600);
 /// Addresses that `join` tries concurrently; the others follow one a second.
-const SEEDS_AT_ONCE: usize = 5;
-/// The runtime should have reported long before.
+const CONCURRENT_SEEDS: usize = 5;
+/// A backstop: the caller should report a failed exchange long before.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many newcomers may be taken in: 32 in a burst, 4 a second.
+/// Limits the rate of joins: 32 in a burst, 4 a second.
 pub(super) struct JoinLimiter {
     left: u32,
     filled: Duration,
@@ -74,7 +74,7 @@ impl Node {
 
     pub(super) fn run_task(&mut self, now: Duration, task: Task) {
         match task {
-            Task::AnnounceLeave(all) => self.goodbye(&all),
+            Task::AnnounceLeave(all) => self.send_departure(&all),
             _ if self.left => {}
             Task::Detect(timer) => self.detect(now, timer),
             Task::ProbeOverStream(addr) => {
@@ -112,7 +112,7 @@ impl Node {
             self.start_exchange(now, probed_id.addr, Kind::Push);
         }
         if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
-            // It has restarted, or was received after all: a packet of its own counts for more than a missed one.
+            // It has restarted, or a packet arrived after all: that outweighs a missed probe.
             let received_at = self.peers.get(&member_id.session).map_or(Duration::ZERO, |peer| peer.received_at);
             if !self.is_living(member_id) || received_at + self.settings.suspect_for > now {
                 return;
@@ -147,7 +147,7 @@ impl Node {
         }
     }
 
-    /// What fits one packet, what was sent least first.
+    /// The updates that fit one packet, the least often sent first.
     fn some_news(&mut self) -> Vec<u8> {
         let mut sessions: Vec<(u8, u64)> =
             self.pending_gossip.iter().map(|(session, left)| (*left, *session)).collect();
@@ -175,13 +175,13 @@ impl Node {
 
     pub(super) fn look_for_seeds(&mut self, now: Duration) {
         let missing = self.seeds.iter().copied().filter(|seed| !self.living().any(|id| id.addr == *seed)).collect();
-        for seed in self.rng.sample(missing, SEEDS_AT_ONCE) {
+        for seed in self.rng.sample(missing, CONCURRENT_SEEDS) {
             self.start_exchange(now, seed, Kind::Push);
         }
     }
 
-    /// Few at a time, and less often the longer they are away: a split heals within seconds, and a machine that is off costs
-    /// a packet now and then.
+    /// Retries a few at a time, less often the longer they are missing: a partition heals within seconds, and a machine that is off costs an
+    /// occasional packet.
     fn retry_missing(&mut self, now: Duration) {
         let gone = |id: &Id| {
             let peer = self.peers.get(&id.session);
@@ -200,7 +200,7 @@ impl Node {
         }
         let mut due: Vec<SocketAddr> =
             self.missing.iter().filter(|(_, (_, next))| *next <= now).map(|(a, _)| *a).collect();
-        // Who lives but has not introduced itself yet.
+        // Live members whose record has not arrived yet.
         due.extend(
             self.living().filter(|id| self.peers.get(&id.session).is_none_or(|p| p.info.is_none())).map(|id| id.addr),
         );
@@ -221,7 +221,7 @@ impl Node {
         }
     }
 
-    /// The dead are kept, so that no rumour brings them back, until there are more of them than there may be members.
+    /// Dead members are kept, so that stale gossip cannot revive them, until they outnumber the member limit.
     fn forget(&mut self, now: Duration) {
         let mut dead: Vec<(Duration, Id)> = Vec::new();
         for member in self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down) {
@@ -248,17 +248,17 @@ impl Node {
         self.pending_gossip.clear();
         // Pending requests and updates are discarded.
         self.todo.retain(|todo| !matches!(todo, Effect::Exchange { .. }));
-        self.goodbye(&all);
-        // The last of two has no peer that passes it on: at 5 % loss, one goodbye in three million gets lost five times.
+        self.send_departure(&all);
+        // In a cluster of two no peer relays the announcement: at 5 % loss, all five copies are lost once in three million departures.
         for part in 1..=4 {
             self.timers.add(now + Node::LEAVE_DURATION * part / 4, Task::AnnounceLeave(all.clone()));
         }
     }
 
-    fn goodbye(&mut self, all: &[Id]) {
+    fn send_departure(&mut self, all: &[Id]) {
         for to in all {
-            let last_words = Notified::new(self.me, self.incarnation, foca::State::Down);
-            self.send_message(*to, Message::Gossip, vec![last_words]);
+            let own_departure = Notified::new(self.me, self.incarnation, foca::State::Down);
+            self.send_message(*to, Message::Gossip, vec![own_departure]);
         }
         self.counters.broadcasts += 1;
     }

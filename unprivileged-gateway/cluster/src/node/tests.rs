@@ -71,7 +71,7 @@ fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
 }
 
 #[test]
-fn a_member_that_talks_invalid_data_breaks_nothing() {
+fn invalid_messages_from_a_member_break_nothing() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
     let real = bodies(&a, &b);
@@ -114,7 +114,7 @@ fn a_member_that_talks_invalid_data_breaks_nothing() {
 
 /// Both decoders of a packet agree on what the encoders wrote.
 #[test]
-fn a_message_is_the_same_after_the_journey() {
+fn a_message_is_unchanged_by_encoding_and_decoding() {
     let (a, b) = (node(1), node(2));
     for (kind, body) in bodies(&a, &b).into_iter().filter(|(kind, _)| *kind == Kind::Swim) {
         let swim = Swim::unpack(&body, a.me, b.me).expect("a real message");
@@ -125,7 +125,7 @@ fn a_message_is_the_same_after_the_journey() {
 }
 
 #[test]
-fn what_was_meant_for_an_earlier_life_does_not_end_this_one() {
+fn a_message_for_an_earlier_incarnation_does_not_end_this_one() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
     let before = b.me;
@@ -193,11 +193,11 @@ fn a_gossiped_death_is_checked_by_a_probe() {
     Entry { member: Notified::down(b.me), info: None }.write(&mut rumour);
     let rumour = c.close(Kind::Push, Recipient { session: a.me.session, request: 0 }, &rumour);
     a.exchange(NOW, c.me.addr, &rumour).expect("an answer");
-    assert_eq!(a.members().len(), 3, "b lives until it was asked");
+    assert_eq!(a.members().len(), 3, "b is a member until it was probed");
     let requested =
         std::iter::from_fn(|| a.poll()).find(|todo| matches!(todo, Effect::Exchange { to, .. } if *to == b.me.addr));
     assert!(requested.is_some());
-    // Neither the sealed request nor the greeting that follows is answered: it is dead indeed.
+    // Neither the sealed request nor the Hello that follows is answered: it is dead.
     a.exchanged(NOW, b.me.addr, Err("refused".into()));
     a.exchanged(NOW, b.me.addr, Err("refused".into()));
     assert_eq!(a.members().len(), 2);

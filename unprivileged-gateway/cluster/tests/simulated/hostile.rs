@@ -47,7 +47,7 @@ fn wants(node: &mut Node) -> Vec<(SocketAddr, bool, Vec<u8>)> {
         .collect()
 }
 
-/// Carries everything between the two until neither wants anything more; gives what was carried.
+/// Delivers messages between the two until none is pending, and returns them.
 fn introduce(a: &mut Node, b: &mut Node, now: Duration) -> Vec<(bool, Vec<u8>)> {
     let (at_a, at_b) = (own(a), own(b));
     a.join(now, &[at_b]);
@@ -85,7 +85,7 @@ fn refused(node: &Node, why: Refused) -> u64 {
 }
 
 #[test]
-fn two_nodes_with_one_key_and_one_name_meet() {
+fn two_nodes_with_the_same_key_and_cluster_name_join() {
     for key in [KEY, None] {
         let (mut a, mut b) = (node(1, settings("c", key)), node(2, settings("c", key)));
         introduce(&mut a, &mut b, NOW);
@@ -139,7 +139,7 @@ fn a_recorded_join_does_not_work_a_second_time() {
     let reported = introduce(&mut a, &mut b, NOW);
     let requests: Vec<_> = reported.into_iter().filter(|(stream, _)| *stream).map(|(_, bytes)| bytes).collect();
     assert!(requests.len() >= 2, "a greeting and a push");
-    // To the same node: the greeting gets a challenge, which is useless without the key; the push is a copy.
+    // To the same node: the Hello gets a challenge, which is useless without the key; the push is a replay.
     let before = b.members();
     let outcomes: Vec<_> = requests.iter().map(|request| b.exchange(NOW, addr(9), request).map(|_| ())).collect();
     assert_eq!(outcomes[..2], [Ok(()), Err(Refused::Replay)]);
@@ -154,7 +154,7 @@ fn a_recorded_join_does_not_work_a_second_time() {
 }
 
 #[test]
-fn a_join_that_was_held_back_proves_nothing() {
+fn a_delayed_join_is_refused() {
     let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
     a.join(NOW, &[addr(2)]);
     let hello = wants(&mut a).remove(0).2;
@@ -165,7 +165,7 @@ fn a_join_that_was_held_back_proves_nothing() {
     assert_eq!((late.len(), b.members().len()), (challenge.len(), 1));
 }
 
-/// T-GOS-4: without the key, ten thousand applicants leave no trace but a number.
+/// T-GOS-4: without the key, ten thousand join attempts change only a counter.
 #[test]
 fn ten_thousand_fake_joins_change_nothing() {
     let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
@@ -183,7 +183,7 @@ fn ten_thousand_fake_joins_change_nothing() {
     assert_eq!(refused(&b, Refused::Seal), 20_000);
 }
 
-/// With the key, a flood of members meets the limits.
+/// With the key, a flood of joins is stopped by the limits.
 #[test]
 fn newcomers_are_limited_in_rate_and_in_number() {
     let small = || Settings { members_max: 40, ..settings("c", KEY) };
@@ -202,9 +202,9 @@ fn newcomers_are_limited_in_rate_and_in_number() {
     assert!(refused(&b, Refused::Full) > 0);
 }
 
-/// A name can resolve to an address of the asker's own, or to a second one of a member.
+/// A name can resolve to the node's own address, or to a second one of a member.
 #[test]
-fn a_node_that_meets_itself_takes_no_notice() {
+fn a_node_ignores_a_join_to_itself() {
     let mut a = node(1, settings("c", KEY));
     a.join(NOW, &[addr(99)]);
     for _ in 0..10 {
@@ -219,7 +219,7 @@ fn a_node_that_meets_itself_takes_no_notice() {
 }
 
 #[test]
-fn the_older_of_two_namesakes_keeps_the_name() {
+fn the_older_of_two_members_with_one_name_keeps_it() {
     let named = |n: u32| MemberInfo { name: "same".into(), ..info(n) };
     let new = |n: u32| {
         let mut rng = Prng(u64::from(n));
@@ -236,10 +236,10 @@ fn the_older_of_two_namesakes_keeps_the_name() {
     assert_eq!(newer.conflict(), None, "the name is free again");
 }
 
-/// Noise, and real messages with a few bytes changed, cut or lengthened. What is well sealed and still invalid data is tested
-/// inside the crate (`node/tests.rs`).
+/// Random bytes, and real messages with a few bytes changed, removed or added. Authentic but invalid messages are tested inside the crate
+/// (`node/tests.rs`).
 #[test]
-fn no_bytes_bring_a_node_down() {
+fn arbitrary_bytes_do_not_crash_a_node() {
     let mut rng = Prng(5);
     for key in [KEY, None] {
         let (mut a, mut b) = (node(1, settings("c", key)), node(2, settings("c", key)));
@@ -276,7 +276,7 @@ fn no_bytes_bring_a_node_down() {
 }
 
 #[test]
-fn what_is_too_long_is_not_even_opened() {
+fn an_oversized_message_is_refused_before_decryption() {
     let mut a = node(1, settings("c", KEY));
     assert_eq!(a.packet(NOW, addr(2), &vec![0; PACKET_BYTES_MAX + 1]), Err(Refused::Length));
     assert_eq!(a.exchange(NOW, addr(2), &vec![0; cluster::EXCHANGE_BYTES_MAX + 1]), Err(Refused::Length));

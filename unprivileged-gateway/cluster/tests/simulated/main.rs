@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// More seeds: `cargo run --profile ci -p cluster --example simulate -- --seeds 10000`.
 #[test]
-fn clusters_survive_what_networks_do() {
+fn clusters_converge_after_network_faults() {
     for seed in 0..1000 {
         if let Err(broken) = scenarios::run(seed, false) {
             panic!("{broken}");
@@ -27,7 +27,7 @@ fn six_nodes_know_of_a_crash_within_ten_seconds() {
 
 /// Outside these windows every target has one owner, because all see the same members.
 #[test]
-fn a_target_is_neglected_or_shared_only_for_a_moment() {
+fn a_target_is_unowned_or_shared_only_briefly() {
     let moment = std::time::Duration::from_millis(250);
     for seed in 0..20 {
         let moved = |what| scenarios::moved(seed, what).unwrap_or_else(|broken| panic!("{broken}"));
@@ -50,13 +50,16 @@ fn an_idle_node_is_quiet() {
 
 /// More seeds: `cargo run --profile ci -p cluster --example simulate -- --hand-overs 10000`.
 #[test]
-fn what_members_hold_survives_their_leaving() {
+fn the_backlog_of_leaving_members_is_delivered() {
     let mut sum = hand_over::Report::default();
     for seed in 0..100 {
         sum += hand_over::run(seed, hand_over::InjectedBug::None, false).unwrap_or_else(|broken| panic!("{broken}"));
     }
     let hand_over::Report { time, records, handed_over, twice, left } = sum;
-    assert!(time > Duration::from_secs(3600) && records > 10_000 && handed_over > 1_000, "a dull story: {sum:?}");
+    assert!(
+        time > Duration::from_secs(3600) && records > 10_000 && handed_over > 1_000,
+        "the runs exercised too little: {sum:?}"
+    );
     assert!(twice > 0 && left.0 > 100 && left.1 > 0, "nothing ever went wrong: {sum:?}");
 }
 

@@ -1,7 +1,7 @@
-//! A whole cluster in one process, in virtual time, under one seed: the same seed is the same story to the last byte.
+//! A whole cluster in one process, in virtual time; the same seed gives the same run, byte for byte.
 //!
-//! Hosts have clocks that are off and drift; datagrams get lost, doubled, delayed and overtaken; streams are slow when
-//! packets are lost, refused by a dead process, and time out at a dead machine. A host can be frozen and wake up later.
+//! Host clocks have offsets and drift; datagrams are lost, duplicated, delayed and reordered; streams are slow under packet loss, are refused by a
+//! dead process, and time out at a dead machine. A host can be frozen and resumed later.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -15,9 +15,9 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// IPv4 and UDP headers. Unit: bytes.
 const DATAGRAM_HEADERS: u64 = 28;
-/// Headers of one short TCP connection, handshake and farewell included, half of them sent by each side. Unit: bytes.
+/// Headers of one short TCP connection, handshake and teardown included, half of them sent by each side. Unit: bytes.
 const STREAM_HEADERS: u64 = 500;
-/// What the runtime waits for an answer.
+/// Timeout of an exchange.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// SplitMix64.
@@ -48,7 +48,7 @@ impl Prng {
 /// How the network behaves now.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkConditions {
-    /// Lost and doubled datagrams. Unit: one in a thousand.
+    /// Lost and duplicated datagrams. Unit: one in a thousand.
     pub(crate) loss: u64,
     pub(crate) doubles: u64,
     pub(crate) delay: (Duration, Duration),
@@ -68,12 +68,12 @@ pub(crate) struct Host {
     pub(crate) addr: SocketAddr,
     pub(crate) node: Option<Node>,
     /// Starts so far: what was meant for an earlier one is not delivered.
-    life: u32,
+    start_count: u32,
     /// Its clock shows `offset + time * (1 + drift / 1e6)`.
     offset: Duration,
     drift: u64,
     frozen_until: Duration,
-    /// What came in while it was frozen.
+    /// Events received while it was frozen.
     waiting: Vec<Event>,
     tick_at: Duration,
     /// Bytes put on the wire, headers included.
@@ -82,12 +82,12 @@ pub(crate) struct Host {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
-    Tick { at: usize, life: u32 },
+    Tick { at: usize, start_count: u32 },
     Packet { to: usize, from: SocketAddr, bytes: Vec<u8> },
-    Request { to: usize, from: usize, life: u32, request: Vec<u8> },
-    Answer { to: usize, life: u32, with: SocketAddr, answer: Result<Vec<u8>, String> },
-    Participate { at: usize, life: u32 },
-    End { at: usize, life: u32 },
+    Request { to: usize, from: usize, start_count: u32, request: Vec<u8> },
+    Answer { to: usize, start_count: u32, with: SocketAddr, answer: Result<Vec<u8>, String> },
+    Participate { at: usize, start_count: u32 },
+    End { at: usize, start_count: u32 },
     Thaw { at: usize },
 }
 
@@ -112,7 +112,7 @@ impl SimNetwork {
         let hosts = (0..size).map(|at| Host {
             addr: SocketAddr::from((Ipv4Addr::new(10, 0, (at / 250) as u8, (at % 250 + 1) as u8), 7946)),
             node: None,
-            life: 0,
+            start_count: 0,
             offset: Duration::from_secs(rng.below(1_000_000)),
             drift: rng.below(500),
             frozen_until: Duration::ZERO,
@@ -141,7 +141,7 @@ impl SimNetwork {
         let clock = 1_700_000_000_000 + self.now.as_millis() as u64 - self.rng.below(600_000);
         let all: Vec<SocketAddr> = self.hosts.iter().map(|host| host.addr).collect();
         let host = &mut self.hosts[at];
-        host.life += 1;
+        host.start_count += 1;
         host.tick_at = Duration::MAX;
         host.waiting.clear();
         let info = MemberInfo {
@@ -153,7 +153,7 @@ impl SimNetwork {
             incarnation: clock,
             config_hash: 7,
         };
-        let life = host.life;
+        let start_count = host.start_count;
         let now = self.clock(at);
         let mut node = Node::new(self.settings.clone(), info, move || random.roll(), now);
         node.join(now, &all);
@@ -161,11 +161,11 @@ impl SimNetwork {
         self.changes += 1;
         self.emit(at, "starts");
         let soon = self.rng.between(MS, SECOND);
-        self.after(soon, Event::Participate { at, life });
+        self.after(soon, Event::Participate { at, start_count });
         self.drain(at);
     }
 
-    /// The process ends without a word.
+    /// Kills the process without notice.
     pub(crate) fn crash(&mut self, at: usize) {
         self.emit(at, "crashes");
         self.hosts[at].node = None;
@@ -176,8 +176,8 @@ impl SimNetwork {
     pub(crate) fn leave(&mut self, at: usize) {
         self.emit(at, "leaves");
         self.with(at, |node, now| node.leave(now));
-        let life = self.hosts[at].life;
-        self.after(Node::LEAVE_DURATION + MS, Event::End { at, life });
+        let start_count = self.hosts[at].start_count;
+        self.after(Node::LEAVE_DURATION + MS, Event::End { at, start_count });
     }
 
     /// The process does nothing for a while; what comes in waits.
@@ -225,7 +225,7 @@ impl SimNetwork {
         Some(self.now - start)
     }
 
-    /// Do all living nodes see exactly the living, all of them taking part?
+    /// Whether all live nodes see exactly the live nodes, all as participants.
     pub(crate) fn agrees(&self) -> bool {
         let living = self.living();
         living.iter().all(|at| {
@@ -309,25 +309,26 @@ impl SimNetwork {
         if self.now < self.hosts[at].frozen_until {
             return self.hosts[at].waiting.push(event);
         }
-        let lives = |life: &u32| self.hosts[at].life == *life && self.hosts[at].node.is_some();
+        let is_running =
+            |start_count: &u32| self.hosts[at].start_count == *start_count && self.hosts[at].node.is_some();
         match event {
-            // An alarm that was set again since is ignored.
-            Event::Tick { life, .. } if lives(&life) && self.hosts[at].tick_at <= self.now => {
+            // A timer that was reset since is ignored.
+            Event::Tick { start_count, .. } if is_running(&start_count) && self.hosts[at].tick_at <= self.now => {
                 self.hosts[at].tick_at = Duration::MAX;
                 self.with(at, |node, now| node.tick(now));
             }
-            Event::Participate { life, .. } if lives(&life) => {
+            Event::Participate { start_count, .. } if is_running(&start_count) => {
                 self.with(at, |node, now| node.set_state(now, MemberState::Participant));
             }
-            Event::End { life, .. } if lives(&life) => self.crash(at),
+            Event::End { start_count, .. } if is_running(&start_count) => self.crash(at),
             Event::Packet { from, bytes, .. } if self.hosts[at].node.is_some() => {
                 let refused = self.with(at, |node, now| node.packet(now, from, &bytes));
                 if let (true, Err(why)) = (self.trace, refused) {
                     println!("{:>10.3?} node-{at} refuses a packet of {from}: {}", self.now, why.reason());
                 }
             }
-            Event::Request { from, life, request, .. } => self.answer(at, from, life, &request),
-            Event::Answer { life, with, answer, .. } if lives(&life) => {
+            Event::Request { from, start_count, request, .. } => self.answer(at, from, start_count, &request),
+            Event::Answer { start_count, with, answer, .. } if is_running(&start_count) => {
                 self.with(at, |node, now| node.exchanged(now, with, answer.as_deref().map_err(String::clone)));
             }
             Event::Thaw { .. } => {
@@ -342,7 +343,7 @@ impl SimNetwork {
         }
     }
 
-    fn answer(&mut self, at: usize, from: usize, life: u32, request: &[u8]) {
+    fn answer(&mut self, at: usize, from: usize, start_count: u32, request: &[u8]) {
         let (with, asker) = (self.hosts[at].addr, self.hosts[from].addr);
         let answer = match self.hosts[at].node {
             None => Err("connection refused".to_owned()),
@@ -358,7 +359,7 @@ impl SimNetwork {
         }
         self.hosts[at].sent += STREAM_HEADERS / 2 + answer.as_ref().map_or(0, Vec::len) as u64;
         let way = self.stream_delay();
-        self.after(way, Event::Answer { to: from, life, with, answer });
+        self.after(way, Event::Answer { to: from, start_count, with, answer });
     }
 
     /// One way of a stream: a lost segment costs a retransmission.
@@ -371,21 +372,21 @@ impl SimNetwork {
         way
     }
 
-    /// Carries out what a node wants, and sets its alarm.
+    /// Performs a node's effects, and sets its timer.
     fn drain(&mut self, at: usize) {
         while let Some(todo) = self.hosts[at].node.as_mut().and_then(Node::poll) {
             match todo {
                 Effect::Send { to, bytes } => self.post(at, to, bytes),
                 Effect::Exchange { to, request } => {
-                    let life = self.hosts[at].life;
+                    let start_count = self.hosts[at].start_count;
                     self.hosts[at].sent += STREAM_HEADERS / 2 + request.len() as u64;
-                    let late = Event::Answer { to: at, life, with: to, answer: Err("timed out".to_owned()) };
+                    let late = Event::Answer { to: at, start_count, with: to, answer: Err("timed out".to_owned()) };
                     let other = self.hosts.iter().position(|host| host.addr == to);
                     match other.filter(|other| !self.net.cut.contains(&(at, *other))) {
                         // Handshake, then the request.
                         Some(other) => {
                             let way = self.stream_delay() + self.stream_delay() + self.stream_delay();
-                            self.after(way, Event::Request { to: other, from: at, life, request });
+                            self.after(way, Event::Request { to: other, from: at, start_count, request });
                         }
                         None => self.after(STREAM_TIMEOUT, late.clone()),
                     }
@@ -401,9 +402,9 @@ impl SimNetwork {
         let (wake, host) = (node.next_deadline(), &self.hosts[at]);
         let ahead = wake.saturating_sub(self.clock(at)) + Duration::from_micros(1);
         if self.now + ahead < host.tick_at {
-            let life = host.life;
+            let start_count = host.start_count;
             self.hosts[at].tick_at = self.now + ahead;
-            self.after(ahead, Event::Tick { at, life });
+            self.after(ahead, Event::Tick { at, start_count });
         }
     }
 

@@ -7,7 +7,7 @@ use cluster::MemberState;
 
 use crate::network::{MS, NetworkConditions, SECOND, SimNetwork};
 
-/// What one seed has shown.
+/// The result of one seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Report {
     /// Virtual time.
@@ -19,7 +19,7 @@ pub(crate) struct Report {
     pub(crate) heal: Option<Duration>,
 }
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, Debug)]
 pub(crate) struct InvariantViolation {
     pub(crate) seed: u64,
@@ -35,13 +35,13 @@ impl std::fmt::Display for InvariantViolation {
     }
 }
 
-/// The promises. All are for clusters of up to eight nodes.
+/// The guaranteed times, for clusters of up to eight nodes.
 pub(crate) const CRASH_KNOWN: Duration = Duration::from_secs(10);
 pub(crate) const LEAVE_KNOWN: Duration = Duration::from_millis(500);
 pub(crate) const JOINED: Duration = Duration::from_secs(5);
 pub(crate) const SETTLED: Duration = Duration::from_secs(20);
 
-/// One story: a cluster forms, suffers, and must be whole again each time it is left in peace.
+/// One run: a cluster forms, and must converge again after each fault.
 pub(crate) fn run(seed: u64, trace: bool) -> Result<Report, InvariantViolation> {
     let mut world = SimNetwork::new(seed, 0);
     let size = 2 + world.rng.below(7) as usize;
@@ -83,7 +83,7 @@ fn notify(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
             }
         }
         must_agree(world, SETTLED, "the return of all members")?;
-        // A suspicion that the fault has raised may still end in a death by mistake; who was buried alive must come back.
+        // A suspicion raised by the fault may still get a live member declared dead; that member must rejoin.
         world.run_for(5 * SECOND);
         must_agree(world, JOINED, "late suspicions")?;
         sound(world)?;
@@ -95,7 +95,7 @@ fn must_agree(world: &mut SimNetwork, limit: Duration, after: &str) -> Result<Du
     world.run_until(limit, SimNetwork::agrees).ok_or_else(|| format!("members do not agree {limit:?} after {after}"))
 }
 
-/// What must hold at all times.
+/// Checks the invariants that hold at all times.
 fn sound(world: &SimNetwork) -> Result<(), String> {
     for (at, host) in world.hosts.iter().enumerate() {
         let Some(node) = &host.node else { continue };
@@ -127,12 +127,12 @@ fn leave(world: &mut SimNetwork) -> Result<Duration, String> {
     world.leave(at);
     let known = world
         .run_until(LEAVE_KNOWN, |world| world.all_miss(at))
-        .ok_or_else(|| format!("a member still sees node-{at} {LEAVE_KNOWN:?} after its goodbye"))?;
+        .ok_or_else(|| format!("a member still sees node-{at} {LEAVE_KNOWN:?} after its departure"))?;
     world.run_for(SECOND);
     Ok(known)
 }
 
-/// Only a split that both halves have noticed shows how soon a cluster grows together.
+/// Only a partition that both halves have noticed shows how soon a cluster merges again.
 fn split(world: &mut SimNetwork) -> Result<Option<Duration>, String> {
     let half: Vec<usize> = (0..world.hosts.len()).filter(|_| world.rng.chance(500)).collect();
     world.split(&half);
@@ -169,7 +169,7 @@ fn storm(world: &mut SimNetwork) {
     world.net = calm;
 }
 
-/// One node's words do not arrive at another, but the other way they do.
+/// A one-way partition between two nodes.
 fn one_way(world: &mut SimNetwork) {
     let pair = (any_member(world), any_member(world));
     world.net.cut.insert(pair);
@@ -177,7 +177,7 @@ fn one_way(world: &mut SimNetwork) {
     world.net.cut.clear();
 }
 
-/// A policy that forgets UDP: no member may be lost.
+/// A network policy that blocks UDP: no member may be lost.
 fn streams_only(world: &mut SimNetwork) -> Result<(), String> {
     world.net.streams_only = true;
     world.run_for(30 * SECOND);
@@ -202,7 +202,7 @@ pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, In
     known.map_err(|what| InvariantViolation { seed, at: world.now, what })
 }
 
-/// What one node does to a cluster of six.
+/// A change by one node of a cluster of six.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum MembershipChange {
     Joins,
@@ -219,7 +219,7 @@ pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Dura
     match what {
         MembershipChange::Joins => world.start(6),
         MembershipChange::Leaves => {
-            // As the gateway does it: first it takes no more work, then it goes.
+            // As in the gateway: it first gives up its targets, then leaves.
             world.with(0, |node, now| node.set_state(now, MemberState::Terminating));
             world.leave(0);
         }

@@ -1,4 +1,4 @@
-"""Sealed messages, made without our code, from what docs/wire.md says.
+"""Sealed messages, made without our code, from docs/wire.md.
 
     pip install cryptography xxhash && python3 seal.py > seal.txt
 

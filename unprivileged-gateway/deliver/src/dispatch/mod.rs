@@ -1,11 +1,11 @@
-//! Which push is sent next to a destination, and what becomes of one that fails.
+//! Chooses the next push to a destination, and handles those that fail.
 //!
-//! While all is well, pushes go out in order, several at a time, and never two with the same stream. When one fails and nothing else was accepted
-//! meanwhile, the destination may be down: then one small push at a time is tried, with growing pauses, until one is accepted. The trials also take a
-//! failing push apart, so that its good records prove that the destination works. [`Failures`] decides when a push is divided and a single record
-//! rejected. Sizes that a destination refuses are remembered, and larger pushes are divided before they are sent.
+//! Normally pushes are sent in order, several at a time, and never two with the same stream. When one fails and nothing else was accepted meanwhile,
+//! the destination may be down: then one small trial push at a time is sent, with growing pauses, until one is accepted. The trials also divide a
+//! failing push, so that its good records prove that the destination works. [`Failures`] decides when a push is divided and a single record rejected.
+//! Sizes that a destination refuses are remembered, and larger pushes are divided before they are sent.
 //!
-//! Pure: time and chance are arguments. Limit: what waits here is in memory; the caller stops adding when [`Dispatcher::has_room`] reports it.
+//! Pure: time and randomness are arguments. Limitation: waiting pushes are in memory; the caller adds more only while [`Dispatcher::has_capacity`].
 
 use crate::evidence::{Failure, Failures, Step};
 use std::collections::{BTreeMap, HashSet};
@@ -28,19 +28,20 @@ const WAITING_BYTES: usize = 8 << 20;
 const WAITING_MAX: usize = 1_024;
 /// Smallest limit that is learnt from an answer that blames the rate rather than the size.
 const LARGEST_MIN: usize = 64 << 10;
-/// Accepted pushes after which a learnt limit is raised by a quarter: the destination may have been given more room.
+/// Accepted pushes after which a learnt limit is raised by a quarter: the destination's limit may have been raised.
 const RAISE_AFTER: u64 = 256;
-/// A destination that accepted a push so lately is taken to work: what fails without a reason is divided immediately, into so many parts at most.
+/// A destination that accepted a push this recently counts as working: a push that fails without a reason is divided immediately, into at most this
+/// many parts.
 const ALIVE_FOR: Duration = Duration::from_millis(250);
 const PARTS_MAX: usize = 256;
 /// Rejected records after which the same answer needs less proof.
 const KNOWN_AFTER: u32 = 3;
 /// Answers that are remembered for that.
 const KNOWN_MAX: usize = 32;
-/// Room between two pushes for the parts that one may be divided into.
+/// Distance between the order numbers of two pushes, reserved for the parts that one may be divided into.
 const ORDER_STEP: u64 = 1 << 24;
 
-/// What is sent: a request with one or more records.
+/// A request with one or more records.
 pub(super) trait Load: Sized {
     /// Size as the destination counts it. Unit: bytes before compression.
     fn bytes(&self) -> usize;
@@ -51,7 +52,7 @@ pub(super) trait Load: Sized {
     fn halves(&self) -> Option<[Self; 2]>;
 }
 
-/// What a destination answered.
+/// A destination's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     Accepted,
@@ -81,7 +82,7 @@ pub(super) enum Settled<L> {
 pub(super) struct Piece<L> {
     pub(super) load: L,
     order: u64,
-    /// Numbers from `order` on that are its own.
+    /// The range of order numbers, from `order` on, reserved for it.
     span: u64,
     failures: Failures,
     /// When it may be sent again if the destination has accepted another push since, and when in any case.
@@ -125,7 +126,7 @@ impl<L: Load> Piece<L> {
         if self.failures.tries() == 0 { self.load.bytes() } else { 0 }
     }
 
-    /// A record that stands alone and fails holds up no other.
+    /// A single record that fails delays no other.
     fn can_be_overtaken(&self) -> bool {
         self.is_single() && self.failures.tries() >= 2
     }
@@ -202,9 +203,9 @@ impl<L: Load> Dispatcher<L> {
         Some(piece)
     }
 
-    /// Whether more may be added. While the destination may be down, only as much as is needed to try it with something new: if all that
-    /// waits has failed, it may be to blame.
-    pub(super) fn has_room(&self) -> bool {
+    /// Whether more may be added. While the destination may be down, only enough for a trial with new records: if everything that waits has failed,
+    /// those records may be the cause.
+    pub(super) fn has_capacity(&self) -> bool {
         self.waiting_bytes < WAITING_BYTES
             && self.waiting.len() < WAITING_MAX
             && (self.pause.is_none() || self.untried_bytes < TRIAL_BYTES)
@@ -271,7 +272,7 @@ impl<L: Load> Dispatcher<L> {
         Some(piece)
     }
 
-    /// Of what may go in the order of its streams: the first one that is ready; of a trial the one that was tried least.
+    /// Among the pushes that stream order allows: the first that is ready; for a trial, the one tried least.
     fn choose(&self, is_trial: bool, now: Instant) -> Option<u64> {
         let (mut held, mut best): (HashSet<u64>, Option<(u32, u64)>) = (HashSet::new(), None);
         for piece in self.waiting.values() {
@@ -362,7 +363,7 @@ impl<L: Load> Dispatcher<L> {
         let others_accepted = self.accepted > piece.accepted;
         let is_single = piece.is_single();
         let is_known = self.known.iter().any(|(known, records)| *known == text && *records >= KNOWN_AFTER);
-        // Small ones are not what a limit is about: they wait for their turn.
+        // Small pushes are not the cause of a rate limit: they just wait.
         let can_be_blamed = failure != Failure::Limited || piece.load.bytes() >= LARGEST_MIN;
         let is_alive =
             self.accepted_at.is_some_and(|at| now.duration_since(at) < ALIVE_FOR) && self.waiting.len() < PARTS_MAX;
@@ -391,8 +392,8 @@ impl<L: Load> Dispatcher<L> {
         }
         let tries = piece.failures.tries();
         let soon = if failure == Failure::Unclear { QUICK_PAUSE } else { FIRST_PAUSE * 2 };
-        piece.soon = Some(now + drawn(soon, tries, random));
-        piece.due = Some(now + drawn(FIRST_PAUSE, tries, random));
+        piece.soon = Some(now + jittered(soon, tries, random));
+        piece.due = Some(now + jittered(FIRST_PAUSE, tries, random));
         let is_trial = piece.is_trial;
         self.wait(piece);
         let failures = match &self.pause {
@@ -407,8 +408,8 @@ impl<L: Load> Dispatcher<L> {
             (Some(after), _) => after.min(HINT_MAX) + FIRST_PAUSE.mul_f64(5.0 * random),
             (None, Failure::Unclear) if failures <= QUICK_TRIALS => QUICK_PAUSE,
             (None, Failure::Unavailable) if failures <= QUICK_TRIALS_DOWN => QUICK_PAUSE,
-            (None, Failure::Unclear) => drawn(FIRST_PAUSE, failures - QUICK_TRIALS, random),
-            (None, _) => drawn(FIRST_PAUSE, failures.saturating_sub(FIRST_TRIALS), random),
+            (None, Failure::Unclear) => jittered(FIRST_PAUSE, failures - QUICK_TRIALS, random),
+            (None, _) => jittered(FIRST_PAUSE, failures.saturating_sub(FIRST_TRIALS), random),
         };
         self.pause = Some(Pause { until: now + pause, failures, has_trial: false });
         Settled::Waits
@@ -456,8 +457,8 @@ impl<L: Load> Dispatcher<L> {
     }
 }
 
-/// A pause that doubles with each try up to [`LONGEST_PAUSE`], and is between a half and the whole of that by chance.
-fn drawn(first: Duration, tries: u32, random: f64) -> Duration {
+/// A pause that doubles with each try up to [`LONGEST_PAUSE`], with jitter between half and all of that.
+fn jittered(first: Duration, tries: u32, random: f64) -> Duration {
     let ceiling = first.saturating_mul(1 << tries.saturating_sub(1).min(16)).min(LONGEST_PAUSE);
     ceiling.mul_f64(0.5 + random.clamp(0.0, 1.0) / 2.0)
 }

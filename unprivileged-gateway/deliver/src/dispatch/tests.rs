@@ -38,7 +38,7 @@ impl Load for Records {
 /// How a destination behaves, all of it drawn from a seed.
 #[derive(Clone, Debug)]
 struct Destination {
-    /// One record in so many is hated; 0: none.
+    /// The destination fails on one record in this many; 0: none.
     fails_one_in: u32,
     /// Its response to those, and its response while it is down.
     on_failure: Reply,
@@ -56,7 +56,7 @@ const fn failed(failure: Failure, text: u64) -> Reply {
 
 impl Destination {
     fn fails_on(&self, number: u32) -> bool {
-        // Scattered, so that the hated ones do not all are in one half.
+        // Scattered, so that the failing records are not all in one half.
         self.fails_one_in > 0 && number.wrapping_mul(2_654_435_761) >> 8 < (1 << 24) / self.fails_one_in
     }
 
@@ -82,7 +82,7 @@ struct Seen {
     /// Longest time between the moment at which a good record was added, or the destination came back, and its arrival.
     longest_wait: Duration,
     requests_while_down: u64,
-    most_at_once_while_down: usize,
+    most_in_flight_while_down: usize,
     /// Longest time from a return to the first accepted push.
     noticed: Duration,
 }
@@ -101,7 +101,7 @@ fn run_case(destination: &Destination, first: u32, seconds: u64) -> Seen {
         let is_up = destination.is_up(now);
         if !is_up {
             (back, noticed) = (now, false);
-            seen.most_at_once_while_down = seen.most_at_once_while_down.max(on_the_way.len());
+            seen.most_in_flight_while_down = seen.most_in_flight_while_down.max(on_the_way.len());
         }
         let (done, rest): (Vec<_>, Vec<_>) = on_the_way.into_iter().partition(|(at, _)| *at <= now);
         on_the_way = rest;
@@ -123,7 +123,7 @@ fn run_case(destination: &Destination, first: u32, seconds: u64) -> Seen {
                 Settled::Waits => {}
             }
         }
-        while dispatcher.has_room() && added.len() < first as usize + (now.as_millis() / 100) as usize {
+        while dispatcher.has_capacity() && added.len() < first as usize + (now.as_millis() / 100) as usize {
             let (from, due) = (added.len() as u32, first + (now.as_millis() / 100) as u32);
             let numbers: Vec<u32> = (from..due.min(from + 1_000)).collect();
             added.extend(numbers.iter().map(|_| now));
@@ -176,7 +176,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn good_records_arrive_and_only_hated_ones_are_rejected(destination in destination()) {
+    fn good_records_arrive_and_only_failing_ones_are_rejected(destination in destination()) {
         const SECONDS: u64 = 260;
         let seen = run_case(&destination, 3_000, SECONDS);
         let mut accepted = seen.accepted.clone();
@@ -185,7 +185,7 @@ proptest! {
         accepted.dedup();
         prop_assert_eq!(once, accepted.len(), "nothing is accepted twice");
         prop_assert!(!seen.rejected.iter().any(|n| !destination.fails_on(*n)), "a good record was rejected");
-        // All but those of the last seconds, some of which still prove their guilt.
+        // All but those of the last seconds, some of which are still being retried.
         let old = 3_000 + (SECONDS as u32 - 100) * 10;
         let all: BTreeSet<u32> = accepted.iter().chain(&seen.rejected).copied().collect();
         let missing: Vec<u32> = (0..old).filter(|n| !all.contains(n)).collect();
@@ -212,13 +212,13 @@ fn a_destination_that_returns_after_an_hour_is_noticed_within_five_seconds_by_si
         let seen = run_case(&Destination { while_down, outages: vec![(5, 3_605)], ..well() }, 100, 3_620);
         assert!(seen.noticed <= LONGEST_PAUSE + 2 * LATENCY, "{while_down:?}: {:?}", seen.noticed);
         assert!(seen.requests_while_down < 1_500, "{while_down:?}: {} requests in an hour", seen.requests_while_down);
-        assert!(seen.most_at_once_while_down <= 2, "{while_down:?}: {}", seen.most_at_once_while_down);
+        assert!(seen.most_in_flight_while_down <= 2, "{while_down:?}: {}", seen.most_in_flight_while_down);
         assert!(seen.rejected.is_empty(), "{while_down:?}");
     }
 }
 
 #[test]
-fn one_hated_record_in_ten_thousand_holds_up_the_others_for_a_moment() {
+fn one_failing_record_in_ten_thousand_delays_the_others_only_briefly() {
     for (on_failure, most) in
         [(failed(Failure::Unclear, 2), 700), (Reply::Rejected, 700), (failed(Failure::Unavailable, 1), 4_000)]
     {

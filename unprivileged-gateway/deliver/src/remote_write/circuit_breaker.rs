@@ -1,8 +1,8 @@
 //! Circuit breaker of one receiver.
 //!
-//! After a failure one trial request at a time is sent, by the requests that wait in turn, with random pauses that grow to [`PAUSE_MAX`] and stay
-//! there: a receiver is found within seconds of its return, however long it was away. Once it has answered, requests follow one at a time, and with
-//! each accepted one more concurrently, so that many gateways do not overload it together.
+//! After a failure the waiting requests take turns as a single trial, with random pauses that grow to [`PAUSE_MAX`], so a receiver's return is
+//! noticed within seconds, however long it was down. Concurrency then starts at one and grows by one with each accepted request, so that many
+//! gateways do not overload it together.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// Longest pause where the receiver names none; half of it is random.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// How often a waiting request looks whether it is still wanted.
+/// How often a waiting request checks whether it is still needed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Concurrency from which on the breaker sets no limit.
 const TOGETHER_MAX: usize = 256;
@@ -26,7 +26,7 @@ struct State {
     /// End of the pause; none: the receiver is available.
     retry_at: Option<Instant>,
     is_trying: bool,
-    /// Whose trial failed last.
+    /// The request whose trial failed last.
     last: u64,
     waiting: usize,
     backoff: Backoff,
@@ -63,7 +63,7 @@ impl CircuitBreaker {
     pub(super) async fn acquire(&self, who: u64, is_unwanted: impl Fn() -> bool) -> Option<Permit<'_>> {
         let mut place: Option<Waiting<'_>> = None;
         loop {
-            // Made before the look, so that a change between look and wait is not missed.
+            // Created before the check, so that a change between check and wait is not missed.
             let changed = self.changed.notified();
             if is_unwanted() {
                 return None;
@@ -74,7 +74,7 @@ impl CircuitBreaker {
                 let others = state.waiting > usize::from(place.is_some());
                 let (may_send, until) = match state.retry_at {
                     None => (state.in_flight < state.together, None),
-                    // Who failed last lets the others try first.
+                    // The request that failed last lets the others try first.
                     Some(_) if state.is_trying || state.last == who && others => (false, None),
                     Some(at) => (at <= now, Some(at)),
                 };
@@ -122,8 +122,9 @@ impl Permit<'_> {
         if let Some(at) = state.retry_at.filter(|_| !self.is_trial && after.is_none()) {
             return at.saturating_duration_since(now);
         }
-        let drawn = state.backoff.next(fastrand::f64(), after);
-        let pause = if after.is_some() { drawn } else { drawn.min(PAUSE_MAX.mul_f64(0.5 + fastrand::f64() / 2.0)) };
+        let jittered = state.backoff.next(fastrand::f64(), after);
+        let pause =
+            if after.is_some() { jittered } else { jittered.min(PAUSE_MAX.mul_f64(0.5 + fastrand::f64() / 2.0)) };
         (state.retry_at, state.last, state.together) = (Some(now + pause), who, 1);
         pause
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 const QUEUE: std::ops::Range<f64> = 1.5..4.0;
 /// What one answer changes.
 const STEP: f64 = 0.25;
-/// Answers after which the best times are measured again, with half as many on the bridge: a receiver may have moved, and a time that was
-/// measured in a queue would pass for the best.
+/// Responses after which the best times are measured again, at half the concurrency: a receiver may have moved, and a time measured in a queue would
+/// pass for the best.
 const MEASURE_AGAIN: u32 = 256;
 /// Sizes that are kept apart: powers of two.
 const SIZES: usize = 24;
@@ -40,7 +40,7 @@ impl ConcurrencyLimit {
         self.wanted
     }
 
-    /// A request was taken. `busy`: more wanted to go than were allowed.
+    /// A request was accepted. `busy`: more requests were ready than the limit allowed.
     pub(super) fn answered(&mut self, took: Duration, samples: u32, busy: bool) {
         self.answers += 1;
         if self.answers >= MEASURE_AGAIN {
@@ -58,7 +58,7 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// A request failed: half as many.
+    /// A request failed: halves the limit.
     pub(super) fn failed(&mut self) {
         self.wanted = (self.wanted / 2.0).max(1.0);
     }

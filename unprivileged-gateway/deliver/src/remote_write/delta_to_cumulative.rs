@@ -27,14 +27,14 @@ pub(super) struct DeltaToCumulative {
 /// What became of the points of one request.
 #[derive(Default)]
 pub(super) struct Points {
-    /// There before, or deltas of a request that came again.
+    /// Points seen before, or deltas of a repeated request.
     pub(super) repeated: u32,
     /// More than ten minutes after their receipt.
     pub(super) too_far_ahead: u32,
     /// No series can express them.
     pub(super) unfit: u32,
     pub(super) why: Option<&'static str>,
-    /// Counters that had to begin again.
+    /// Counters that were reset.
     pub(super) restarted: u32,
 }
 
@@ -50,8 +50,8 @@ impl DeltaToCumulative {
             .collect();
         written.sort_unstable();
         // A segment's checkpoint is written when its first record is read, which a cursor at that record has not done.
-        let page = log.segment_of(cursor.saturating_sub(1));
-        let mut sums = DeltaToCumulative { folder, translator: Translator::default(), segment: page, written };
+        let segment_start = log.segment_of(cursor.saturating_sub(1));
+        let mut sums = DeltaToCumulative { folder, translator: Translator::default(), segment: segment_start, written };
         for seq in sums.written.iter().rev().copied().filter(|seq| *seq <= cursor) {
             let path = sums.path(seq);
             let read = fs::read(&path).map_err(|e| e.to_string());
@@ -71,20 +71,20 @@ impl DeltaToCumulative {
 
     /// Record `seq` comes next: if it begins a segment, the sums so far are recorded.
     pub(super) fn begin_segment(&mut self, log: &Log, seq: u64) {
-        let page = log.segment_of(seq);
-        if page <= self.segment {
+        let segment_start = log.segment_of(seq);
+        if segment_start <= self.segment {
             return;
         }
-        self.segment = page;
+        self.segment = segment_start;
         let checkpoint = self.translator.checkpoint();
         if checkpoint.len() <= EMPTY_BYTES && self.written.is_empty() {
             return;
         }
-        match self.write(page, &checkpoint) {
+        match self.write(segment_start, &checkpoint) {
             Ok(()) => {
                 // An earlier start may have read further, and written the same.
-                if let Err(at) = self.written.binary_search(&page) {
-                    self.written.insert(at, page);
+                if let Err(at) = self.written.binary_search(&segment_start) {
+                    self.written.insert(at, segment_start);
                 }
             }
             Err(e) => {

@@ -1,8 +1,8 @@
 //! Series that the receiver rejected lately.
 //!
-//! Their next samples travel apart from the others, so that a target with one series that is always rejected costs one request more a scrape
-//! and not a search for the culprit. Of each series and reason one sample in [`KEEP_EVERY`] goes to quarantine; the others are dropped and
-//! counted under [`REJECTED_AGAIN`]. Limitation: at most [`SERIES_MAX`] are remembered; the samples of others all go to quarantine.
+//! Their next samples are sent separately, so that a series that is always rejected costs one more request per scrape instead of a bisection. Of each
+//! series and reason one sample in [`KEEP_EVERY`] goes to quarantine; the others are dropped and counted under [`REJECTED_AGAIN`]. Limitation: at
+//! most [`SERIES_MAX`] are remembered; the samples of others all go to quarantine.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -47,7 +47,7 @@ impl RejectedSeries {
         self.lock().get(&series).is_some_and(|entry| entry.reason == reason)
     }
 
-    /// A series alone was rejected. `is_apart`: its next samples may be, too. True: the sample belongs into quarantine.
+    /// A single series was rejected. `is_apart`: its next samples may be, too. True: the sample is to be quarantined.
     pub(super) fn add(&self, series: u64, reason: &'static str, is_apart: bool) -> bool {
         let (mut all, now) = (self.lock(), Instant::now());
         if let Some(entry) = all.get_mut(&series).filter(|entry| entry.reason == reason) {

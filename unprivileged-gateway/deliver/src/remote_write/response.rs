@@ -1,4 +1,4 @@
-//! What a receiver of remote write answers, reduced to what follows from it.
+//! Classifies the responses of a remote-write receiver.
 
 use crate::evidence::Failure;
 use crate::response::retry_after;
@@ -27,7 +27,7 @@ pub(super) struct Rejection {
     pub(super) is_whole: bool,
 }
 
-/// Nothing is reported about the data.
+/// A failure that does not mention the data.
 #[derive(Clone, Debug)]
 pub(super) struct Failed {
     pub(super) failure: Failure,
@@ -78,7 +78,7 @@ fn written(headers: &HeaderMap) -> Option<u64> {
     }
 }
 
-/// The reason behind a text that speaks of a sample, in the words of Prometheus, Mimir and Thanos: a rejection whatever the status.
+/// The reason in an error text of Prometheus, Mimir or Thanos about a sample: a rejection whatever the status.
 fn reason_of_sample(text: &str) -> Option<&'static str> {
     const KNOWN: [(&str, &[&str]); 4] = [
         ("out_of_order", &["out of order sample", "too old sample", "sample-out-of-order", "sample-timestamp-too-old"]),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_receivers_say_about_a_sample_is_a_rejection_whatever_the_status() {
+    fn an_error_about_a_sample_is_a_rejection_whatever_the_status() {
         // As Prometheus 2.42 and 3.14 and Mimir word it.
         let texts = [
             ("out of order sample\n", "out_of_order"),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_of_protocol_2_says_what_it_has_written() {
+    fn a_receiver_of_protocol_2_reports_what_it_has_written() {
         let some = [("x-prometheus-remote-write-samples-written", "3")];
         let none = [("x-prometheus-remote-write-samples-written", "0")];
         assert_eq!(answer(204, &some, "", Protocol::Two), "accepted");

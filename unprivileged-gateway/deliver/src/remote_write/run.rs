@@ -1,4 +1,4 @@
-//! The loop: read, cut, claim, send, and move the cursor over what is finished.
+//! The remote-write loop: reads records, cuts them into parts, persists `sent_upto`, sends, and advances the cursor.
 
 use super::circuit_breaker::CircuitBreaker;
 use super::concurrency_limit::ConcurrencyLimit;
@@ -35,12 +35,12 @@ const SENT_AHEAD_BYTES: usize = 64 << 20;
 const READ_BYTES: usize = 256 << 10;
 /// How long a small load waits for more samples.
 const LINGER: Duration = Duration::from_millis(250);
-/// Requests that have failed and are in flight beside the others.
+/// Failing requests that may be in flight in addition to the limit.
 const FAILING_MAX: usize = 16;
-/// From the first description of a family to the first request with them, and from then on.
+/// Delay before metric metadata is first sent, and the interval from then on.
 const DESCRIBE_FIRST: Duration = Duration::from_secs(2);
 const DESCRIBE_EVERY: Duration = Duration::from_secs(60);
-/// How often living series are counted, and after how much silence a target's are dead: Prometheus' look-back.
+/// How often active series are counted, and after how long without a record a target's are stale: Prometheus' lookback.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 const SILENT_NS: u64 = 300_000_000_000;
 /// Pause after a failed read of the log.
@@ -124,7 +124,7 @@ struct Runner {
     throttle: ConcurrencyLimit,
     /// Records below it may have been sent by an earlier run.
     again_below: u64,
-    /// When what waits goes, however little it is.
+    /// When waiting samples are sent, however few.
     due: Option<Instant>,
     /// Series of each target's last record, and when that came (unix nanoseconds).
     active: HashMap<u64, (u32, u64)>,
@@ -134,7 +134,7 @@ struct Runner {
     rejected: Arc<RejectedSeries>,
     /// Records below it are dropped.
     floor: u64,
-    /// When the descriptions of families that were read are sent; none: there are none.
+    /// When the metric metadata read so far is sent; none: there is none.
     describe_at: Option<Instant>,
     described_at: Option<Instant>,
 }
@@ -164,7 +164,7 @@ fn resume(setup: Setup) -> (Sender, Runner) {
         is_released: Notify::new(),
     };
     let runner = Runner {
-        // What was appended since this start has never been sent, however far ahead the last note was written.
+        // Records appended since this start have never been sent, however far ahead `sent_upto` was.
         again_below: cursor.sent_upto.min(log.stats().next_seq),
         reader: log.reader(cursor.seq),
         tracker: CursorTracker::default(),
@@ -215,7 +215,7 @@ pub async fn run(setup: Setup) {
         if in_flight.is_empty() && runner.lanes.is_empty() {
             runner.ledger.idle();
         }
-        if more && !waits && runner.has_room() {
+        if more && !waits && runner.has_capacity() {
             continue;
         }
         // Once it has passed, something else is waited for.
@@ -230,7 +230,7 @@ pub async fn run(setup: Setup) {
         tokio::select! {
             _ = stop.changed() => {}
             Some(done) = in_flight.next(), if !in_flight.is_empty() => runner.on_finished(&sender, done),
-            // New records, or a claim that is on the disk now.
+            // New records, or a newly synced `sent_upto`.
             _ = rounds.changed() => {}
             () = sender.is_released.notified() => {}
             () = linger => {}
@@ -268,13 +268,13 @@ async fn quarantine_item(sender: &Sender, batch: u64, item: QuarantineItem) -> D
 }
 
 impl Runner {
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.lanes.bytes() < AHEAD_BYTES && self.held_bytes < SENT_AHEAD_BYTES
     }
 
-    /// Reads ahead as far as there is room. True: there may be more. Errors: a sentence; the place is unchanged.
+    /// Reads ahead as far as there is capacity. True: there may be more. Errors: a message; the position is unchanged.
     fn read(&mut self) -> Result<bool, String> {
-        while self.has_room() {
+        while self.has_capacity() {
             let batch = self.reader.read(READ_BYTES).map_err(|e| {
                 tracing::error!(destination = %self.id, error = %e, "reading the log failed; trying again");
                 format!("reading the log: {e}")
@@ -357,7 +357,7 @@ impl Runner {
         }
     }
 
-    /// Sends what may go. True: nothing more can be done before something happens.
+    /// Starts the requests that are allowed. True: nothing more can be done before the next event.
     fn send<'a>(&mut self, sender: &'a Sender, in_flight: &mut InFlight<'a>) -> bool {
         let below = self.claim.extend(&self.log, &self.id, self.reader.position());
         if self.lanes.is_empty() {
@@ -368,7 +368,7 @@ impl Runner {
         if self.lanes.samples() < self.limits.samples.into() && due > Instant::now() {
             return true;
         }
-        // What has failed takes no place from the others, or a few that alone get errors could keep all out.
+        // Failing requests do not count against the limit, or a few of them could block all others.
         while in_flight.len() < self.throttle.limit() + sender.failing.borrow().len().min(FAILING_MAX) {
             let joined = sender.protocol == Protocol::One;
             let Some(load) = self.lanes.next(below, self.limits.samples, joined) else { return true };
@@ -381,7 +381,7 @@ impl Runner {
         true
     }
 
-    /// A request is at its end.
+    /// Handles a finished request.
     fn on_finished(&mut self, sender: &Sender, done: Delivered) {
         self.lanes.release(&done.lanes);
         for (batch, counts) in done.settled.into_iter().flatten() {
@@ -394,7 +394,7 @@ impl Runner {
         self.ledger.account().remote.parallel(self.throttle.limit(), self.throttle.wanted());
     }
 
-    /// More waits than the destination may hold: the oldest records go.
+    /// The backlog exceeds its limit: drops the oldest records.
     fn drop_old(&mut self) {
         let floor = self.ledger.floor();
         if floor <= self.floor {
@@ -406,7 +406,7 @@ impl Runner {
         }
     }
 
-    /// About once a minute: what the families are whose series were read since the last time.
+    /// About once a minute: sends the metadata of the families read since the last time.
     fn describe<'a>(&mut self, sender: &'a Sender, in_flight: &mut InFlight<'a>) {
         if !self.splitter.has_families() {
             return;
@@ -424,7 +424,7 @@ impl Runner {
         }
     }
 
-    /// Once in a while: how many series are alive, by the last record of each target.
+    /// Periodically counts the active series, by the last record of each target.
     fn count(&mut self) {
         if self.counted.elapsed() < COUNT_EVERY {
             return;

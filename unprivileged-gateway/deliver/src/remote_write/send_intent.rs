@@ -1,16 +1,16 @@
-//! How far may be sent: what is written in the log before it is done.
+//! Persists `sent_upto`, the bound of what may be sent, before sending.
 //!
 //! Invariant: nothing at or beyond the cursor's `sent_upto` is sent before a higher one is synced. After a crash only the records
 //! between the cursor and `sent_upto` can be duplicates.
 //!
-//! The note is written well ahead, so that in ordinary times no request waits for it. On a disk that takes no writes the rule is lifted: then
-//! something may be sent twice, which is better than not at all.
+//! The bound is written well ahead, so that normally no request waits for it. If the disk rejects writes, sending continues and may cause more
+//! duplicates.
 
 use wal::{DestinationId, Log};
 
-/// Bytes of the log that a note reaches ahead, at the size that records have had so far.
+/// Bytes of the log that the bound reaches ahead, at the mean record size so far.
 const AHEAD_BYTES: u64 = 32 << 20;
-/// Records that a note reaches ahead at least and at most.
+/// Records that the bound reaches ahead, at least and at most.
 const AHEAD_RECORDS: std::ops::RangeInclusive<u64> = 4..=4_096;
 
 #[derive(Default)]
@@ -29,8 +29,7 @@ impl SendIntent {
         self.bytes += bytes as u64;
     }
 
-    /// Writes a new note when the reader, which is at `position`, has come near the end of the last one. Returns the number below which records may
-    /// be sent now.
+    /// Writes a new bound when the reader, at `position`, nears the last one. Returns the number below which records may be sent now.
     pub(super) fn extend(&mut self, log: &Log, id: &DestinationId, position: u64) -> u64 {
         let mean = (self.bytes / self.records.max(1)).max(1);
         let ahead = (AHEAD_BYTES / mean).clamp(*AHEAD_RECORDS.start(), *AHEAD_RECORDS.end());

@@ -1,4 +1,4 @@
-//! From a frame of the metrics' log to parts: the pure half.
+//! Cuts frames of the metrics WAL into parts.
 //!
 //! The same frames and the same configuration give the same parts, after a crash too: how a record is cut decides what a receiver has
 //! stored of it, all or nothing.
@@ -33,7 +33,7 @@ pub(super) struct SplitResult {
     pub(super) cuts: SplitRecord,
     /// Points of OTLP that no series can express.
     pub(super) unfit: Option<UnsupportedPoints>,
-    /// Counters that had to begin again.
+    /// Counters that were reset.
     pub(super) restarted: u32,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct UnsupportedPoints {
     pub(super) request: Bytes,
 }
 
-/// What a destination of the configuration wants. Errors: a relabelling rule that cannot be used.
+/// The options of a configured destination. Errors: a relabelling rule that cannot be used.
 pub fn options(to: &config::RemoteWrite) -> Result<Options, RuleError> {
     let rules: Vec<Rule> = to.write_relabel.iter().map(Relabel::rule).collect();
     Ok(Options {
@@ -86,7 +86,7 @@ impl RecordSplitter {
         self.encoder.has_families()
     }
 
-    /// Descriptions of the families that were read since the last call.
+    /// Metadata of the families that were read since the last call.
     pub(super) fn families(&mut self) -> Vec<Part> {
         self.encoder.families()
     }
@@ -95,7 +95,7 @@ impl RecordSplitter {
         self.encoder.protocol()
     }
 
-    /// Takes note of a frame that is not sent: running sums continue.
+    /// Updates the running sums from a frame that is not sent.
     pub(super) fn update_sums(&mut self, log: &Log, frame: &Frame) {
         self.sums.begin_segment(log, frame.seq);
         // Only series are compressed, and they have no sums.

@@ -1,4 +1,4 @@
-//! Series that a receiver had refused, brought to it again, as they are in quarantine: a request of protocol 1, which every receiver knows.
+//! Resends quarantined series as they are stored: a request of protocol 1, which every receiver supports.
 
 use super::response::{Failed, Response, classify};
 use super::run::headers;

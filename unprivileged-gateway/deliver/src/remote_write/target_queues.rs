@@ -11,7 +11,7 @@ pub(super) struct QueuedPart {
     /// Its record in the cursor tracker.
     pub(super) batch: u64,
     pub(super) seq: u64,
-    /// Whose series they are.
+    /// The queue of its target.
     pub(super) lane: u64,
     pub(super) part: Part,
     /// Unix nanoseconds.
@@ -121,7 +121,7 @@ impl TargetQueues {
         dropped
     }
 
-    /// The load of these lanes is back.
+    /// The request of these lanes has finished.
     pub(super) fn release(&mut self, lanes: &[u64]) {
         for name in lanes {
             let Some(lane) = self.lanes.get_mut(name) else { continue };
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_stored_already_and_what_cannot_be_joined_goes_alone() {
+    fn possibly_sent_and_unjoinable_parts_are_sent_alone() {
         let mut lanes = TargetQueues::default();
         (1..=4).for_each(|seq| lanes.push(QueuedPart { possibly_sent: seq <= 2, ..item(seq, seq, 1, &[]) }));
         assert_eq!(seqs(lanes.next(u64::MAX, 100, true)), [1]);

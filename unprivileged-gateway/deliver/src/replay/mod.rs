@@ -1,7 +1,6 @@
-//! Sending a second time, at an operator's word: [`quarantine`], to those who had refused it, and [`retained`] records, to those who have lost them.
+//! Resends records on an operator's command: from [`quarantine`] to a backend that rejected them, and [`retained`] ones to a backend that lost them.
 //!
-//! Both go past the destinations' own loops, on a way of their own ([`crate::replay_sender`]): cursors and accounts stay as they are, and
-//! what is new is not held up.
+//! Both bypass the delivery loops ([`crate::replay_sender`]): cursors and ledgers are unchanged, and new records are not delayed.
 
 pub mod quarantine;
 pub mod retained;

@@ -16,10 +16,10 @@ use store::{QuarantineLog, Store, log_json};
 use wal::inspect::LogView;
 use wal::{DestinationId, Frame};
 
-/// How long pieces may be sent and not be marked as delivered.
+/// How long sent items may stay unmarked as resolved.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 
-/// What an operator wants to be sent.
+/// Selects the items to replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplayFilter {
     /// Only to this one.
@@ -45,7 +45,7 @@ pub struct Row {
     pub refused: u64,
     /// Pieces that were not tried, or found no answer.
     pub left: u64,
-    /// About the first of those that stay.
+    /// The reason for the first item that stays.
     pub why: Option<String>,
 }
 
@@ -74,7 +74,7 @@ pub async fn replay(
         ResolvedItems { quarantine: store.quarantine(), is_first: true, sent: Vec::new(), since: Instant::now() };
     for frame in log_json::quarantined(view) {
         let Some((piece, bytes)) = quarantine::open(&frame.payload) else {
-            // Another version's: only that can decode it.
+            // Written by another version, which alone can decode it.
             account.is_first = false;
             continue;
         };
@@ -83,7 +83,7 @@ pub async fn replay(
     }
     account.close().await?;
     if account.is_first {
-        // Nothing stays of all that was there when this began.
+        // Everything that was there at the beginning is resolved.
         store.quarantine().release_up_to(view.next_seq, 0);
     }
     Ok(round.rows.into_values().collect())
@@ -138,10 +138,10 @@ fn open(config: &Config, store: &Store, piece: &Header) -> Result<ReplaySender, 
     ReplaySender::new(config, store, &id, signal).map_err(|e| e.to_string())
 }
 
-/// What is marked as delivered.
+/// Tracks the resolved items.
 struct ResolvedItems<'a> {
     quarantine: &'a QuarantineLog,
-    /// Everything up to here is dealt with: then the pieces themselves go, and need no note.
+    /// Everything so far is resolved, so the items are released and need no marker.
     is_first: bool,
     sent: Vec<u128>,
     since: Instant,
@@ -151,7 +151,7 @@ impl ResolvedItems<'_> {
     async fn note(&mut self, frame: &Frame, is_taken: bool) -> Result<(), Refusal> {
         match (self.is_first, is_taken) {
             (true, true) => self.quarantine.release_up_to(frame.seq + 1, frame.items.into()),
-            // It stays; what came before it had been marked as delivered.
+            // This item stays; all before it are resolved.
             (true, false) => self.quarantine.release_up_to(frame.seq, 0),
             (false, true) => self.sent.push(frame.hash),
             (false, false) => {}

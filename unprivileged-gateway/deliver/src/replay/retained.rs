@@ -30,23 +30,23 @@ impl TimeRange {
     }
 }
 
-/// What became of one signal. Times: unix milliseconds, as the page has them.
+/// The result for one signal. Times: unix milliseconds, as in the web UI.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Row {
     pub signal: String,
     /// Records.
     pub sent: u64,
-    /// Records that it would not have.
+    /// Records that the backend rejected.
     pub refused: u64,
-    /// About the first of those.
+    /// The reason for the first of those.
     pub why: Option<String>,
     /// Since when the log holds everything; what was wanted of the time before may be gone.
     pub held_since_ms: u64,
-    /// It gives no answer: what came in from then on was not sent.
+    /// The backend stopped responding: records received from then on were not sent.
     pub stopped_at_ms: Option<u64>,
 }
 
-/// Signals that a destination takes and can take twice. Errors: none; a sentence.
+/// Signals that can be replayed to a destination. Errors: there are none, and why.
 pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, String> {
     let why = match id.kind() {
         "remote_write" => Some("receivers take samples in the order of their times, and refuse old ones"),
@@ -77,7 +77,7 @@ pub async fn replay(
     loop {
         let batch = reader.read(BATCH_BYTES).map_err(|e| format!("reading the log: {e}"))?;
         let is_end = batch.frames.is_empty() && batch.skipped.is_empty();
-        // They are in the order in which they came in, but for a clock that was set back.
+        // Frames are in order of receipt, unless the clock was set back.
         let is_past = batch.frames.iter().all(|frame| frame.appended_at >= span.to) && !batch.frames.is_empty();
         if is_end || is_past {
             return Ok(row);

@@ -1,8 +1,8 @@
 //! The delivery loop of one destination and signal: reads frames in log order, encodes, sends, advances the cursor.
 //!
-//! A batch of frames becomes pushes, which a [`Dispatcher`] sends and sends again: several at a time, a stream always in order, and a failing one
-//! beside the others. Rejected records are synced in quarantine before the cursor passes them. Streams that the destination limits by name are read
-//! again later, at their own pace ([`crate::limited`]). Nothing is given up because a destination is down.
+//! A batch of frames becomes pushes, which a [`Dispatcher`] sends and retries: several at a time, each stream in order, and a failing one alongside
+//! the others. Rejected records are synced in quarantine before the cursor passes them. Streams that the destination limits by name are read again
+//! later, at their own pace ([`crate::limited`]). Nothing is dropped because a destination is down.
 //!
 //! Lines of files may begin in one frame and end in another: then the cursor stays where the line began, `sent_upto` records what was sent, and the
 //! next start reads what is between for its unfinished lines only.
@@ -71,7 +71,7 @@ pub struct Setup {
     pub joiner: LineAssembler,
 }
 
-/// What ends while the loop continues.
+/// A finished background operation of the loop.
 pub(super) enum Done {
     /// A push has its answer. None: the process ends.
     Sent(Piece<PushPayload>, Option<SendResult>),
@@ -186,7 +186,7 @@ impl DestinationLoop {
         self.dispatcher.remove(|outgoing, _| outgoing.batch > begun);
         self.open.take_if(|open| open.batch > begun);
         while Instant::now() < until && !self.dispatcher.is_paused() {
-            while self.dispatcher.has_room() && self.aside.0.is_empty() && self.encode_next() {}
+            while self.dispatcher.has_capacity() && self.aside.0.is_empty() && self.encode_next() {}
             self.send_queued(work);
             let Some(done) = work.next().await else { return };
             let is_stored = matches!(done, Done::Sent(_, Some(SendResult::Stored { .. })));
@@ -210,9 +210,9 @@ impl DestinationLoop {
         true
     }
 
-    /// Reads and encodes as far as there is room. Errors: a sentence; the place in the log is unchanged.
+    /// Reads and encodes as far as there is capacity. Errors: a message; the position in the log is unchanged.
     fn fill(&mut self, reader: &mut wal::Reader) -> Result<(), String> {
-        while self.dispatcher.has_room() && self.aside.0.is_empty() {
+        while self.dispatcher.has_capacity() && self.aside.0.is_empty() {
             if self.encode_next() {
                 continue;
             }
@@ -381,7 +381,7 @@ impl DestinationLoop {
         self.aside.1.push(batch);
     }
 
-    /// Until something is done, due or new.
+    /// Waits for a finished operation, a timer or new records.
     async fn wait(&mut self, work: &mut Work) {
         let now = Instant::now();
         let nothing_waits = self.dispatcher.is_empty() && self.limited.iter().all(Limited::is_over);
@@ -389,7 +389,7 @@ impl DestinationLoop {
             self.setup.ledger.idle();
         }
         let closing = self.closing.due(&self.setup.joiner).filter(|_| self.caught_up);
-        let can_read = self.dispatcher.has_room() && self.aside.0.is_empty() && self.tracker.len() < TRACKER_MAX;
+        let can_read = self.dispatcher.has_capacity() && self.aside.0.is_empty() && self.tracker.len() < TRACKER_MAX;
         let reads = self.look_at.filter(|_| can_read);
         let is_paused = self.dispatcher.is_paused();
         let limited = self.limited.iter().filter_map(|limited| limited.due()).min().filter(|_| !is_paused);

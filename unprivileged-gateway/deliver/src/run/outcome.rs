@@ -56,7 +56,7 @@ impl DestinationLoop {
         }
     }
 
-    /// All of it, or a part, is the destination's now.
+    /// The destination has stored all or part of the push.
     pub(crate) fn accepted(&mut self, outgoing: PushPayload, answer: SendResult) {
         let batch = outgoing.batch;
         let (id, signal, seq) = (&self.setup.id, self.setup.signal, outgoing.seqs.start);
@@ -163,7 +163,7 @@ impl DestinationLoop {
         }
     }
 
-    /// Records that the destination fails on and an operator wants out of the way, and those that are over its `at_most`.
+    /// Removes failing records that an operator has set aside, and records over the destination's `at_most`.
     pub(super) fn give_up(&mut self) {
         if !self.dispatcher.is_retrying() && self.setup.ledger.takes_set_aside() {
             for outgoing in self.dispatcher.remove(|_, failures| failures.tries() > 0) {

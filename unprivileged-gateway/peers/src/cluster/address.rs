@@ -46,7 +46,7 @@ mod tests {
     use config::Cluster;
 
     #[test]
-    fn what_is_written_wins_over_what_is_found() {
+    fn a_configured_address_overrides_the_detected_one() {
         let address = |advertise: &str, bound: &str, peers: &[IpAddr]| {
             let config = Cluster { advertise: advertise.to_owned(), ..Cluster::default() };
             advertised(&config, bound.parse().unwrap(), peers).map(|at| at.to_string()).unwrap_or_default()

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, SignatureScheme};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-/// What a member shows.
+/// The certificate that a member presents.
 #[derive(Debug)]
 struct ClientCertificate {
     files: ServerTls,

@@ -17,19 +17,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Time between two looks at `cluster.join`: while no peer is known, while a peer is missing, and otherwise.
+/// Interval between lookups of `cluster.join`: while no peer is known, while a peer is missing, and otherwise.
 const LOOK_ALONE: Duration = Duration::from_secs(3);
 const LOOK_MISSING: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_secs(60);
 /// Maximum number of unknown addresses contacted at a time; those that answer know the others.
 const QUERIED_MAX: usize = 8;
-/// How often the watchdog looks.
+/// Interval of the watchdog's checks.
 const WATCH: Duration = Duration::from_secs(1);
 /// Time to gossip the terminating state, and then the departure, which is repeated.
 const TERMINATING: Duration = Duration::from_millis(200);
-const GOODBYE: Duration = Duration::from_millis(300);
+const ANNOUNCE_LEAVE: Duration = Duration::from_millis(300);
 
-/// What [`Cluster::open`] has made ready.
+/// The event loop, as prepared by [`Cluster::open`].
 pub struct Engine {
     cluster: Cluster,
     wire: Arc<GossipTransport>,
@@ -88,7 +88,7 @@ impl Engine {
             self.carry_out(membership);
             self.update_role(membership);
             tokio::select! {
-                // A sender that is gone means the same as true.
+                // A dropped sender also means stop.
                 changed = stopped.changed() => if changed.is_err() { break },
                 () = self.step(membership, &mut buffer) => {}
             }
@@ -96,7 +96,7 @@ impl Engine {
         self.end(membership, &mut buffer).await;
     }
 
-    /// Waits for one thing and deals with it.
+    /// Waits for one event and handles it.
     async fn step(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) {
         let (node, origin) = (&membership.node, membership.origin);
         let wake = origin + lock(node).next_deadline();
@@ -192,7 +192,7 @@ impl Engine {
         self.enter(membership, MemberState::Terminating);
         self.run_for(membership, buffer, TERMINATING).await;
         lock(&membership.node).leave(membership.origin.elapsed());
-        self.run_for(membership, buffer, GOODBYE).await;
+        self.run_for(membership, buffer, ANNOUNCE_LEAVE).await;
     }
 
     async fn run_for(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1], time: Duration) {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// Events that are kept.
 const EVENTS_MAX: usize = 200;
 
-/// One line.
+/// One change of membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
     /// When this gateway learnt of it. Unit: Unix milliseconds.
@@ -43,7 +43,7 @@ impl EventLog {
     fn note(&mut self, at_ms: u64, member: &Name, what: &'static str) {
         match what {
             "lost" => {
-                tracing::warn!(%member, "cluster: {member} does not answer any more; its targets go to the others")
+                tracing::warn!(%member, "cluster: {member} is unreachable, reassigning its targets")
             }
             _ => tracing::info!(%member, "cluster: {member} {what}"),
         }

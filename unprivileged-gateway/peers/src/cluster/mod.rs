@@ -57,7 +57,7 @@ pub enum OpenError {
     Other(String),
 }
 
-/// Who is in the cluster, and which targets are ours. Cheap to clone.
+/// The cluster's members, and the targets that this node owns. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
@@ -68,20 +68,20 @@ struct Inner {
     table: ArcSwap<MembershipTable>,
     changes: watch::Sender<u64>,
     event_log: Mutex<EventLog>,
-    /// What is shared out, and who goes round.
+    /// The registries of clustered jobs, each with a check whether its scrape loop is behind.
     rounds: Mutex<Vec<(JobRegistry, IsBehind)>>,
     /// None: a standalone gateway.
     orphans: Option<OrphanedLogs>,
 }
 
-/// What members that leave find here.
+/// What this member offers to leaving members.
 pub struct HandOverInfo {
-    /// UDP port of the entrance for them; 0: there is none.
+    /// UDP port of the hand-over listener; 0: there is none.
     pub port: u16,
     pub orphans: OrphanedLogs,
 }
 
-/// What only a gateway with a `cluster` section has.
+/// State that exists only with a `cluster` section.
 struct Membership {
     config: config::Cluster,
     node: Mutex<Node>,
@@ -92,7 +92,7 @@ struct Membership {
     origin: Instant,
     /// The configuration is served: from now on this member may own something.
     serving: AtomicBool,
-    /// Addresses behind `cluster.join`, without our own, as of the last look.
+    /// Addresses of `cluster.join`, without our own, as of the last lookup.
     expected: Mutex<BTreeSet<SocketAddr>>,
     /// Exchanges of ours under way.
     calls: AtomicUsize,
@@ -102,7 +102,7 @@ struct Membership {
     last_warned: Mutex<BTreeMap<&'static str, Instant>>,
 }
 
-/// Who is there, and what follows from it.
+/// The members, and the ownership derived from them.
 #[derive(Clone, Debug, Default)]
 struct MembershipTable {
     members: Vec<Member>,
@@ -113,11 +113,11 @@ struct MembershipTable {
 /// Why this member takes no clustered target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum InactiveReason {
-    /// Starting, ending, or put out by its own watchdog.
+    /// Starting, stopping, or deactivated by its own watchdog.
     NotReady,
     /// Fewer members than `cluster.wait_for_size`.
     Waiting { there: usize },
-    /// An older member bears the same name.
+    /// An older member has the same name.
     Conflict(SocketAddr),
 }
 
@@ -139,12 +139,12 @@ impl MembershipTable {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic inside ends the engine, not the page: what is left is shown as it was.
+    // A panic inside ends the engine, not the web UI, which shows the last state.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cluster {
-    /// A standalone gateway: it owns every target. `http`: where its page is.
+    /// A standalone gateway: it owns every target. `http`: the address of its web UI.
     pub fn alone(name: &str, http: SocketAddr) -> Cluster {
         let state = MemberState::Participant;
         let info =
@@ -165,8 +165,8 @@ impl Cluster {
         }))
     }
 
-    /// Takes the port of the cluster, if there is one; [`Engine::run`] then does the talking. `http`: where the page is served.
-    /// Must run inside a tokio runtime.
+    /// Binds the cluster port, if there is one; [`Engine::run`] then runs the protocol. `http`: the address of the web UI. Must run inside a tokio
+    /// runtime.
     pub fn open(
         config: &Config,
         http: SocketAddr,
@@ -237,7 +237,7 @@ impl Cluster {
         table.members.iter().find(|member| member.is_self).map_or(0, |member| member.info.incarnation)
     }
 
-    /// Other members that take over what a leaving node leaves behind: those at work first, in an order that each leaving node has for itself.
+    /// Members that can take over a backlog: participants first, in an order that differs for each leaving node.
     pub fn successors(&self) -> Vec<(String, SocketAddr)> {
         let table = self.0.table.load();
         let takes = |member: &&Member| {
@@ -254,12 +254,12 @@ impl Cluster {
         self.0.membership.as_ref().is_some_and(|membership| membership.config.transport == Transport::Http)
     }
 
-    /// A datagram that came as the body of a POST. None: not here.
+    /// Handles a datagram sent as the body of a POST. None: this transport is not in use.
     pub fn posted_packet(&self, from: SocketAddr, bytes: &[u8]) -> Option<()> {
         self.over_http().then(|| self.packet(from, bytes))
     }
 
-    /// A request of the stream side that came as the body of a POST. None: not here, or not for us.
+    /// Handles an exchange request sent as the body of a POST. None: this transport is not in use, or the request is refused.
     pub fn posted_exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
         if self.over_http() { self.exchange(from, request) } else { None }
     }
@@ -327,7 +327,7 @@ impl TargetOwnership for Cluster {
 }
 
 impl Membership {
-    /// A peer's mistake is reported, but not with each packet.
+    /// Logs a refused message, with a rate limit.
     fn refused(&self, from: SocketAddr, why: Refused) {
         let mistake = matches!(why, Refused::Cluster | Refused::Unsealed | Refused::Seal | Refused::Full);
         let now = Instant::now();

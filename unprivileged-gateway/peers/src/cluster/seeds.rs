@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 /// For all names together.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
-/// Addresses that one look may bring; a name with more is not that of a cluster.
+/// Most addresses from one lookup; a name with more does not belong to a cluster.
 const FOUND_MAX: usize = 1024;
 
 /// The lines of `cluster.join`. Cheap to clone.
@@ -23,7 +23,7 @@ pub(super) struct Seeds {
 }
 
 impl Seeds {
-    /// `gateway check` has refused what cannot be understood.
+    /// `gateway check` has already refused invalid entries.
     pub(super) fn new(join: &[String]) -> Seeds {
         Seeds { lines: join.iter().filter_map(|line| Seed::parse(line).ok()).collect(), names: DnsResolver::uncached() }
     }
@@ -32,7 +32,7 @@ impl Seeds {
         self.lines.is_empty()
     }
 
-    /// Those that are written as addresses.
+    /// The entries that are IP addresses.
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
         self.lines.iter().filter_map(|seed| seed.host.parse().ok()).collect()
     }

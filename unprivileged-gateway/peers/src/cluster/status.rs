@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Timeout for the other members' views.
 const COMPARE_MAX: Duration = Duration::from_millis(2500);
-/// Targets that one question for an owner lists.
+/// Most targets listed by one owner query.
 const MATCHES_MAX: usize = 100;
 
 /// One member, as Alloy's API has it.
@@ -37,7 +37,7 @@ pub struct Peer {
 pub struct Row {
     #[serde(flatten)]
     pub peer: Peer,
-    /// Of the page.
+    /// Address of its web UI.
     pub http: SocketAddr,
     pub rtt_ms: Option<f64>,
     pub incarnation: u64,
@@ -45,7 +45,7 @@ pub struct Row {
     pub owned_targets: usize,
     /// Of the ring, 0 to 1.
     pub share: f64,
-    /// False: it is configured to scrape something else than this node.
+    /// False: its scrape configuration differs from this node's.
     pub same_work: bool,
 }
 
@@ -69,7 +69,7 @@ pub struct ClusterStatus {
     pub enabled: bool,
     /// `cluster.name`.
     pub name: String,
-    /// What is not as it should be, as a sentence.
+    /// A warning for the operator.
     pub notice: Option<String>,
     /// The newest first.
     pub events: Vec<Event>,
@@ -77,7 +77,7 @@ pub struct ClusterStatus {
     pub orphans: Vec<OrphanedLog>,
 }
 
-/// What one member sees, beside what this one sees.
+/// One member's view, compared with this node's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PeerViewDiff {
     pub of: Name,
@@ -87,7 +87,7 @@ pub struct PeerViewDiff {
     pub misses: Vec<Name>,
     /// Members that it has and this node has not.
     pub adds: Vec<Name>,
-    /// Members whose state it sees otherwise: name, its word, ours.
+    /// Members whose state it sees differently: name, state in its view, state in ours.
     pub differs: Vec<(Name, &'static str, &'static str)>,
 }
 
@@ -95,7 +95,7 @@ pub struct PeerViewDiff {
 #[derive(Clone, Debug, Serialize)]
 pub struct Owners {
     pub matches: Vec<Match>,
-    /// Shown or not.
+    /// All matches, including those not listed.
     pub total: usize,
     /// Where nothing matches: who would own a target whose labels, `__address__` included, are exactly these.
     pub would: Option<Name>,
@@ -144,7 +144,7 @@ impl Cluster {
         self.members().iter().map(peer).collect()
     }
 
-    /// With the times to each as of now.
+    /// The members, with current round-trip times.
     fn members(&self) -> Vec<Member> {
         match &self.0.membership {
             Some(membership) => lock(&membership.node).members(),
@@ -152,7 +152,7 @@ impl Cluster {
         }
     }
 
-    /// Looks at every target that is known: call it where waiting is allowed.
+    /// Iterates over all known targets: call it where blocking is allowed.
     pub fn shown(&self) -> ClusterStatus {
         let table = self.0.table.load_full();
         let (members, ring) = (self.members(), &*table.ring);
@@ -199,7 +199,7 @@ impl Cluster {
         }
     }
 
-    /// What is between this member and its work, or makes it doubtful. It is ready all the same: OTLP is never shared out.
+    /// Why this member scrapes no clustered targets, or may scrape the wrong ones. It stays ready: OTLP intake is not sharded.
     pub fn notice(&self) -> Option<String> {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();

@@ -1,4 +1,5 @@
-//! Members on loopback, each with its engine, and a board of a thousand targets.
+//! Scenario: members on loopback join and leave, with a thousand targets.
+//! Guarantee: every target has one owner once the members agree.
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
@@ -8,7 +9,7 @@ use model::labels::Labels;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Far more than any of these needs; a scenario that is stuck ends by it.
+/// Far more than any test needs; it ends one that is stuck.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const TARGETS: usize = 1000;
 

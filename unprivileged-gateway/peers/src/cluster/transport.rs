@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Tries to find a port that is free for UDP and TCP, where the configuration leaves it to the system.
 const PORT_TRIES: usize = 16;
 
-/// The way out.
+/// Sends and receives gossip.
 pub(super) struct GossipTransport {
     kind: Kind,
     bound: SocketAddr,
@@ -47,7 +47,7 @@ enum Kind {
 }
 
 impl GossipTransport {
-    /// Takes the ports. `http`: where the page is served, and `tls` with what.
+    /// Binds the ports. `http` and `tls`: address and TLS settings of the HTTP listener.
     pub(super) fn open(
         config: &config::Cluster,
         http: SocketAddr,
@@ -66,7 +66,7 @@ impl GossipTransport {
                 .redirect(reqwest::redirect::Policy::none())
                 .no_proxy()
                 .timeout(CALL_MAX)
-                // Shorter than the silence after which the other side hangs up.
+                // Shorter than the peer's idle timeout.
                 .pool_idle_timeout(Duration::from_secs(5))
                 .tcp_nodelay(true)
                 .build()
@@ -79,7 +79,7 @@ impl GossipTransport {
         Ok((GossipTransport { kind: Kind::Sockets(udp), bound, calls }, Some(tcp)))
     }
 
-    /// What we listen on.
+    /// The bound address.
     pub(super) fn bound(&self) -> SocketAddr {
         self.bound
     }
@@ -139,7 +139,7 @@ impl GossipTransport {
     }
 }
 
-/// One port for both.
+/// Binds UDP and TCP on the same port.
 fn both(listen: SocketAddr) -> Result<(UdpSocket, TcpListener), BindError> {
     let failed = |address| move |source| BindError::Failed { key: "cluster.listen", address, source };
     let mut tries = 0;
@@ -159,7 +159,7 @@ fn both(listen: SocketAddr) -> Result<(UdpSocket, TcpListener), BindError> {
     }
 }
 
-/// A socket of IPv6 reaches IPv4 under this name.
+/// An IPv6 socket reaches an IPv4 peer at this mapped address.
 fn to_v6_mapped(to: SocketAddr) -> SocketAddr {
     match to {
         SocketAddr::V4(v4) => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
@@ -194,7 +194,7 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Resu
     stream.write_all(&[&length.to_le_bytes(), bytes].concat()).await
 }
 
-/// Memory grows with what has come, not with what was announced.
+/// Memory grows with the bytes received, not with the announced length.
 async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let length = stream.read_u32_le().await? as usize;
     if length > EXCHANGE_BYTES_MAX {
@@ -208,7 +208,7 @@ async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     if bytes.len() < length { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(bytes) }
 }
 
-/// Answers the calls of others, for ever.
+/// Serves the exchanges of other members; never returns.
 pub(super) async fn answer(listener: TcpListener, cluster: Cluster) {
     let places = Arc::new(Semaphore::new(CALLS_MAX));
     let mut calls = JoinSet::new();
@@ -220,7 +220,7 @@ pub(super) async fn answer(listener: TcpListener, cluster: Cluster) {
                 let cluster = cluster.clone();
                 calls.spawn(async move {
                     if let Ok(Err(error)) = timeout(CALL_MAX, one(stream, from, &cluster)).await {
-                        tracing::debug!(%error, %from, "a call of the cluster was broken off");
+                        tracing::debug!(%error, %from, "a cluster exchange was interrupted");
                     }
                     drop(place);
                 });

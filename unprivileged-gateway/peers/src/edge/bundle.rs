@@ -7,7 +7,7 @@ use super::wire::{BUNDLE_BYTES_MAX, Bundle, Frame, HEAD_BYTES, Message, MessageH
 use bytes::{Buf, Bytes};
 use model::Malformed;
 
-/// What a frame takes in a bundle beside its payload. Unit: bytes.
+/// Size of a frame in a bundle, excluding its payload. Unit: bytes.
 const FRAME_OVERHEAD_BYTES: usize = 64;
 /// A bundle that holds so much is full: more would save little, and its first frame would wait longer. Unit: bytes.
 const FULL: usize = 1 << 20;
@@ -32,12 +32,12 @@ impl BundleBuilder {
         raw.saturating_add(FRAME_OVERHEAD_BYTES) <= self.most
     }
 
-    /// Whether it has to leave before such a payload is appended in.
+    /// Whether it must be sent before such a payload is added.
     pub(super) fn is_full_for(&self, raw: usize) -> bool {
         !self.content.is_empty() && self.content.len() + raw + FRAME_OVERHEAD_BYTES > self.most.min(FULL)
     }
 
-    /// `raw`: the payload as it was before it was stored.
+    /// `raw`: the uncompressed payload.
     pub(super) fn add(&mut self, frame: Frame, raw: &[u8]) {
         let raw_len = raw.len() as u32;
         self.content.extend(Message::Frame(Frame { raw_len, ..frame }).bytes(raw.len()));
@@ -53,7 +53,7 @@ impl BundleBuilder {
     }
 }
 
-/// A bundle that has arrived, open.
+/// A received bundle, decompressed.
 #[derive(Debug)]
 pub(super) struct BundleReader(Bytes);
 
@@ -67,7 +67,7 @@ impl BundleReader {
         }
     }
 
-    /// The next frame, with its payload as it was before it was stored; none behind the last. Errors: there is something else.
+    /// The next frame, with its uncompressed payload; None after the last. Errors: the content is not a whole frame.
     pub(super) fn next(&mut self) -> Result<Option<(Frame, Bytes)>, Malformed> {
         let Some(head) = self.0.first_chunk::<HEAD_BYTES>() else {
             return if self.0.is_empty() { Ok(None) } else { bad("it ends within a frame") };
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_comes_out_in_order_and_shrinks_beyond_what_each_does() {
+    fn frames_read_back_in_order_and_compress_better_together() {
         let mut packer = BundleBuilder::new(BUNDLE_BYTES_MAX);
         let mut apart = 0;
         for seq in 0..50 {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_when_it_is_full_and_what_never_fits() {
+    fn a_builder_reports_when_it_is_full_and_when_a_frame_never_fits() {
         let mut packer = BundleBuilder::new(10_000);
         assert!(packer.takes(9_000) && !packer.takes(10_000) && !packer.is_full_for(9_000));
         packer.add(frame(1, Codec::Raw), &[7; 6_000]);
@@ -141,7 +141,7 @@ mod tests {
         let mut packer = BundleBuilder::new(usize::MAX);
         packer.add(frame(1, Codec::Lz4), &vec![7; 1 << 20]);
         assert_eq!(packer.compress(usize::MAX), None);
-        // Noise saves nothing.
+        // Random bytes do not compress.
         let noise: Vec<u8> =
             (0..500u32).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes()).collect();
         packer.add(frame(1, Codec::Raw), &noise);
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn an_inconsistent_bundle_is_refused() {
         let open = |content: &[u8], reports: usize| {
-            let compressed = zstd::bulk::compress(content, LEVEL).expect("it has room");
+            let compressed = zstd::bulk::compress(content, LEVEL).expect("it compresses");
             BundleReader::new(Bundle { content: reports as u32 }, &compressed).and_then(all)
         };
         let payload = raw(1);

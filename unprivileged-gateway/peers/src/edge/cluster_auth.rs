@@ -18,19 +18,19 @@ use wal::NodeId;
 pub(super) const ANY_NAME: &str = "member.invalid";
 const EXPORTED: &[u8] = b"EXPORTER-bulkhead-hand-over";
 
-/// Who proves.
+/// The side that gives the proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HandOverRole {
-    /// Who leaves, and opens the connection.
+    /// Opens the connection.
     LeavingNode = 1,
     Successor = 2,
 }
 
-/// What members have in common. Cheap to clone.
+/// The cluster key and configuration that members must share. Cheap to clone.
 #[derive(Clone)]
 pub struct ClusterAuth {
     key: hmac::Key,
-    /// In force: a reload may change where we send.
+    /// The current configuration: a reload may change the destinations.
     config: Arc<ArcSwap<Config>>,
 }
 
@@ -51,9 +51,9 @@ impl ClusterAuth {
         xxhash_rust::xxh3::xxh3_64(&serde_json::to_vec(&self.config.load().send).unwrap_or_default())
     }
 
-    /// None: the session cannot give any.
+    /// None: the TLS session exports no keying material.
     pub(super) fn prove_key(&self, connection: &Connection, side: HandOverRole, node: NodeId) -> Option<KeyProof> {
-        let proof = hmac::sign(&self.key, &drawn(connection, side, node)?);
+        let proof = hmac::sign(&self.key, &keying_material(connection, side, node)?);
         Some(KeyProof { proof: proof.as_ref().try_into().ok()?, rules: self.rules() })
     }
 
@@ -64,8 +64,8 @@ impl ClusterAuth {
         (side, node): (HandOverRole, NodeId),
         key_proof: &KeyProof,
     ) -> Result<(), (Reason, &'static str)> {
-        let proven =
-            drawn(connection, side, node).is_some_and(|n| hmac::verify(&self.key, &n, &key_proof.proof).is_ok());
+        let proven = keying_material(connection, side, node)
+            .is_some_and(|n| hmac::verify(&self.key, &n, &key_proof.proof).is_ok());
         if !proven {
             return Err((
                 Reason::Key,
@@ -81,8 +81,8 @@ impl ClusterAuth {
     }
 }
 
-/// What both ends of a session know, for one purpose.
-fn drawn(connection: &Connection, side: HandOverRole, node: NodeId) -> Option<[u8; 32]> {
+/// Keying material exported from the TLS session for this role and node.
+fn keying_material(connection: &Connection, side: HandOverRole, node: NodeId) -> Option<[u8; 32]> {
     let mut number = [0; 32];
     let context = [&[side as u8], &node.0[..]].concat();
     connection.export_keying_material(&mut number, EXPORTED, &context).ok().map(|()| number)

@@ -26,10 +26,10 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOverReader, Log, NodeId};
 
-/// How long a member may take to let us in.
+/// Timeout for a member to accept the connection.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
-/// How long our goodbye may take.
-const GOODBYE: Duration = Duration::from_secs(1);
+/// Timeout for closing the connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Rule under which frames are done that a destination with `intake: false` never had to take.
 const INTAKE_OFF: &str = "intake_off";
 const CLOSED: VarInt = VarInt::from_u32(0);
@@ -39,22 +39,22 @@ pub struct SuccessorConnection {
     endpoint: Endpoint,
     connection: Connection,
     control: SendStream,
-    /// Held open: its end would be the end of the connection.
+    /// Kept open: closing it would end the connection.
     _answers: MessageReader<RecvStream>,
     /// By signal: everything of our log below this number is there.
     held: [u64; Signal::ALL.len() + 1],
-    /// What it calls itself.
+    /// Its node name.
     pub name: String,
 }
 
-/// Under which our frames are in another member's log. Not our own id: that one belongs to a `send.edge` that may lead there too, and whose numbers
-/// prove nothing about other destinations.
-fn legacy_of(node: NodeId) -> NodeId {
+/// The node id under which a successor stores our frames. It differs from our own id, which a `send.edge` to the same member may use, and whose
+/// numbers prove nothing about other destinations.
+fn hand_over_id(node: NodeId) -> NodeId {
     NodeId(xxhash_rust::xxh3::xxh3_128(&[&node.0[..], b" hands over"].concat()).to_le_bytes())
 }
 
 impl SuccessorConnection {
-    /// Errors: a sentence that gives the reason not.
+    /// Errors: a message with the reason.
     pub async fn connect(
         at: SocketAddr,
         cluster_auth: &ClusterAuth,
@@ -86,12 +86,12 @@ impl SuccessorConnection {
         store: &Store,
         name: &str,
     ) -> Result<SuccessorConnection, String> {
-        let node = legacy_of(store.folder().node());
+        let node = hand_over_id(store.folder().node());
         let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
         let key_proof =
             cluster_auth.prove_key(&connection, HandOverRole::LeavingNode, node).ok_or("the session gives no proof")?;
         let hello = Hello { version: VERSION, node, epoch: store.folder().epoch(), name: name.to_owned() };
-        let reported = [Message::Hello(hello).bytes(0), Message::Pledge(key_proof).bytes(0)].concat();
+        let reported = [Message::Hello(hello).bytes(0), Message::KeyProof(key_proof).bytes(0)].concat();
         control.write_all(&reported).await.map_err(|e| e.to_string())?;
         let mut answers = MessageReader::new(from, None);
         let welcome = match next(&mut answers).await? {
@@ -99,7 +99,7 @@ impl SuccessorConnection {
             Message::Refused(refused) => return Err(format!("it refuses: {}", refused.why)),
             _ => return Err("it did not send Welcome".to_owned()),
         };
-        let Message::Pledge(theirs) = next(&mut answers).await? else { return Err("it gave no proof".to_owned()) };
+        let Message::KeyProof(theirs) = next(&mut answers).await? else { return Err("it gave no proof".to_owned()) };
         cluster_auth
             .verify_peer(&connection, (HandOverRole::Successor, node), &theirs)
             .map_err(|(_, why)| why.to_owned())?;
@@ -119,13 +119,13 @@ impl SuccessorConnection {
     pub fn apply_known(&self, store: &Store, what: HandOverScope) -> Result<u64, String> {
         log_sources(store, what)
             .map(|log_source| {
-                log_source.cross_off(log_source.transfer().skip_to(self.held[usize::from(log_source.number())]))
+                log_source.advance_cursors(log_source.transfer().skip_to(self.held[usize::from(log_source.number())]))
             })
             .sum()
     }
 
-    /// Hands over all that waits, each signal separately. Safe to cancel: what was confirmed is marked as delivered. Beside the outcome: why there is
-    /// a rest, a sentence.
+    /// Hands over the backlog, each signal separately. Safe to cancel: acknowledged frames are marked as delivered. Returns the outcome and, if data
+    /// remains, the reason.
     pub async fn transfer(&self, store: &Store, what: HandOverScope) -> (HandOverOutcome, String) {
         let log_sources: Vec<LogSource<'_>> = log_sources(store, what).collect();
         let results = join_all(log_sources.iter().map(|log_source| clear(log_source, &self.connection))).await;
@@ -149,18 +149,18 @@ impl SuccessorConnection {
                 let _ = self.control.write_all(&Message::Remains(remains).bytes(0)).await;
             }
             drop(self.control.finish());
-            // It closes when it has read that; were we first, it might never read it.
+            // The successor closes after reading that; if we closed first, it might never read it.
             self.connection.closed().await;
         };
-        let _ = timeout(GOODBYE, reported).await;
+        let _ = timeout(CLOSE_TIMEOUT, reported).await;
         self.connection.close(CLOSED, b"");
-        let _ = timeout(GOODBYE, self.endpoint.wait_idle()).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 }
 
 async fn next(inbox: &mut MessageReader<RecvStream>) -> Result<Message, String> {
     let arrived = inbox.next().await.map_err(|fault| fault.to_string())?;
-    arrived.map(|arrived| arrived.message).ok_or_else(|| "it hung up".to_owned())
+    arrived.map(|arrived| arrived.message).ok_or_else(|| "it closed the connection".to_owned())
 }
 
 /// Why not all was handed over.
@@ -181,13 +181,13 @@ fn refused(text: impl ToString) -> End {
 /// How much a member hands over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOverScope {
-    /// What waits for a destination. The rest stays on a disk that stays.
+    /// The destinations' backlog. The rest stays on the persistent disk.
     Waiting,
-    /// And what a person should look at.
+    /// The backlog and the quarantine.
     Quarantine,
 }
 
-/// A log of ours on its way out.
+/// A WAL that is being handed over.
 enum LogSource<'a> {
     Of(&'a SignalLog),
     Quarantine(&'a Log),
@@ -214,14 +214,14 @@ impl LogSource<'_> {
     }
 
     fn transfer(&self) -> HandOverReader {
-        // The view keeps nothing back, and has had its look.
+        // The local view is not handed over.
         HandOverReader::of(self.log(), |id| id.kind() != VIEW.0)
     }
 
-    /// Moves cursors, and the counts beside them. Returns the records of the destination that was furthest behind.
-    fn cross_off<E: ToString>(&self, crossed: Result<Vec<CursorAdvance>, E>) -> Result<u64, String> {
+    /// Moves cursors and their ledgers. Returns the records of the destination that was furthest behind.
+    fn advance_cursors<E: ToString>(&self, advances: Result<Vec<CursorAdvance>, E>) -> Result<u64, String> {
         let mut got = BTreeMap::<DestinationId, u64>::new();
-        for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in crossed.map_err(|e| e.to_string())? {
+        for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in advances.map_err(|e| e.to_string())? {
             *got.entry(id.clone()).or_default() += items;
             let ledger = if let LogSource::Of(of) = self { of.ledger(&id) } else { None };
             let Some(ledger) = ledger else {
@@ -237,12 +237,12 @@ impl LogSource<'_> {
     }
 }
 
-/// One stream, from both its ends.
+/// State shared by the writing and the reading half of one stream.
 struct HandOverStream<'a> {
     log_source: &'a LogSource<'a>,
     transfer: RefCell<HandOverReader>,
     /// Something was acknowledged.
-    signed: Notify,
+    acked: Notify,
 }
 
 /// Until nothing waits: a stream for the frames of each start, as on the edge protocol.
@@ -255,7 +255,7 @@ async fn clear(log_source: &LogSource<'_>, connection: &Connection) -> Result<()
             waiting.len()
         )));
     }
-    let in_flight = HandOverStream { log_source, transfer: RefCell::new(transfer), signed: Notify::new() };
+    let in_flight = HandOverStream { log_source, transfer: RefCell::new(transfer), acked: Notify::new() };
     loop {
         let opening = in_flight.transfer.borrow_mut().open().map_err(refused)?;
         let Some(wal::EpochRange { epoch, first, next, last }) = opening else { return Ok(()) };
@@ -293,9 +293,9 @@ impl HandOverStream<'_> {
                     out.write_all(&frame_header.bytes(payload.len())).await.map_err(gone)?;
                     out.write_chunk(payload).await.map_err(gone)?;
                 }
-                // Should the other side be gone, the next write reports it; one who is there signs.
+                // If the successor is gone, the stream reports it; otherwise it acknowledges.
                 HandOverItem::Wait => tokio::select! {
-                    () = self.signed.notified() => {}
+                    () = self.acked.notified() => {}
                     _ = out.stopped() => return Err(broken("it takes no more")),
                 },
                 HandOverItem::End => {
@@ -311,9 +311,9 @@ impl HandOverStream<'_> {
         loop {
             match inbox.next().await {
                 Ok(Some(ReceivedMessage { message: Message::Durable(Ack { upto }), .. })) => {
-                    let crossed = self.transfer.borrow_mut().ack(upto);
-                    self.log_source.cross_off(crossed).map_err(broken)?;
-                    self.signed.notify_one();
+                    let advances = self.transfer.borrow_mut().ack(upto);
+                    self.log_source.advance_cursors(advances).map_err(broken)?;
+                    self.acked.notify_one();
                 }
                 Ok(Some(ReceivedMessage { message: Message::Refused(Refused { why, .. }), .. })) => {
                     return Err(refused(why));

@@ -10,12 +10,12 @@ use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
-/// How long a begun message may rest.
+/// How long a partly received message may stall.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// Timeout of one request for memory; it is then queued again.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A message with what followed it.
+/// A message with its payload.
 #[derive(Debug)]
 pub(super) struct ReceivedMessage {
     pub(super) message: Message,
@@ -79,9 +79,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 }
                 Part::Bulk(message, bulk) => {
                     let bulk = *bulk;
-                    // A bundle is here twice for a moment: as it came, and open.
+                    // A bundle is briefly in memory twice: compressed and decompressed.
                     let open = if let Message::Bundle(bundle) = message { bundle.content as usize } else { 0 };
-                    self.make_room(bulk, open).await?;
+                    self.reserve_memory(bulk, open).await?;
                     self.fill(bulk).await?;
                     let payload = self.bytes.split_to(bulk).freeze();
                     self.bytes = BytesMut::new();
@@ -94,7 +94,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         }
     }
 
-    async fn make_room(&mut self, bulk: usize, open: usize) -> Result<(), ReadFailure> {
+    async fn reserve_memory(&mut self, bulk: usize, open: usize) -> Result<(), ReadFailure> {
         let Some(budget) = self.budget.as_ref().filter(|_| bulk > 0) else {
             return match bulk {
                 0 => Ok(()),
@@ -110,7 +110,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         while permit.bytes() < wanted {
             match permit.grow(wanted - permit.bytes(), SPACE_TIMEOUT).await {
                 Ok(()) => self.moved = Instant::now(),
-                // The stream's window is full by now, and the sender waits with us.
+                // The stream's window is full by now, so the sender waits too.
                 Err(BudgetExceeded::Busy { .. }) => {}
                 Err(short @ BudgetExceeded::Never { .. }) => {
                     let Part::Bulk(message, _) = &self.part else { return Ok(()) };
@@ -126,8 +126,8 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         self.bytes.reserve(wanted.saturating_sub(self.bytes.len()));
         while self.bytes.len() < wanted {
             let idle = matches!(self.part, Part::Head) && self.bytes.is_empty();
-            let room = wanted - self.bytes.len();
-            let mut into = (&mut self.bytes).limit(room);
+            let space = wanted - self.bytes.len();
+            let mut into = (&mut self.bytes).limit(space);
             let reading = self.from.read_buf(&mut into);
             let read = match idle {
                 true => reading.await,
@@ -161,14 +161,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_is_given_up_at_every_byte_loses_none() {
+    async fn a_reader_that_is_cancelled_at_every_byte_loses_none() {
         let (mut there, here) = tokio::io::duplex(1 << 16);
         let mut inbox = MessageReader::new(here, Some(Budget::new(1 << 20)));
         let bytes = [frame(b"hello"), Message::Durable(Ack { upto: 3 }).bytes(0), frame(b"")].concat();
         let mut read = Vec::new();
         for byte in bytes {
-            there.write_all(&[byte]).await.expect("room");
-            // Given up after every poll that finds nothing.
+            there.write_all(&[byte]).await.expect("the write succeeds");
+            // Cancelled after every poll that finds nothing.
             while let Some(Ok(Some(arrived))) = futures_util::FutureExt::now_or_never(inbox.next()) {
                 read.push(arrived.payload);
             }
@@ -179,19 +179,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_payload_waits_for_room_and_one_that_never_fits_is_named() {
+    async fn a_payload_waits_for_memory_and_one_that_never_fits_is_reported() {
         let budget = Budget::new(1 << 20);
         let held = budget.take(BudgetShare::ReadAhead, 1 << 20, SPACE_TIMEOUT).await.expect("it is empty");
         let (mut there, here) = tokio::io::duplex(1 << 22);
         let mut inbox = MessageReader::new(here, Some(budget.clone()));
-        there.write_all(&frame(&[7; 1000])).await.expect("room");
-        assert!(tokio::time::timeout(Duration::from_secs(25), inbox.next()).await.is_err(), "there is no room");
+        there.write_all(&frame(&[7; 1000])).await.expect("the write succeeds");
+        assert!(tokio::time::timeout(Duration::from_secs(25), inbox.next()).await.is_err(), "the budget is exhausted");
         assert_eq!(budget.used(), 1 << 20);
         drop(held);
         let arrived = inbox.next().await.expect("it is whole").expect("it is there");
         assert_eq!((arrived.payload.len(), budget.used()), (1000, 1000));
         drop(arrived);
-        there.write_all(&frame(&vec![7; (1 << 20) + 1])).await.expect("room");
+        there.write_all(&frame(&vec![7; (1 << 20) + 1])).await.expect("the write succeeds");
         assert!(matches!(inbox.next().await, Err(ReadFailure::TooLarge { .. })));
         assert_eq!(budget.used(), 0);
     }
@@ -200,7 +200,7 @@ mod tests {
     async fn half_a_message_is_not_waited_for_for_ever() {
         let (mut there, here) = tokio::io::duplex(1 << 16);
         let mut inbox = MessageReader::new(here, None);
-        there.write_all(&Message::Durable(Ack { upto: 3 }).bytes(0)[..9]).await.expect("room");
+        there.write_all(&Message::Durable(Ack { upto: 3 }).bytes(0)[..9]).await.expect("the write succeeds");
         assert!(matches!(inbox.next().await, Err(ReadFailure::Gone(_))));
     }
 }

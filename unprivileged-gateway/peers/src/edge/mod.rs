@@ -3,8 +3,8 @@
 //! [`send`] sends frames in order with their sequence numbers; [`receive`] syncs, acknowledges and discards duplicates. Invariant: the
 //! edge's cursor passes acknowledged frames only. [`wire`] has the messages (`docs/wire.md`).
 //!
-//! Limitation: "once" holds for each core. An edge whose core is gone for a minute goes to another one, and that one may get again what was
-//! under way; it is counted.
+//! Limitation: duplicates are detected per core. An edge whose core is gone for a minute moves to another one, which may receive the frames in flight
+//! again; they are counted.
 
 mod bundle;
 mod cluster_auth;
@@ -20,6 +20,6 @@ pub mod wire;
 pub use cluster_auth::ClusterAuth;
 
 /// Until the flag turns true. The sender outlives the receivers.
-async fn turned(flag: &mut tokio::sync::watch::Receiver<bool>) {
-    let _ = flag.wait_for(|turned| *turned).await;
+async fn until_set(flag: &mut tokio::sync::watch::Receiver<bool>) {
+    let _ = flag.wait_for(|until_set| *until_set).await;
 }

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 /// A connection on which nothing was received for this long is over.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// So the edge speaks at least this often.
+/// The edge sends a keep-alive at least this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
-/// One stream a signal, one for control, and room for streams that are just ending.
+/// One stream per signal, one for control, and spares for streams that are just ending.
 pub(super) const STREAMS_MAX: u32 = 8;
 /// What one stream, and one connection, may have in flight before the receiver reads it. Unit: bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -64,7 +64,7 @@ pub(super) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoI
     Ok(config)
 }
 
-/// For the edge, which sends all that is large.
+/// For the edge, which sends the bulk data.
 pub(super) fn client(tls: rustls::ClientConfig, congestion: Congestion) -> Result<ClientConfig, NoInitialCipherSuite> {
     let mut transport = common();
     transport
@@ -82,15 +82,14 @@ pub(super) fn client(tls: rustls::ClientConfig, congestion: Congestion) -> Resul
     Ok(config)
 }
 
-/// Random names for connections. Unlike the library's own they are not signed with a key of this process, so that the next process
-/// answers to them.
+/// Random connection ids. Unlike the library's own they are not signed with a key of this process, so the next process responds to them.
 struct RandomIds(SystemRandom);
 
 impl ConnectionIdGenerator for RandomIds {
     fn generate_cid(&mut self) -> ConnectionId {
         let mut id = [0; CONNECTION_ID_BYTES];
         if self.0.fill(&mut id).is_err() {
-            // A name that can be guessed is worth less than none, and still distinguishes connections.
+            // Fallback: a guessable id still distinguishes connections.
             fastrand::fill(&mut id);
         }
         ConnectionId::new(&id)
@@ -113,11 +112,11 @@ pub(super) fn listening(secret: &[u8]) -> EndpointConfig {
     config
 }
 
-/// A UDP socket with as much room as the kernel gives: at its default a burst of one stream is lost.
+/// A UDP socket with the largest buffers that the kernel allows: at the default size a burst of one stream is lost.
 pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     use nix::sys::socket::{setsockopt, sockopt};
     let socket = UdpSocket::bind(address)?;
-    // Less room is slower, not wrong.
+    // Smaller buffers are slower, but still correct.
     let _ = setsockopt(&socket, sockopt::RcvBuf, &SOCKET_BYTES);
     let _ = setsockopt(&socket, sockopt::SndBuf, &SOCKET_BYTES);
     Ok(socket)

@@ -29,12 +29,12 @@ use tokio::time::{Instant, timeout_at};
 pub const GRACE: Duration = Duration::from_secs(25);
 /// How long the API server may take to report how many replicas are wanted.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Name of the note below `storage.path`: an address and a name a line.
+/// Name of the hand-over record below `storage.path`: one address and name per line.
 const NOTE: &str = "handed-over";
-/// How long a start may wait for those on the note, all together, and for its own disk.
-const COME_BACK_MAX: Duration = Duration::from_secs(5);
+/// How long a start may wait for all recorded successors together, and for its own disk.
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why this end is permanently.
+/// Why this shutdown is permanent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveReason {
     /// `gateway leave`.
@@ -92,7 +92,7 @@ impl LeaveReason {
     }
 }
 
-/// Rung by `gateway leave`. Cheap to clone.
+/// Triggered by `gateway leave`. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct LeaveSignal(Arc<Notify>);
 
@@ -106,11 +106,11 @@ impl LeaveSignal {
     }
 }
 
-/// Where other members that leave are admitted.
+/// The listener for the hand-overs of other members.
 pub struct HandOverListener;
 
 impl HandOverListener {
-    /// Takes the port. Must run inside a tokio runtime. Errors: a sentence.
+    /// Binds the port. Must run inside a tokio runtime. Errors: a message.
     pub fn open(
         config: &Config,
         cluster_auth: &ClusterAuth,
@@ -172,7 +172,7 @@ impl LeavingNode<'_> {
         let mut successor: Option<SuccessorConnection> = None;
         loop {
             let rest = UndeliveredRest { life: self.life, ..waiting(self.store) };
-            // On a disk that stays, what a person should look at waits for one.
+            // On a persistent disk the quarantine stays, for an operator to inspect.
             let kept = if self.config.storage.ephemeral { self.store.quarantine().kept() } else { 0 };
             match leaving.step(begun.elapsed(), rest.records + kept > 0) {
                 LeaveStep::Meet(next) => {
@@ -217,7 +217,7 @@ impl LeavingNode<'_> {
         }
     }
 
-    /// None: the time was over first.
+    /// None: the deadline passed first.
     async fn give(&self, successor: &SuccessorConnection, until: Instant) -> Option<HandOverOutcome> {
         let what = what(self.config);
         let (gave, why) = match successor.apply_known(self.store, what) {
@@ -235,7 +235,7 @@ fn what(config: &Config) -> HandOverScope {
     if config.storage.ephemeral { HandOverScope::Quarantine } else { HandOverScope::Waiting }
 }
 
-/// Errors: the disk ends with this gateway, and holds records that no other member has; a sentence.
+/// Errors: the disk is ephemeral and holds records that no other member has.
 pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverFile, String> {
     let UndeliveredRest { records, bytes, .. } = waiting(store);
     let kept = store.quarantine().kept();
@@ -248,7 +248,7 @@ pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverF
     ))
 }
 
-/// What waits for any destination. Unit: records and stored bytes of each signal's slowest one.
+/// The backlog: records and stored bytes of each signal's slowest destination.
 fn waiting(store: &Store) -> UndeliveredRest {
     store.logs().fold(UndeliveredRest { records: 0, bytes: 0, life: 0 }, |sum, log| {
         let slow = log.log.stats().destinations.into_iter().filter(|d| d.id.kind() != VIEW.0).map(|d| d.waiting);
@@ -257,7 +257,7 @@ fn waiting(store: &Store) -> UndeliveredRest {
     })
 }
 
-/// The note on the listener, as a file.
+/// The file that stores the hand-over record.
 struct HandOverFile(PathBuf);
 
 impl HandOverFile {
@@ -269,7 +269,7 @@ impl HandOverFile {
         HandOverRecord::read(&std::fs::read_to_string(&self.0).unwrap_or_default())
     }
 
-    /// On the disk when it returns; at no moment is there half a note.
+    /// Replaces the file atomically; synced when it returns.
     fn write(&self, note: &HandOverRecord) -> io::Result<()> {
         use io::Write as _;
         let fresh = self.0.with_extension("new");
@@ -281,19 +281,19 @@ impl HandOverFile {
     }
 
     fn remove(&self) {
-        // One that stays is read again, and changes nothing.
+        // If the removal fails, the file is read again, which is harmless.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// After a start, before anything is sent: marks as delivered what a successor took before the restart. Without a note it does nothing.
+/// After a start, before anything is sent: marks as delivered what a successor took before the restart. Does nothing without a hand-over record.
 pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_auth: &ClusterAuth) {
-    let (hand_over_file, until) = (HandOverFile::of(config), Instant::now() + COME_BACK_MAX);
+    let (hand_over_file, until) = (HandOverFile::of(config), Instant::now() + RECONCILE_TIMEOUT);
     let mut returning = ReturnPlan::new(hand_over_file.read());
     loop {
         match returning.step() {
             ReturnStep::Query { name, at } => {
-                let late = |_| Err("the start has waited long enough".to_owned());
+                let late = |_| Err("timed out".to_owned());
                 match timeout_at(until, query(at, config, store, cluster_auth)).await.unwrap_or_else(late) {
                     Ok((successor, records)) => {
                         tracing::info!(successor, records, "queried the successor of this node; it keeps what it has")
@@ -301,7 +301,7 @@ pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_aut
                     Err(why) => tracing::warn!(
                         %at,
                         why,
-                        "{name}, who had taken over from this node, cannot be reached: records of its last second may be sent twice"
+                        "{name}, which had taken over from this node, cannot be reached: records of its last second may be sent twice"
                     ),
                 }
             }

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suitcase_is_on_the_list_until_its_owner_is_back_and_survives_a_restart() {
+    fn an_orphaned_log_is_listed_across_restarts_until_its_member_returns() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let orphans = OrphanedLogs::open(folder.path());
         orphans.note("gateway-4", UndeliveredRest { records: 7, bytes: 900, life: 40 });

@@ -11,12 +11,12 @@ use model::chunk::{POD_NAME, POD_UID, PodLogPath};
 use pods::PodIndex;
 use std::time::{Duration, Instant};
 
-/// How long bytes wait for the pod's metadata, from when they came.
+/// How long bytes wait for the pod's metadata, counted from their receipt.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// After a wait without success nothing waits for this long.
-const DISAPPOINTED: Duration = Duration::from_secs(60);
+const NO_WAIT_FOR: Duration = Duration::from_secs(60);
 
-/// Names for lines of one probe.
+/// Looks up pod metadata for the log files of one probe.
 pub struct LogFileMetadata {
     pods: PodIndex,
     max_wait: Duration,
@@ -52,8 +52,8 @@ impl LogFileMetadata {
         pairs.filter(|(_, value)| !value.is_empty()).collect()
     }
 
-    /// Whether bytes that came at `since` should wait a little longer for their pod. `first`: they begin their file; later ones belong to
-    /// a pod that had its time.
+    /// Whether bytes received at `since` should wait longer for their pod's metadata. `first`: they begin their file; for later ones that wait is
+    /// already over.
     pub fn should_wait(&mut self, file: &PodLogPath, first: bool, since: Instant) -> bool {
         if !(self.pods.is_expected() || first && self.pods.is_watched()) || self.pods.by_uid(&file.uid).is_some() {
             return false;
@@ -64,7 +64,7 @@ impl LogFileMetadata {
         }
         let late = now.saturating_duration_since(since) >= self.max_wait;
         if late {
-            self.next_wait_from = Some(now + DISAPPOINTED);
+            self.next_wait_from = Some(now + NO_WAIT_FOR);
         }
         !late
     }
@@ -125,6 +125,6 @@ mod tests {
         assert!(!lines.should_wait(&file("late"), true, now), "it has come");
         let long_ago = now.checked_sub(TIMEOUT).expect("the machine runs for longer");
         assert!(!lines.should_wait(&file("never"), true, long_ago));
-        assert!(!lines.should_wait(&file("another"), true, now), "one wait in vain is enough for a while");
+        assert!(!lines.should_wait(&file("another"), true, now), "no waiting for a while after a timeout");
     }
 }

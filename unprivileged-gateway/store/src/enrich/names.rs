@@ -1,4 +1,4 @@
-//! What a pod is called in telemetry.
+//! The resource attributes that describe a pod.
 //!
 //! The attributes that the collector's `k8sattributes` takes from a pod by default, under its names, and for logs the name of the
 //! application as well: Loki's label `app`.
@@ -12,7 +12,7 @@ const APP: &str = "app.kubernetes.io/name";
 /// Deployments give it to their pods; it is the end of their ReplicaSet's name.
 const TEMPLATE: &str = "pod-template-hash";
 
-/// What the names of a pod take, mostly.
+/// Typical size of a pod's attributes.
 const USUAL_BYTES: usize = 448;
 
 /// Attributes that we may add, in the order in which they are written.
@@ -41,7 +41,7 @@ impl AttributeSet {
     }
 }
 
-/// What is known of a pod and is not in `without`, for [`model::attributes::ResourceAttributes`].
+/// The pod's attributes except those in `without`, for [`model::attributes::ResourceAttributes`].
 pub(super) fn attributes(pod: &Pod, container: Option<&Container>, signal: Signal, without: AttributeSet) -> Vec<u8> {
     let image = container.map(|c| Image::of(&c.image)).unwrap_or_default();
     let values = [
@@ -65,7 +65,7 @@ pub(super) fn attributes(pod: &Pod, container: Option<&Container>, signal: Signa
     out
 }
 
-/// What the pod declares it is a part of.
+/// The application name from the pod's labels.
 pub(super) fn app(pod: &Pod) -> Option<&str> {
     pod.meta.labels.get(APP).map(String::as_str).filter(|app| !app.is_empty())
 }

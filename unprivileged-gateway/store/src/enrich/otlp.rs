@@ -1,4 +1,4 @@
-//! The pod behind each resource of an OTLP request.
+//! Identifies the pod of each resource of an OTLP request.
 //!
 //! The resource's own attributes come first (its pod's address, its pod's uid, its container's id, its pod's name), then the address that the
 //! connection came from: the order of the collector's `k8sattributes`. What is found is checked against the resource's other attributes: an agent
@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// Pods that forward what others send (their names hold one of these); their address proves nothing.
 const FORWARDERS: [&str; 2] = ["jaeger-agent", "jaeger-collector"];
 
-/// What is known of each resource of a request that [`model::otlp::check`] found good. Without Kubernetes: nothing, at the price of a load.
+/// Pod attributes for each resource of a request that passed [`model::otlp::check`]. Without Kubernetes: none, for the cost of an atomic load.
 pub fn resources(pods: &PodIndex, signal: Signal, peer: IpAddr, request: &[u8]) -> ResourceAttributes {
     if !pods.is_fed() {
         return ResourceAttributes::default();

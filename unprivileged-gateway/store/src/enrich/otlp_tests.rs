@@ -79,7 +79,7 @@ fn a_pod_is_found_by_resource_attributes_then_by_address() {
 }
 
 #[test]
-fn a_pod_gives_the_names_that_the_collector_gives_and_logs_their_application() {
+fn attributes_match_the_collectors_and_logs_also_get_the_application() {
     let pods = cluster();
     let all = "k8s.namespace.name=shop k8s.pod.name=cart-a k8s.pod.uid=a k8s.pod.start_time=2026-01-01T00:00:00Z k8s.node.name=n1 \
                container.image.name=ghcr.io/shop/cart container.image.tag=1.4 k8s.container.name=web";
@@ -90,7 +90,7 @@ fn a_pod_gives_the_names_that_the_collector_gives_and_logs_their_application() {
 }
 
 #[test]
-fn a_container_is_named_where_it_is_known_which() {
+fn a_container_is_named_only_if_it_can_be_identified() {
     let pods = cluster();
     let container = |resource: &[(&str, &str)]| {
         let names = names(&pods, Signal::Traces, "10.0.0.2", &[resource]).remove(0);
@@ -99,11 +99,11 @@ fn a_container_is_named_where_it_is_known_which() {
     };
     assert_eq!(container(&[]), None, "it has two");
     assert_eq!(container(&[("container.id", "proxy-b")]).as_deref(), Some("proxy"));
-    assert_eq!(container(&[("k8s.container.name", "web")]), None, "the sender has said it");
+    assert_eq!(container(&[("k8s.container.name", "web")]), None, "the sender has set it");
 }
 
 #[test]
-fn what_the_sender_wrote_is_left_alone_resource_by_resource() {
+fn the_senders_attributes_are_kept_in_each_resource() {
     let pods = cluster();
     let resources: [&[(&str, &str)]; 5] = [
         &[("k8s.node.name", "theirs"), ("container.image.tag", "")],
@@ -120,7 +120,7 @@ fn what_the_sender_wrote_is_left_alone_resource_by_resource() {
 }
 
 #[test]
-fn a_node_address_is_nobodys_and_a_forwarders_is_not_its_senders() {
+fn addresses_of_nodes_and_forwarders_identify_no_pod() {
     let pods = PodIndex::default();
     pods.put(Arc::new(Pod { host_network: true, ..sample("agent", "192.168.0.1") }));
     let mut forwarder = sample("f", "10.0.0.3");
@@ -132,7 +132,7 @@ fn a_node_address_is_nobodys_and_a_forwarders_is_not_its_senders() {
 }
 
 #[test]
-fn without_kubernetes_nothing_is_known_and_bytes_that_are_no_request_do_no_harm() {
+fn nothing_is_added_without_kubernetes_or_to_an_invalid_request() {
     let peer = PEER.parse().unwrap();
     assert!(super::resources(&PodIndex::default(), Signal::Traces, peer, &request(&[&[]])).is_empty());
     for bytes in [&b"\xff"[..], b"\x0a\x05\x0a\x03\x0a\x01\xff", b"\x0a\xff", b"\x08\x01"] {
@@ -145,7 +145,7 @@ async fn a_start_waits_for_the_first_list_and_not_for_ever() {
     let silent = PodIndex::default();
     silent.listed().await; // nothing is expected
     silent.expect();
-    silent.listed().await; // and nobody answers
+    silent.listed().await; // and no list arrives
     assert!(!silent.is_expected());
     let away = PodIndex::default();
     away.expect();

@@ -1,4 +1,4 @@
-//! The container behind a window of stacks.
+//! Identifies the container of a window of stacks.
 //!
 //! The probe reads a container's id and its pod's uid off the path of a control group; the watch knows both. Limitation: a container that
 //! has been restarted since is known by its pod alone, which is enough if it is the only one in there.
@@ -7,21 +7,21 @@ use pods::PodIndex;
 use pods::object::Pod;
 use std::sync::Arc;
 
-/// Annotations that specify what a pod's profiles are to be called, the strongest first.
+/// Annotations that set the service name of a pod's profiles, highest priority first.
 const SERVICE: [&str; 3] =
     ["profiles.grafana.com/service_name", "pyroscope.io/service_name", "resource.opentelemetry.io/service.name"];
 
-/// A container's names. Limitation of the rest: see the module.
+/// A container's names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
     pub namespace: Arc<str>,
     pub pod: Arc<str>,
     pub container: String,
-    /// What an annotation calls its service.
+    /// The service name from an annotation.
     pub service: Option<String>,
 }
 
-/// Who runs in a container. `uid`: of its pod; either may be empty. None: unknown, or the pod has several containers and the id is none of them.
+/// Looks up a container. `uid`: of its pod; either may be empty. None: unknown, or the pod has several containers and the id is none of them.
 pub fn container(pods: &PodIndex, id: &str, uid: &str) -> Option<Container> {
     let known = |text: &str| !text.is_empty();
     let by_id = Some(id).filter(|id| known(id)).and_then(|id| pods.by_container(id));

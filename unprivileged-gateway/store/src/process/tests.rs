@@ -96,7 +96,7 @@ async fn dropped_records_are_acknowledged_counted_and_not_stored() {
 }
 
 #[tokio::test]
-async fn a_file_continues_behind_what_fell_also_after_a_restart() {
+async fn a_file_continues_after_dropped_lines_also_after_a_restart() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let line = |text: &str| format!("2026-01-01T00:00:00Z stdout F {text}\n");
     let (noise, other) =
@@ -159,7 +159,7 @@ fn a_line_is_dropped_whole_across_a_rotation() {
 }
 
 #[tokio::test]
-async fn the_journal_continues_behind_entries_that_fell() {
+async fn the_journal_continues_after_dropped_entries() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let (store, _) = store(dir.path(), STAGES, &PodIndex::default());
     let entries = |seq, cursor: &str, lines: &[&str]| {
@@ -177,7 +177,7 @@ async fn the_journal_continues_behind_entries_that_fell() {
 }
 
 #[tokio::test]
-async fn labels_of_a_pod_can_be_requested_and_what_is_set_is_beside_its_lines() {
+async fn stages_match_pod_labels_and_set_labels_are_stored_with_the_lines() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let pods = PodIndex::default();
     let mut pod = pods::sample(UID, "10.0.0.1");

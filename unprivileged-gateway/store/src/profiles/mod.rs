@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_entry_and_a_request_that_expands_without_measure_are_refused() {
+    fn a_missing_entry_and_a_request_that_expands_too_much_are_refused() {
         let (labels, original) = profile();
         let mut request = ProfilesData::decode(&*to_otlp(&labels, &gzip(&original).unwrap()).unwrap()).unwrap();
         request.dictionary.as_mut().unwrap().stack_table[1].location_indices = vec![1; 2_000];

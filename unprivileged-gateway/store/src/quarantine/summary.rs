@@ -1,10 +1,10 @@
-//! Totals of the quarantine log, and which of its pieces an operator has dealt with.
+//! Totals of the quarantine log, and which of its items are resolved.
 //!
-//! The totals are those of the pieces from the operator's cursor to the end that are not marked as handled. An update reads only what was added since
-//! the last one; after a new note, everything is counted again. Memory: one [`Count`] for each MiB or 1,024 pieces, and 16 bytes for each piece that
-//! was marked as delivered since quarantine was last empty.
+//! The totals cover the unresolved items from the operator's cursor to the end. An update reads only what was added since the last one; after a new
+//! resolution marker everything is counted again. Memory: one [`Count`] for each MiB or 1,024 items, and 16 bytes for each item resolved since
+//! quarantine was last empty.
 
-use super::{crossed_off, open};
+use super::{open, resolved_hashes};
 use crate::log_json::{frames, quarantine_start};
 use std::collections::{BTreeSet, VecDeque};
 use wal::Frame;
@@ -14,14 +14,14 @@ use wal::inspect::LogView;
 const PIECES_MAX: u64 = 1_024;
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Totals of some pieces that follow each other.
+/// Totals of consecutive items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
     /// Number of the first.
     from: u64,
     pub pieces: u64,
     pub records: u64,
-    /// Of the rejected data, without what is known about it.
+    /// Of the rejected data, without headers.
     pub bytes: u64,
 }
 
@@ -33,14 +33,14 @@ impl Count {
     }
 }
 
-/// What is known of a quarantine log. The default knows nothing yet.
+/// Summary of a quarantine log. The default has read nothing yet.
 #[derive(Debug, Default)]
 pub struct Summary {
     /// Everything below this number has been read.
     upto: u64,
     counts: VecDeque<Count>,
     handled: BTreeSet<u128>,
-    /// Pieces were marked as delivered that may have been counted.
+    /// Items were resolved that may already have been counted.
     is_stale: bool,
 }
 
@@ -49,7 +49,7 @@ impl Summary {
     pub fn update(&mut self, view: &LogView) {
         let start = quarantine_start(view);
         if start >= view.next_seq {
-            // Notes concern pieces before them.
+            // Resolution markers refer to earlier items.
             (self.counts, self.handled) = Default::default();
         }
         loop {
@@ -64,8 +64,8 @@ impl Summary {
         self.begin_at(start, view);
     }
 
-    /// These pieces are dealt with, by the hashes of their frames.
-    pub fn cross_off(&mut self, frames: impl IntoIterator<Item = u128>) {
+    /// Marks items as resolved, by the hashes of their frames.
+    pub fn add_resolved(&mut self, frames: impl IntoIterator<Item = u128>) {
         for hash in frames {
             self.is_stale |= self.handled.insert(hash);
         }
@@ -88,8 +88,8 @@ impl Summary {
 
     fn add(&mut self, frame: &Frame) {
         self.upto = frame.seq + 1;
-        if let Some(hashes) = crossed_off(&frame.payload) {
-            return self.cross_off(hashes);
+        if let Some(hashes) = resolved_hashes(&frame.payload) {
+            return self.add_resolved(hashes);
         }
         let one = self.count(frame);
         match self.counts.back_mut().filter(|last| last.pieces < PIECES_MAX && last.bytes < BYTES_MAX) {

@@ -1,4 +1,4 @@
-//! Many pieces at a time, and looks at a few of many.
+//! Storing, listing and evicting large numbers of quarantined items.
 
 use super::*;
 use crate::{Store, log_json};
@@ -55,24 +55,24 @@ async fn many_pieces_wait_for_few_syncs_and_none_is_kept_twice() {
     let quarantine = quarantined.store.quarantine();
     let pieces: Vec<QuarantineItem> = (0..3_000).map(|n| piece(n, 300)).collect();
     let before = quarantine.log().stats().commits;
-    quarantine.keep_all(&pieces).await.expect("there is room");
+    quarantine.keep_all(&pieces).await.expect("there is space");
     let commits = quarantine.log().stats().commits - before;
     assert!(commits < 30, "{commits} syncs");
     assert_eq!(quarantine.kept(), 3_000);
     quarantine.keep_all(&pieces).await.expect("nothing is left to do");
     assert_eq!(quarantine.kept(), 3_000);
-    quarantine.keep_all(&[pieces[0].clone()]).await.expect("there is room");
+    quarantine.keep_all(&[pieces[0].clone()]).await.expect("there is space");
     assert_eq!(quarantine.kept(), 3_001, "a copy is another piece");
 }
 
 #[tokio::test]
-async fn a_look_at_few_of_many_pieces_reads_few() {
+async fn listing_a_few_of_many_items_reads_little() {
     let quarantined = Fixture::new();
     let quarantine = quarantined.store.quarantine();
     let mut read = Vec::new();
     for total in [1_000, 20_000] {
         let more: Vec<QuarantineItem> = (quarantine.kept()..total).map(|n| piece(n, 300)).collect();
-        quarantine.keep_all(&more).await.expect("there is room");
+        quarantine.keep_all(&more).await.expect("there is space");
         quarantine.count();
         let (view, mut summary) = (quarantined.view(), quarantine.summary());
         let list = log_json::quarantine_list(&view, &mut summary, 100, None);
@@ -86,19 +86,19 @@ async fn a_look_at_few_of_many_pieces_reads_few() {
 }
 
 #[tokio::test]
-async fn totals_and_pages_follow_what_is_marked_as_delivered_and_passed() {
+async fn totals_and_pages_exclude_resolved_and_released_items() {
     let quarantined = Fixture::new();
     let quarantine = quarantined.store.quarantine();
     let pieces: Vec<QuarantineItem> = (1..=3_000).map(|n| piece(n, 10)).collect();
-    quarantine.keep_all(&pieces).await.expect("there is room");
+    quarantine.keep_all(&pieces).await.expect("there is space");
     assert_eq!(quarantined.list(2, None), (vec![3_000, 2_999], 3_000));
     assert_eq!(quarantined.list(2, Some(11)), (vec![10, 9], 3_000));
     let hashes: Vec<u128> = log_json::frames(&quarantined.view(), 2_990).take(10).map(|frame| frame.hash).collect();
-    quarantine.mark_resolved(&hashes).await.expect("there is room");
+    quarantine.mark_resolved(&hashes).await.expect("there is space");
     assert_eq!(quarantined.list(2, None), (vec![3_000, 2_989], 2_990));
     quarantine.release_up_to(1_501, 1_500);
     assert_eq!(quarantined.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
-    quarantine.store(&piece(7, 10)).await.expect("there is room");
+    quarantine.store(&piece(7, 10)).await.expect("there is space");
     assert_eq!(quarantined.list(1, None), (vec![3_002], 1_491), "3,001 is the note");
     let reread = log_json::quarantine_list(&quarantined.view(), &mut Summary::default(), 1, None);
     assert_eq!((&reread["total"], &reread["records"]), (&json!(1_491), &json!(1_491)));
@@ -107,11 +107,11 @@ async fn totals_and_pages_follow_what_is_marked_as_delivered_and_passed() {
 }
 
 #[tokio::test]
-async fn more_pieces_than_there_is_room_for_drop_the_oldest_and_are_all_taken() {
+async fn a_full_quarantine_evicts_the_oldest_items_and_accepts_all_new_ones() {
     let quarantined = Fixture::within("64MiB");
     let quarantine = quarantined.store.quarantine();
     // The share of quarantine is a fiftieth, and what is free of the others'.
     let pieces: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 500 << 10)).collect();
-    quarantine.keep_all(&pieces).await.expect("the oldest make room");
+    quarantine.keep_all(&pieces).await.expect("the oldest are evicted");
     assert!((1..200).contains(&quarantine.kept()), "{} are kept", quarantine.kept());
 }

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use telemetry::RecordsAndBytes;
 
-/// Batches from which on finished ones are put together.
-const SQUEEZE_FROM: usize = 256;
+/// Number of batches from which finished ones are merged.
+const MERGE_FROM: usize = 256;
 
 /// What became of the records of a batch. Unit: records; `bytes` as sent over the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Filled in by [`CursorTracker::step`]: what is left of the batch when the other fates are taken off.
+    /// Filled in by [`CursorTracker::step`]: the batch's records minus those with another outcome.
     pub sent: u64,
     pub quarantined: BTreeMap<&'static str, RecordsAndBytes>,
     pub damaged: u64,
@@ -72,7 +72,7 @@ pub struct CursorStep {
     pub items: u64,
     /// Of batches that are finished now, whether the cursor has passed them or not.
     pub counts: Counts,
-    /// Records that are counted and are behind the cursor: they do not wait any more.
+    /// Records beyond the cursor that are already counted: they no longer wait.
     pub ahead: u64,
 }
 
@@ -138,14 +138,14 @@ impl CursorTracker {
         self.finish(id, counts);
     }
 
-    /// Behind batch `id`, lines are open that began in frame `seq`: the cursor must not pass it while that is so.
+    /// Lines that began in frame `seq` are still open after batch `id`: the cursor must not pass that frame meanwhile.
     pub fn hold_cursor_at(&mut self, id: u64, seq: u64) {
         if let Some(b) = self.find(id) {
             b.needs = b.needs.min(seq);
         }
     }
 
-    /// Counts what is finished, and moves over all of it at the front that is not needed for a line that is open behind it.
+    /// Counts finished batches, and advances over the leading ones that no open line needs.
     pub fn step(&mut self) -> Option<CursorStep> {
         let mut step = CursorStep::default();
         for b in self.batches.iter_mut().filter(|b| b.pending_parts == 0 && !b.is_counted) {
@@ -171,10 +171,9 @@ impl CursorTracker {
         moved.then_some(step)
     }
 
-    /// Neighbours that are finished become one if there are many: only their number of records is of interest, and the list stays short
-    /// behind a batch that is not.
+    /// Merges adjacent finished batches if there are many: only their record count matters, and the list stays short behind an unfinished batch.
     fn merge_finished(&mut self) {
-        if self.batches.len() < SQUEEZE_FROM {
+        if self.batches.len() < MERGE_FROM {
             return;
         }
         let mut squeezed: VecDeque<Batch> = VecDeque::with_capacity(self.batches.len());
@@ -200,8 +199,8 @@ impl CursorTracker {
 }
 
 impl Batch {
-    /// Pieces are counted in entries, a batch in records, and a request that a backend stored in part counts whole: the fates other
-    /// than `sent` never add up to more than the batch, and `sent` is the rest.
+    /// Pieces are counted in entries, a batch in records, and a request that a backend stored in part counts whole: the outcomes other than `sent`
+    /// never add up to more than the batch, and `sent` is the rest.
     fn settled(&mut self) -> Counts {
         let mut left = self.items;
         let mut counts = std::mem::take(&mut self.counts);
@@ -271,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn many_batches_behind_an_open_line_take_little_room_and_lose_no_count() {
+    fn many_batches_behind_an_open_line_take_little_memory_and_lose_no_count() {
         let (mut tracker, mut counts) = (CursorTracker::default(), Counts::default());
         for i in 1..=2_000 {
             let id = tracker.add_batch(i * 10, 3);
@@ -280,7 +279,7 @@ mod tests {
             let step = tracker.step().expect("more is sent");
             assert_eq!((step.seq, step.sent_upto, step.ahead), (0, i * 10, i * 3));
             counts += step.counts;
-            assert!(tracker.len() <= SQUEEZE_FROM);
+            assert!(tracker.len() <= MERGE_FROM);
         }
         let last = tracker.add_batch(20_010, 3);
         tracker.finish(last, Counts::default());
@@ -291,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_passed_always_adds_up_to_the_records_of_the_batch() {
+    fn the_counts_of_a_step_add_up_to_the_records_of_the_batch() {
         let mut tracker = CursorTracker::default();
         let a = tracker.add_batch(5, 3);
         tracker.count(a, Counts::damaged(1));

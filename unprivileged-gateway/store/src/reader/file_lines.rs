@@ -1,4 +1,4 @@
-//! A frame as lines of files: what [`model::chunk::join`] needs to know of it.
+//! Reads frames as lines of log files, using [`model::chunk::join`].
 //!
 //! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`] appends an empty
 //! one, so the result depends on the WAL alone.
@@ -22,14 +22,14 @@ pub const OTLP_LINE_BYTES: usize = 1 << 20;
 const BEYOND_LIMIT_BYTES: usize = 8;
 /// Share of the memory budget for lines that are open, of all destinations together. Unit: 1/n.
 const OPEN_SHARE: u64 = 8;
-/// Room that a destination has at least. Unit: bytes.
-const OPEN_ROOM_MIN: u64 = 256 << 10;
+/// Minimum memory for a destination's open lines. Unit: bytes.
+const OPEN_BYTES_MIN: u64 = 256 << 10;
 
 /// An assembler for a destination whose lines end at `line_bytes`.
 pub fn joiner(config: &Config, line_bytes: usize) -> LineAssembler {
     let readers = destinations_of(config, Signal::Logs).len();
-    let room = (config.memory.budget / OPEN_SHARE / readers.max(1) as u64).max(OPEN_ROOM_MIN);
-    LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(room).unwrap_or(usize::MAX))
+    let space = (config.memory.budget / OPEN_SHARE / readers.max(1) as u64).max(OPEN_BYTES_MIN);
+    LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(space).unwrap_or(usize::MAX))
 }
 
 /// Labels of files as configured.
@@ -41,7 +41,7 @@ pub fn labels(config: &Config) -> Arc<FileLabels> {
     })
 }
 
-/// A frame of the logs' log, opened.
+/// A decoded frame of the logs WAL.
 pub struct Chunk<'a> {
     frame: &'a Frame,
     kind: Kind,
@@ -103,7 +103,7 @@ impl<'a> Chunk<'a> {
         false
     }
 
-    /// Reads it for what stays open behind it.
+    /// Reads it only to track the lines that stay open after it.
     pub fn read_open_lines(&self, joiner: &mut LineAssembler) {
         self.walk(joiner, &mut None, &mut |_| true);
     }
@@ -125,7 +125,7 @@ pub struct IdleLineTimer {
 }
 
 impl IdleLineTimer {
-    /// When a closing is due, if one is.
+    /// When the next idle marker is due, if any.
     pub fn due(&mut self, joiner: &LineAssembler) -> Option<Instant> {
         let oldest = joiner.oldest();
         if self.since.map(|(at, _)| at) != oldest {
@@ -147,9 +147,9 @@ impl IdleLineTimer {
             appended_at: received_at,
             ..NewFrame::default()
         };
-        // A log that cannot take it now is tried again when the line has been open for as long again.
+        // If the append fails, it is retried after another timeout.
         if let Err(e) = log.append(frame) {
-            tracing::debug!(error = %e, "no closing for an open line");
+            tracing::debug!(error = %e, "idle marker for an open line not appended");
         }
         self.since = Some((oldest, Instant::now()));
     }

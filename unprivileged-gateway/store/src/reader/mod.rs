@@ -1,4 +1,4 @@
-//! What every delivery loop needs: work that ends with the process, and records that must be in quarantine before a cursor passes them.
+//! Helpers for every delivery loop: cancelling work at shutdown, and quarantining records before a cursor passes them.
 
 pub mod cursor_tracker;
 pub mod file_lines;
@@ -9,15 +9,15 @@ use crate::{Ledger, QuarantineItem, QuarantineLog};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a push that is on its way may continue after the end has come, so that its answer still moves the cursor.
+/// How long a push in flight may continue after the stop signal, so that its response still moves the cursor.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// What `work` gives, or None when the end has come and [`GRACE`] has passed since: a restart does not wait for a backend that does
-/// not answer. What was on its way is then sent again by the next start.
+/// The result of `work`, or None once [`GRACE`] has passed since the stop signal: a restart does not wait for an unresponsive backend. The next start
+/// resends what was in flight.
 pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<Output = T>) -> Option<T> {
     let mut stop = stop.clone();
     let too_long = async {
-        // A sender that is gone means the same.
+        // A dropped sender also means stop.
         let _ = stop.wait_for(|s| *s).await;
         tokio::time::sleep(GRACE).await;
     };

@@ -8,10 +8,10 @@ const FIRST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(60);
 /// The longest time a server may make us wait.
 const HINT_MAX: Duration = Duration::from_secs(300);
-/// Below this a retry is a hammer.
+/// Shorter pauses would overload the server.
 const SHORTEST: Duration = Duration::from_millis(100);
 
-/// Pauses of one thing that is tried again and again. There is no last try.
+/// The pauses between retries of one operation. Retries are unlimited.
 #[derive(Debug, Default)]
 pub struct Backoff {
     tries: u32,
@@ -22,11 +22,11 @@ impl Backoff {
     pub fn next(&mut self, random: f64, hint: Option<Duration>) -> Duration {
         let ceiling = FIRST.saturating_mul(1 << self.tries.min(6)).min(LONGEST);
         self.tries = self.tries.saturating_add(1);
-        let drawn = ceiling.mul_f64(random.clamp(0.0, 1.0)).max(SHORTEST);
+        let jittered = ceiling.mul_f64(random.clamp(0.0, 1.0)).max(SHORTEST);
         match hint {
             // A little later than requested, so that senders do not all retry at the same moment.
             Some(h) => h.min(HINT_MAX) + SHORTEST.mul_f64(random.clamp(0.0, 1.0) * 5.0),
-            None => drawn,
+            None => jittered,
         }
     }
 

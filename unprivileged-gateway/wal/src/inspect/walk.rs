@@ -43,20 +43,20 @@ pub enum Entry {
         /// Sources whose end is remembered.
         streams: usize,
     },
-    /// A destination is registered, renamed or given up.
+    /// A destination is registered, renamed or removed.
     Destination {
         /// "add", "change", "delete".
         what: &'static str,
         /// "kind/name".
         id: DestinationId,
-        /// With it.
+        /// Its cursor.
         cursor: Cursor,
     },
-    /// A destination has moved.
+    /// A destination's cursor has moved.
     Cursor {
-        /// Its constant number.
+        /// Its uid, which survives renames.
         uid: u64,
-        /// To here.
+        /// The new cursor.
         cursor: Cursor,
     },
     /// A sender declared that it cannot supply a range.
@@ -65,7 +65,7 @@ pub enum Entry {
         from: u64,
         /// Behind the last.
         to: u64,
-        /// In the sender's words.
+        /// The sender's text.
         reason: String,
     },
     /// A kind of record that this version does not know.
@@ -101,7 +101,7 @@ pub enum Found {
     Unreadable(Unreadable),
 }
 
-/// Every record of a log, and every stretch that is none.
+/// Iterates over the records and the unreadable ranges of a log.
 pub struct Walk<'a> {
     view: &'a LogView,
     /// Frames below it are left out.
@@ -156,7 +156,7 @@ impl<'a> Walk<'a> {
         };
         let file = match self.view.disk.open(&span.info.file) {
             Ok(file) => file,
-            // Delivered and deleted since the look began.
+            // Delivered and deleted since the inspection began.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return None,
             Err(e) => return all(format!("cannot be opened: {e}")),
         };
@@ -168,7 +168,7 @@ impl<'a> Walk<'a> {
         None
     }
 
-    /// To the last known place before the first frame that is wanted, if that frame still is there.
+    /// Skips to the last known position before the first wanted frame, if the frame recorded for that position is still there.
     fn skip_ahead(&self, span: &SegmentRange, nonce: u64, scanner: &mut Scanner) {
         let known = span.points.iter().rev().find(|p| p.seq <= self.from).copied();
         let listed = || self.view.index.as_ref()?.place(&self.view.name, span.n, nonce, self.from);
@@ -180,7 +180,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// One step of an open segment that has no frame at hand.
+    /// One step in an open segment whose next frame has not been read yet.
     fn step(&mut self, i: usize) -> Option<Found> {
         let source = &mut self.open[i];
         let (segment, span) = (source.segment, &self.view.spans[source.segment]);

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes one rule away at a time and demands that the test which guards it turns red.
+# Removes one rule at a time and requires that the test which guards it fails.
 #
 #   tests/sabotage/run.sh [PATCH...]        all patches of this folder by default
 #

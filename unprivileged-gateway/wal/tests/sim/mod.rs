@@ -1,5 +1,5 @@
-//! A small world around the log: a disk that forgets, two senders with a memory, destinations with a backend, and an
-//! oracle that remembers everything. Rules and names (I1 to I8) follow the executable model of the design:
+//! Simulates the log's environment: a disk that loses unsynced data, two senders that retry, destinations with a backend, and an oracle that records
+//! everything. The invariants (I1 to I8) follow the executable model of the design:
 //!
 //! I1 an acknowledged frame is delivered or waiting, for every destination registered then; I2 nothing is stored twice per origin; I3 order; I4 no
 //! cursor goes back behind a synced one, duplicates only after a fault and within the bound; I5 the log opens; I6 deletion never takes what a
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use wal::simulated_disk::{Fault, SimulatedDisk};
 use wal::*;
 
-/// splitmix64: one number in, the whole run out.
+/// SplitMix64: the seed determines the whole run.
 #[derive(Clone)]
 pub struct Prng(pub u64);
 
@@ -34,11 +34,11 @@ impl Prng {
     }
 }
 
-/// What a destination has been given.
+/// The frames that a destination has received.
 #[derive(Clone, Default)]
 pub struct SimDestination {
     pub id: Option<DestinationId>,
-    /// Frames from here on are owed to it.
+    /// It must receive the frames from here on.
     pub from: u64,
     pub synced: u64,
     pub delivered: BTreeMap<u64, u32>,
@@ -85,7 +85,7 @@ pub struct Sim {
     pub acked: BTreeSet<u64>,
     waiting_for_sync: Vec<u64>,
     pub visible: BTreeMap<u64, u64>,
-    pub takers: Vec<SimDestination>,
+    pub sim_destinations: Vec<SimDestination>,
     hop_next: u64,
     file_next: u64,
     /// Up to here the senders have released their data.
@@ -156,7 +156,7 @@ impl Sim {
             acked: BTreeSet::new(),
             waiting_for_sync: Vec::new(),
             visible: BTreeMap::new(),
-            takers: vec![SimDestination::default(); 3],
+            sim_destinations: vec![SimDestination::default(); 3],
             hop_next: 0,
             file_next: 0,
             hop_released: 0,
@@ -174,7 +174,7 @@ impl Sim {
         for op in ops {
             self.step(op)?;
         }
-        // The end of every story: the lights go out again, and everything owed is still there.
+        // Every run ends with a power cut, after which all undelivered frames must still be there.
         self.power();
         self.start()?;
         self.check()
@@ -244,7 +244,7 @@ impl Sim {
             self.tally.failures += stats.failures;
         }
         // What was delivered beyond the synced cursor may be delivered again.
-        for t in &mut self.takers {
+        for t in &mut self.sim_destinations {
             self.tally.duplicates_allowed +=
                 t.delivered.keys().filter(|f| self.frames[f].seq >= t.synced).count() as u64;
         }
@@ -296,7 +296,7 @@ impl Sim {
 
     fn after_start(&mut self) -> Check {
         let log = self.log();
-        for t in &mut self.takers {
+        for t in &mut self.sim_destinations {
             (t.last, t.read_to) = (0, 0);
             let Some(id) = &t.id else { continue };
             let ids = [id.clone(), DestinationId::new("sink", "a2")];
@@ -306,7 +306,7 @@ impl Sim {
                 return Err(format!("I4 cursor of {id} went back from {} to {}", t.synced, cursor.seq));
             }
         }
-        // Senders connect again: what the log holds synced, they release; the rest they send again.
+        // Senders reconnect: they release what the log has synced, and resend the rest.
         let hop = Stream::Gateway(HOP_NODE, HOP_EPOCH);
         log.set_stream_start(&hop, 0);
         self.hop_next = log.synced_watermark(&hop).and_then(|m| m.contiguous_end()).unwrap_or(0);
@@ -324,7 +324,7 @@ impl Sim {
     fn register(&mut self) -> Check {
         let (log, wanted) = (self.log(), configuration(self.config));
         if self.config >= 3 {
-            self.takers[2] = SimDestination::default();
+            self.sim_destinations[2] = SimDestination::default();
         }
         let done = log.register(&wanted, self.now);
         self.settle();
@@ -332,7 +332,7 @@ impl Sim {
             return Ok(());
         }
         for (slot, want) in wanted.iter().enumerate() {
-            let t = &mut self.takers[slot];
+            let t = &mut self.sim_destinations[slot];
             let cursor = log.cursor(&want.id()).ok_or_else(|| format!("{} is not registered", want.id()))?;
             if t.id.is_none() {
                 t.from = cursor.seq;
@@ -349,7 +349,7 @@ impl Sim {
             return Ok(());
         }
         if log.reopen(self.now).is_ok() {
-            for t in &mut self.takers {
+            for t in &mut self.sim_destinations {
                 (t.last, t.read_to) = (0, 0);
             }
             self.hop_next = log
@@ -379,7 +379,7 @@ impl Sim {
                 (Some(Origin::LogBytes { file: FILE, offset: n, len: FILE_STEP }), Some((source, n, n + FILE_STEP)))
             }
         };
-        // A source's piece keeps its name, however often it is sent.
+        // A source's piece keeps its id, however often it is sent.
         let fid = match range {
             Some((Source::Hop, n, _)) => *self.hop_fids.entry(n).or_insert_with(|| n | 1 << 40),
             Some((Source::File, n, _)) => *self.file_fids.entry(n).or_insert_with(|| n | 1 << 41),
@@ -424,7 +424,7 @@ impl Sim {
         let done = log.commit(self.now);
         self.settle();
         if done.is_ok() && !self.disk.is_dead() {
-            for t in &mut self.takers {
+            for t in &mut self.sim_destinations {
                 if let Some(cursor) = t.id.as_ref().and_then(|id| log.cursor(id)) {
                     t.synced = t.synced.max(cursor.seq);
                 }
@@ -433,7 +433,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Requests every outstanding frame what may be reported.
+    /// Acknowledges or refuses each outstanding frame whose outcome is known.
     fn settle(&mut self) {
         let log = self.log();
         let frames = &self.frames;
@@ -455,7 +455,7 @@ impl Sim {
 
     fn deliver(&mut self, slot: usize, frames: u64, notified: bool) -> Check {
         let log = self.log();
-        let Some(id) = self.takers[slot].id.clone() else { return Ok(()) };
+        let Some(id) = self.sim_destinations[slot].id.clone() else { return Ok(()) };
         let Some(cursor) = log.cursor(&id) else { return Ok(()) };
         let mut reader = log.reader(cursor.seq);
         let (mut items, mut last) = (0, cursor.seq);
@@ -465,7 +465,7 @@ impl Sim {
             items += batch.skipped.iter().map(|s| s.items).sum::<u64>();
             let Some(f) = batch.frames.first() else { break };
             let fid = fid_of(&f.payload).ok_or_else(|| format!("seq {} holds what was never written", f.seq))?;
-            let t = &mut self.takers[slot];
+            let t = &mut self.sim_destinations[slot];
             if f.seq < last {
                 return Err(format!("I3 {id} got seq {} after {last}", f.seq));
             }

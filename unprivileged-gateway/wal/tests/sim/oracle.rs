@@ -7,7 +7,7 @@ use wal::*;
 impl Sim {
     // ---- the oracle ------------------------------------------------------------------------------------------------
 
-    /// Everything that must hold now.
+    /// Checks all invariants.
     pub fn check(&mut self) -> Check {
         let log = self.log();
         if !log.is_writable() {
@@ -15,7 +15,7 @@ impl Sim {
             return Ok(());
         }
         let (now, holes) = self.see(&log)?;
-        for (slot, t) in self.takers.iter().enumerate() {
+        for (slot, t) in self.sim_destinations.iter().enumerate() {
             let Some(id) = &t.id else { continue };
             let Some(cursor) = log.cursor(id).or_else(|| log.cursor(&DestinationId::new("sink", "a2"))) else {
                 continue;
@@ -31,8 +31,8 @@ impl Sim {
                 }
             }
             let items: u64 = now.iter().filter(|(_, s)| **s >= cursor.seq).map(|(f, _)| fid_items(*f)).sum();
-            // What a torn tail took counts as waiting until the destination learns that it is gone. A cursor that was registered inside such a hole
-            // counts some of it.
+            // Frames lost in a torn tail count as waiting until the destination skips them. A cursor that was registered inside such a hole counts
+            // some of them.
             let after: u64 = holes.iter().filter(|h| h.from >= cursor.seq).map(|h| h.items).sum();
             let around: u64 = holes.iter().filter(|h| h.to > cursor.seq).map(|h| h.items).sum();
             let notified = log.waiting(&log_id(&log, id)).items;
@@ -40,7 +40,7 @@ impl Sim {
                 return Err(format!("I8 {id}: {} records wait, {notified} are reported", items + after));
             }
         }
-        self.nothing_was_let_go(&now)?;
+        self.acknowledged_frames_are_stored(&now)?;
         if self.tally.duplicates > self.tally.duplicates_allowed {
             return Err(format!(
                 "I4 {} duplicates, {} within the bound",
@@ -51,8 +51,8 @@ impl Sim {
     }
 
     /// A sender discards what was acknowledged, so it must have been stored.
-    fn nothing_was_let_go(&self, now: &BTreeMap<u64, u64>) -> Check {
-        let delivered = |fid: &u64| self.takers.iter().any(|t| t.delivered.contains_key(fid));
+    fn acknowledged_frames_are_stored(&self, now: &BTreeMap<u64, u64>) -> Check {
+        let delivered = |fid: &u64| self.sim_destinations.iter().any(|t| t.delivered.contains_key(fid));
         let seen = |fid: &u64| now.contains_key(fid) || self.visible.values().any(|f| f == fid);
         let stored = |fid: &u64| self.acked.contains(fid) || seen(fid) || delivered(fid);
         let hops = self.hop_fids.range(..self.hop_released).map(|(_, f)| f);
@@ -63,7 +63,7 @@ impl Sim {
         }
     }
 
-    /// A torn tail may take what was never acknowledged, and nothing else.
+    /// A torn tail may lose only frames that were never acknowledged.
     pub(super) fn may_be_missing(&self, skipped: &[Skipped], owed_from: u64) -> Check {
         for s in skipped.iter().filter(|_| !self.rot) {
             let acked = self.acked.iter().find(|f| (s.from.max(owed_from)..s.to).contains(&self.frames[*f].seq));

@@ -1,4 +1,4 @@
-//! Stories: what may happen, and how often.
+//! The operations of a simulated run, and their frequencies.
 
 use super::Prng;
 use wal::simulated_disk::Fault;
@@ -10,7 +10,7 @@ pub enum Source {
     File,
 }
 
-/// Something that happens.
+/// One step of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
     Append {
@@ -29,7 +29,7 @@ pub enum Op {
     Time {
         seconds: u64,
     },
-    /// A fault strikes at the n-th disk operation from now.
+    /// Injects a fault at the n-th disk operation from now.
     Arm {
         after: u64,
         fault: Fault,
@@ -50,7 +50,7 @@ pub enum Op {
     },
 }
 
-/// How often each kind of thing happens.
+/// Relative frequency of each operation.
 #[derive(Clone, Copy)]
 pub struct Weights {
     pub append: u64,
@@ -67,7 +67,7 @@ pub struct Weights {
     pub b_takes: bool,
 }
 
-/// A story of `n` steps.
+/// A random run of `n` steps.
 pub fn history(rng: &mut Prng, n: usize, w: &Weights) -> Vec<Op> {
     let kinds = [w.append, w.commit, w.deliver, w.configure, w.time, w.crash, w.fail, w.kill, w.power, w.full];
     let total: u64 = kinds.iter().sum();

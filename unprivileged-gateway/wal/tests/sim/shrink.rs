@@ -1,8 +1,8 @@
-//! A failing story made short: leave out a stretch, keep it out if the story still fails, try smaller stretches.
+//! Shrinks a failing run: removes a range of steps, keeps the removal if the run still fails, then tries smaller ranges.
 
 use super::Op;
 
-/// The shortest story this greedy search finds that still fails, and how.
+/// The shortest failing run that this greedy search finds, and its error.
 pub fn shrink(mut ops: Vec<Op>, fails: impl Fn(&[Op]) -> Option<String>) -> (Vec<Op>, String) {
     let mut why = fails(&ops).unwrap_or_default();
     let mut size = ops.len().div_ceil(2);

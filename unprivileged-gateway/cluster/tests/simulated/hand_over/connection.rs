@@ -1,7 +1,7 @@
-//! A connection between a member that leaves, or comes back, and one that takes over: messages in their order, late, or none at all.
+//! A simulated connection from a leaving or returning member to a successor: messages arrive in order, late, or not at all.
 //!
-//! The messages are those of the real protocol (`docs/wire.md`, "Hand-over"), without the bytes. The leaving node's side of the log is
-//! [`wal::HandOverReader`], the successor's is [`wal::Log::begin_epoch`] and what belongs to it: the daemons' own.
+//! The messages are those of the real protocol (`docs/wire.md`, "Hand-over"), unencoded. Both sides use production code: [`wal::HandOverReader`] on
+//! the leaving node, [`wal::Log::begin_epoch`] and related calls on the successor.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub(super) struct HandOverConnection {
     pub(super) leaving_node: usize,
     pub(super) successor: usize,
     window: usize,
-    /// Starts of both when it began: another process knows nothing of it.
+    /// The incarnations of both ends when it was opened: a restart ends the connection.
     starts: (u64, u64),
     up: VecDeque<(Duration, ToSuccessor)>,
     down: VecDeque<(Duration, FromSuccessor)>,
@@ -69,8 +69,8 @@ pub(super) struct HandOverConnection {
     ended: bool,
 }
 
-/// Under which a leaving node's numbers are at its successors.
-fn legacy(node: NodeId) -> NodeId {
+/// The node id under which successors store a leaving node's frames.
+fn hand_over_id(node: NodeId) -> NodeId {
     NodeId(node.0.map(|byte| byte ^ 0x80))
 }
 
@@ -99,13 +99,13 @@ impl HandOverConnection {
         }
     }
 
-    /// Frames that are given and not acknowledged.
-    pub(super) fn unsigned(&self) -> usize {
+    /// Frames that are sent and not acknowledged.
+    pub(super) fn unacked(&self) -> usize {
         self.transfer.as_ref().map_or(0, HandOverReader::unacked_count)
     }
 
-    /// `cut`: nothing passes between the two now. `false`: the leaving node has given it up.
-    pub(super) fn lives(&mut self, now: Duration, successor: &SimMember, cut: bool) -> bool {
+    /// `cut`: the two are partitioned. `false`: the leaving node has abandoned the connection.
+    pub(super) fn is_alive(&mut self, now: Duration, successor: &SimMember, cut: bool) -> bool {
         let gone = self.starts.1 != successor.starts || successor.phase != Phase::Serving;
         if !cut && !gone {
             self.silent_since = None;
@@ -116,7 +116,7 @@ impl HandOverConnection {
         now - since < SILENCE && (cut || successor.phase == Phase::Away)
     }
 
-    /// Nothing is on its way while the line is cut; it comes later.
+    /// Nothing is delivered during a partition; it arrives later.
     pub(super) fn rests(&self) -> bool {
         self.silent_since.is_some()
     }
@@ -141,7 +141,7 @@ impl HandOverConnection {
             }
         }
         let reach = |stream| member.log().stream_progress(stream);
-        let of = legacy(NodeId([self.leaving_node as u8 + 1; 16]));
+        let of = hand_over_id(NodeId([self.leaving_node as u8 + 1; 16]));
         let whole = member.log().node_progress(of);
         if self.requested && whole.synced >= whole.appended {
             self.requested = false;
@@ -189,7 +189,7 @@ impl HandOverConnection {
         match reported {
             ToSuccessor::Hello => self.requested = true,
             ToSuccessor::Begin { opening: EpochRange { epoch, first, next, .. }, ids } => {
-                let node = legacy(NodeId([self.leaving_node as u8 + 1; 16]));
+                let node = hand_over_id(NodeId([self.leaving_node as u8 + 1; 16]));
                 log.adopt(&ids, stamp(now)).map_err(|e| e.to_string())?;
                 log.begin_epoch(node, epoch, (first, next), stamp(now)).map_err(|e| e.to_string())?;
                 self.slot = Some(ReceiverStream {
@@ -260,8 +260,8 @@ impl HandOverConnection {
             match reported {
                 FromSuccessor::Held { .. } => return Err("nothing was requested".to_owned()),
                 FromSuccessor::Durable { upto } => {
-                    for crossed in transfer.ack(upto).map_err(|liar| liar.to_string())? {
-                        log.advance(&crossed.id, crossed.upto, crossed.items, crossed.upto);
+                    for movement in transfer.ack(upto).map_err(|invalid_ack| invalid_ack.to_string())? {
+                        log.advance(&movement.id, movement.upto, movement.items, movement.upto);
                     }
                 }
                 FromSuccessor::Refused => {
@@ -284,7 +284,7 @@ impl HandOverConnection {
             let reported = match transfer.next_item().map_err(|e| e.to_string())? {
                 HandOverItem::Gap { from, to, .. } => ToSuccessor::Gap { from, to },
                 HandOverItem::Frame { frame, done } => {
-                    if rule == InjectedBug::Unsigned {
+                    if rule == InjectedBug::AdvanceBeforeAck {
                         (0..SINKS.len()).for_each(|at| log.advance(&sink(at), frame.seq + 1, 1, frame.seq + 1));
                     }
                     ToSuccessor::Frame { frame, done }
@@ -326,10 +326,10 @@ impl HandOverConnection {
     /// Marks that as delivered in the leaving node's WAL.
     pub(super) fn settle(&self, member: &SimMember) -> Result<(), String> {
         let log = member.log();
-        for crossed in
+        for movement in
             HandOverReader::of(log, |_| true).skip_to(self.held.unwrap_or_default()).map_err(|e| e.to_string())?
         {
-            log.advance(&crossed.id, crossed.upto, crossed.items, crossed.upto);
+            log.advance(&movement.id, movement.upto, movement.items, movement.upto);
         }
         Ok(())
     }

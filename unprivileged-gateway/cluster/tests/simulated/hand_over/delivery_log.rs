@@ -1,8 +1,8 @@
 //! Records what was acknowledged to senders and what arrived at each sink.
 //!
-//! A record that arrives twice breaks the promise, unless it is excused. Duplicates are allowed in two cases, both recorded when they arise and not
-//! when they are needed: a process ended before the cursor of what it had sent was on its disk; and a member continued although the successor that
-//! had got a part of its records could not be queried.
+//! A record that arrives twice violates the guarantee, except in two cases, both recorded when they arise and not when the duplicate appears: a
+//! process ended before the cursor of what it had sent was synced; or a member continued although a successor with a part of its records could not be
+//! queried.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::member::SINKS;
 #[derive(Default)]
 pub(super) struct DeliveryLog {
     acknowledged: BTreeSet<u64>,
-    /// By sink and record: who has sent it.
+    /// By sink and record: the members that sent it.
     delivered: BTreeMap<(usize, u64), Vec<usize>>,
     excused: BTreeSet<(usize, u64)>,
     /// Records that came to a member from one that left: by (leaving node, successor).
@@ -41,7 +41,7 @@ impl DeliveryLog {
         self.twice += 1;
         match self.excused.contains(&(sink, record)) {
             true => Ok(()),
-            false => Err(format!("sink {} has got letter {record} from each of {before:?}", SINKS[sink])),
+            false => Err(format!("sink {} has got record {record} from each of {before:?}", SINKS[sink])),
         }
     }
 
@@ -53,7 +53,7 @@ impl DeliveryLog {
         self.handed.entry((leaving_node, successor)).or_default().insert(record);
     }
 
-    /// `leaving_node` continues without a word from `successor`. `owes`: whether it would send a record to a sink now.
+    /// `leaving_node` continues without an answer from `successor`. `owes`: whether it would send a record to a sink now.
     pub(super) fn unanswered(&mut self, leaving_node: usize, successor: usize, owes: impl Fn(usize, u64) -> bool) {
         for record in self.handed.get(&(leaving_node, successor)).into_iter().flatten() {
             let owed = (0..SINKS.len()).filter(|sink| owes(*sink, *record)).map(|sink| (sink, *record));

@@ -1,4 +1,4 @@
-//! One member with what it holds: a real log on a disk that forgets, two places to send to, and a disk for its state.
+//! One simulated member: a real WAL on a simulated disk, two sinks, and a disk for its state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::network::Prng;
 
 /// All members have the same destinations.
 pub(super) const SINKS: [&str; 2] = ["a", "b"];
-/// Small, so that segments end and are deleted in a short story.
+/// Small, so that segments are rolled and deleted in a short run.
 const SEGMENT_BYTES: u64 = 16 << 10;
 const SPACE_BYTES: u64 = 64 << 20;
 /// What a sink takes at a time. Unit: bytes.
@@ -40,14 +40,14 @@ pub(super) struct SimMember {
     pub(super) at: usize,
     pub(super) phase: Phase,
     pub(super) starts: u64,
-    /// Of this start, as the others know it.
+    /// The incarnation that other members know.
     pub(super) life: u64,
     pub(super) node: NodeId,
     pub(super) disk: SimulatedDisk,
     pub(super) state_disk: SimulatedDisk,
     pub(super) orphans: OrphanedLogs,
     log: Option<Log>,
-    /// Appended, and their senders wait: number and record.
+    /// Appended and not yet acknowledged: sequence number and record.
     unsure: Vec<(u64, u64)>,
     /// Records by their number in this log.
     pub(super) records: BTreeMap<u64, u64>,
@@ -92,7 +92,7 @@ impl SimMember {
         self.log.as_ref().expect("only who is away has no log")
     }
 
-    /// Opens the log as it is there. A start that its disk spoils ends the process, and another one follows.
+    /// Opens the existing log. A disk fault during the start ends the process, and another start follows.
     pub(super) fn open(&mut self, now: Duration) -> Result<(), String> {
         if self.start(now).is_err() {
             self.log = None;
@@ -120,7 +120,7 @@ impl SimMember {
         Ok(())
     }
 
-    /// The process is gone, however it ended. `power`: and what the disk had not synced.
+    /// Ends the process. `power`: unsynced data is lost too.
     pub(super) fn end(&mut self, power: bool, deliveries: &mut DeliveryLog) {
         self.log = None;
         self.phase = Phase::Away;
@@ -148,7 +148,7 @@ impl SimMember {
         }
     }
 
-    /// What the log's own thread does.
+    /// Does the work of the commit thread.
     pub(super) fn commit(&mut self, now: Duration, deliveries: &mut DeliveryLog) {
         let Some(log) = self.log.clone() else { return };
         if log.pending().frames > 0 || now >= self.committed + IDLE_COMMIT {
@@ -187,7 +187,7 @@ impl SimMember {
         Ok(())
     }
 
-    /// Records that wait for the sink that has got least.
+    /// The backlog of the slowest sink, in records.
     pub(super) fn waits(&self) -> u64 {
         self.log().stats().destinations.iter().map(|d| d.waiting.items).max().unwrap_or_default()
     }
@@ -196,7 +196,7 @@ impl SimMember {
         HandOverRecord::read(&String::from_utf8_lossy(&self.state_disk.content(NOTE).unwrap_or_default()))
     }
 
-    /// As the daemon does it: a new file, synced, in the place of the old one.
+    /// As in the gateway: a synced new file replaces the old one.
     pub(super) fn write_note(&self, note: &HandOverRecord) -> std::io::Result<()> {
         let file = self.state_disk.create("new")?;
         file.write_all_at(note.text().as_bytes(), 0)?;

@@ -1,13 +1,13 @@
-//! What members hold, and what becomes of it when they leave: real logs over forgetful disks, in a cluster that suffers.
+//! Scenario: members with a backlog leave and return under network and disk faults, with real WALs on simulated disks.
 //!
-//! The decisions are the daemon's own: whom to contact ([`LeavePlan`]), what to query after a start ([`ReturnPlan`]), what is marked as delivered
-//! ([`wal::HandOverReader`]), who is listed as gone ([`cluster::OrphanedLogs`]). Here are senders, two places to send to, a network and a clock. The
-//! promises:
+//! The decisions are made by production code: which member to contact ([`LeavePlan`]), what to query after a start ([`ReturnPlan`]), what is marked
+//! as delivered ([`wal::HandOverReader`]), which WALs are orphaned ([`cluster::OrphanedLogs`]). Senders, two sinks, network and clock are simulated.
+//! Guarantees:
 //!
-//! - what a sender was promised reaches both places;
-//! - nothing arrives twice, but for the two excuses in [`delivery_log`];
+//! - every acknowledged record reaches both sinks;
+//! - nothing arrives twice, except in the two cases in [`delivery_log`];
 //! - a leaving member hands everything over if another could take it, and otherwise a member knows what stays;
-//! - once all is well again everything is sent, and no member is listed as gone.
+//! - once the faults end everything is sent, and no WAL is listed as orphaned.
 
 mod connection;
 mod delivery_log;
@@ -40,16 +40,16 @@ pub(crate) enum InjectedBug {
     None,
     /// No successor is queried after a start.
     Question,
-    /// Nothing is written before the first record changes hands.
+    /// The hand-over record is not written before the first frame is sent.
     Note,
-    /// The note is taken down before the cursors are on the disk.
+    /// The hand-over record is deleted before the cursors are synced.
     Kept,
-    /// Records are marked as delivered when they are given, not when they are acknowledged.
-    Unsigned,
+    /// Records are marked as delivered when they are sent, not when they are acknowledged.
+    AdvanceBeforeAck,
     /// An unreachable member is not tried again.
     Deadline,
     /// Orphaned WALs are not reported.
-    Word,
+    NoOrphanReport,
 }
 
 impl InjectedBug {
@@ -58,13 +58,13 @@ impl InjectedBug {
         InjectedBug::Question,
         InjectedBug::Note,
         InjectedBug::Kept,
-        InjectedBug::Unsigned,
+        InjectedBug::AdvanceBeforeAck,
         InjectedBug::Deadline,
-        InjectedBug::Word,
+        InjectedBug::NoOrphanReport,
     ];
 }
 
-/// Something that takes longer than a moment.
+/// An operation that spans several steps.
 enum Operation {
     Back(ReturnRun),
     Leave(LeaveRun),
@@ -74,7 +74,7 @@ struct ReturnRun {
     plan: ReturnPlan,
     begun: Duration,
     /// The member that is queried now, and since when.
-    asks: Option<(Option<HandOverConnection>, usize, Duration)>,
+    querying: Option<(Option<HandOverConnection>, usize, Duration)>,
     keeps: bool,
 }
 
@@ -85,7 +85,7 @@ struct LeaveRun {
     doing: Doing,
     /// Members that could take everything, and since when.
     well: BTreeMap<usize, Duration>,
-    /// Its own disk has failed it.
+    /// Its own disk has had a fault.
     faulted: bool,
     /// Members that may have more than they could acknowledge.
     unsure: BTreeSet<usize>,
@@ -112,7 +112,7 @@ pub(super) struct SimCluster {
     /// Senders are idle.
     quiet: bool,
     rule: InjectedBug,
-    /// Members that ended with nothing left, and with something.
+    /// Members that ended without a backlog, and with one.
     left: (u64, u64),
 }
 
@@ -140,7 +140,7 @@ impl SimCluster {
         }
     }
 
-    /// A process begins on the disk that is there.
+    /// Starts a process on the existing disk.
     fn begin(&mut self, at: usize) -> Result<(), String> {
         let now = self.world.now;
         self.members[at].open(now)?;
@@ -153,11 +153,11 @@ impl SimCluster {
                 plan_text(&self.members[at])
             ),
         );
-        self.tasks[at] = Some(Operation::Back(ReturnRun { plan, begun: now, asks: None, keeps: false }));
+        self.tasks[at] = Some(Operation::Back(ReturnRun { plan, begun: now, querying: None, keeps: false }));
         Ok(())
     }
 
-    /// A process ends without a word.
+    /// Kills a process without notice.
     fn kill(&mut self, at: usize, power: bool) {
         self.emit(at, if power { "loses power" } else { "is killed" });
         self.tasks[at] = None;
@@ -167,7 +167,7 @@ impl SimCluster {
         }
     }
 
-    /// SIGTERM, and it is permanently. `too`: others that are about to leave.
+    /// SIGTERM for a permanent shutdown. `too`: others that are about to leave.
     fn leave(&mut self, at: usize, too: &[usize]) {
         let now = self.world.now;
         let members = self.world.with(at, |node, _| node.members());
@@ -219,7 +219,7 @@ impl SimCluster {
 
     fn serve(&mut self, at: usize) -> Result<(), String> {
         let now = self.world.now;
-        // As many in a short look as in ten, or a tenth.
+        // Busy steps are a tenth as long, so only one in ten offers records.
         if !self.quiet && (!self.busy() || self.world.rng.chance(100)) {
             for _ in 0..self.world.rng.below(8) {
                 self.records += 1;
@@ -239,7 +239,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// To the member at an address, if a process there accepts connections.
+    /// Connects to the member at an address, if a process there accepts connections.
     fn contact(&mut self, at: usize, addr: SocketAddr) -> Option<HandOverConnection> {
         let other = self.world.hosts.iter().position(|host| host.addr == addr)?;
         let (leaving_node, successor) = (&self.members[at], &self.members[other]);
@@ -251,11 +251,11 @@ impl SimCluster {
     fn walk(&mut self, link: &mut HandOverConnection) -> bool {
         let now = self.world.now;
         let cut = self.cut(link.leaving_node, link.successor);
-        let lives = link.lives(now, &self.members[link.successor], cut);
-        if lives && !link.rests() {
+        let is_alive = link.is_alive(now, &self.members[link.successor], cut);
+        if is_alive && !link.rests() {
             link.receive(&mut self.members[link.successor], now, &mut self.world.rng, &mut self.deliveries);
         }
-        lives
+        is_alive
     }
 
     /// `at` continues without an answer from a member that may have a part.
@@ -270,26 +270,26 @@ impl SimCluster {
     fn come(&mut self, at: usize, mut coming: ReturnRun) -> Result<Option<ReturnRun>, String> {
         let now = self.world.now;
         loop {
-            if let Some((link, successor, since)) = &mut coming.asks {
+            if let Some((link, successor, since)) = &mut coming.querying {
                 let (successor, since) = (*successor, *since);
-                let lives = link.as_mut().is_none_or(|link| self.walk(link));
+                let is_alive = link.as_mut().is_none_or(|link| self.walk(link));
                 let late = now - since >= WELCOME || now - coming.begun >= COME_BACK;
-                let welcomed = lives && link.as_mut().is_some_and(|link| link.welcomed(now));
+                let welcomed = is_alive && link.as_mut().is_some_and(|link| link.welcomed(now));
                 match link.as_ref().filter(|_| welcomed) {
                     Some(link) => {
                         link.settle(&self.members[at])?;
                         self.emit(
                             at,
-                            &format!("has asked member {successor}, and keeps {} records", self.members[at].waits()),
+                            &format!("has queried member {successor}, and keeps {} records", self.members[at].waits()),
                         );
                     }
-                    None if lives && !late => return Ok(Some(coming)),
+                    None if is_alive && !late => return Ok(Some(coming)),
                     None => {
-                        self.emit(at, &format!("cannot ask member {successor}"));
+                        self.emit(at, &format!("cannot query member {successor}"));
                         self.unanswered(at, successor);
                     }
                 }
-                coming.asks = None;
+                coming.querying = None;
             }
             if coming.keeps {
                 let kept = !self.members[at].log().pending().cursors;
@@ -304,7 +304,7 @@ impl SimCluster {
                 ReturnStep::Query { name, at: addr } => {
                     let successor =
                         (0..self.members.len()).find(|other| self::name(*other) == name).ok_or("an unknown peer")?;
-                    coming.asks = Some((self.contact(at, addr), successor, now));
+                    coming.querying = Some((self.contact(at, addr), successor, now));
                 }
                 ReturnStep::Keep if self.rule == InjectedBug::Kept => coming.plan.cursors_saved(true),
                 ReturnStep::Keep => coming.keeps = true,
@@ -335,14 +335,14 @@ impl SimCluster {
                 false => drop(going.well.remove(&successor)),
             }
         }
-        let mut lives = going.link.as_mut().is_some_and(|link| self.walk(link));
+        let mut is_alive = going.link.as_mut().is_some_and(|link| self.walk(link));
         loop {
             match going.doing {
                 Doing::Pause { until } if now < until => return Ok(Some(going)),
                 Doing::Pause { .. } => going.doing = Doing::Decide,
                 Doing::Meet { successor, since: begun } => {
-                    let welcomed = going.link.as_mut().is_some_and(|link| lives && link.welcomed(now));
-                    let hopeless = going.link.is_some() && !lives;
+                    let welcomed = going.link.as_mut().is_some_and(|link| is_alive && link.welcomed(now));
+                    let hopeless = going.link.is_some() && !is_alive;
                     if !welcomed && !hopeless && now - begun < WELCOME {
                         return Ok(Some(going));
                     }
@@ -355,10 +355,10 @@ impl SimCluster {
                 }
                 Doing::Give => {
                     let Some(link) = &mut going.link else { return Err("no member is there".to_owned()) };
-                    if link.unsigned() > wal::UNACKED_MAX {
-                        return Err(format!("{} frames wait for a signature", link.unsigned()));
+                    if link.unacked() > wal::UNACKED_MAX {
+                        return Err(format!("{} frames wait for an acknowledgement", link.unacked()));
                     }
-                    let gave = match lives {
+                    let gave = match is_alive {
                         false => Some(HandOverOutcome::Broken),
                         true if link.rests() => None,
                         true => link.give(&self.members[at], now, &mut self.world.rng, self.rule)?,
@@ -386,7 +386,7 @@ impl SimCluster {
                             .find(|other| *name(*other) == *successor.name)
                             .ok_or("an unknown peer")?;
                         let link = self.contact(at, successor.at);
-                        (going.link, lives) = (link, true);
+                        (going.link, is_alive) = (link, true);
                         going.doing = Doing::Meet { successor: other, since: now };
                     }
                     LeaveStep::Note(_) if self.rule == InjectedBug::Note => going.plan.record_saved(since(now), true),
@@ -418,7 +418,7 @@ impl SimCluster {
         let (now, waits) = (self.world.now, self.members[at].waits());
         self.emit(at, &format!("is gone, and leaves {waits} records"));
         let notified = going.link.as_ref().filter(|link| rest && !link.rests()).map(|link| link.successor);
-        if let Some(successor) = notified.filter(|_| self.rule != InjectedBug::Word) {
+        if let Some(successor) = notified.filter(|_| self.rule != InjectedBug::NoOrphanReport) {
             let orphan = OrphanedLog {
                 records: waits,
                 bytes: 0,

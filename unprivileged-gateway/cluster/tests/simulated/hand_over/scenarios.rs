@@ -1,4 +1,4 @@
-//! What is made to happen to members that hold something.
+//! The faults injected while members with a backlog leave.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use super::member::Phase;
 use super::{GRACE, InjectedBug, SimCluster};
 use crate::network::{MS, SECOND};
 
-/// What one seed has shown.
+/// The result of one seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Report {
     /// Virtual time.
     pub(crate) time: Duration,
     pub(crate) records: u64,
     pub(crate) handed_over: u64,
-    /// Arrived twice, each with an excuse.
+    /// Permitted duplicates.
     pub(crate) twice: u64,
-    /// Members that left with nothing, and with a rest.
+    /// Members that left without a backlog, and with one.
     pub(crate) left: (u64, u64),
 }
 
@@ -32,9 +32,9 @@ impl std::ops::AddAssign for Report {
     }
 }
 
-/// Once all is well, everything is sent within this time.
+/// Once the faults end, everything is sent within this time.
 const SENT: Duration = Duration::from_secs(60);
-/// And every member knows who is back.
+/// Time until every member knows which members have returned.
 const KNOWN: Duration = Duration::from_secs(20);
 
 /// Something that happens while a member leaves.
@@ -47,13 +47,13 @@ enum Event {
     Return {
         at: usize,
     },
-    /// The next writing operations of a disk but so many.
+    /// A disk fails after this many more writing operations.
     Faulted {
         at: usize,
         after: u64,
         fault: Fault,
     },
-    /// No note can be written.
+    /// The hand-over record cannot be written.
     Stored {
         at: usize,
     },
@@ -65,7 +65,7 @@ enum Event {
     Heal,
 }
 
-/// One story. Errors: the broken guarantee, with the command that replays it.
+/// One run. Errors: the broken guarantee, with the command that replays it.
 pub(crate) fn run(seed: u64, rule: InjectedBug, trace: bool) -> Result<Report, String> {
     let size = 2 + (seed % 5) as usize;
     let mut network = SimCluster::new(seed, size, rule);
@@ -131,7 +131,7 @@ impl SimCluster {
         self.settle()
     }
 
-    /// Some leave, and something gets in their way.
+    /// Some members leave while faults occur.
     fn scale_down(&mut self) -> Result<(), String> {
         let there = self.serving();
         if there.len() < 2 {
@@ -173,7 +173,7 @@ impl SimCluster {
             0 => Vec::new(),
             1 => vec![(soon, Event::Kill { at: leaving_node, power }), (later, Event::Return { at: leaving_node })],
             2 => {
-                // Twice: again while it begins again.
+                // A second time, during its restart.
                 let again = later + self.world.rng.between(60 * MS, 300 * MS);
                 let (kill, back) = (Event::Kill { at: leaving_node, power }, Event::Return { at: leaving_node });
                 vec![(soon, kill), (later, back), (again, kill), (again + SECOND, back)]
@@ -228,7 +228,7 @@ impl SimCluster {
         let (begun, mut known) = (self.world.now, None);
         loop {
             for at in 0..self.members.len() {
-                // A fault from before may end one more.
+                // A fault armed earlier may still end a process.
                 if self.members[at].phase == Phase::Away {
                     self.begin(at)?;
                 }

@@ -49,7 +49,7 @@ impl Case<'_> {
         }
     }
 
-    /// Of what was accepted last, else of the group. None: there is nothing smaller than the group.
+    /// A trial series from the last accepted part, else from the group. None: there is nothing smaller than the group.
     fn small(&self, group: &Group) -> Option<Small> {
         let protocol = self.sender.protocol;
         let proven = |part: &Part| part.one(protocol, 0).map(|part| Small { part, is_proven: true });
@@ -60,7 +60,7 @@ impl Case<'_> {
         if group.single(protocol).is_some() {
             return of_others();
         }
-        // Another one each time: it may be the one that fails, and so may be all of the group.
+        // A different series each time, since any one of the group, or all, may be the cause.
         let nth = self.tries as usize;
         let other = if nth % 4 == 3 { of_others() } else { None };
         other.or_else(|| {
@@ -165,7 +165,7 @@ impl Case<'_> {
             Failure::Unavailable => ("unavailable", false),
             Failure::Limited => ("limited", false),
         };
-        // Of a series that was rejected for the same answer before, one failure beside accepted requests is enough.
+        // For a series already rejected with the same response, one failure while other requests are accepted is enough.
         let is_known = is_alone && single.flatten().is_some_and(|series| rejected.is_known(series, reason));
         let is_over = is_unclear || group.failures.since().is_some_and(|since| since.elapsed() >= *patience);
         match step {
@@ -183,13 +183,13 @@ impl Case<'_> {
         }
     }
 
-    /// Shows what fails; the first time also in the program's own log.
+    /// Reports the failure in the status, and the first time in the process log too.
     fn note(&mut self, group: &Group, failed: &Failed, others_accepted: bool) {
         let Sender { ledger, failing, protocol, set_aside, .. } = self.sender;
         if self.set_aside.is_none() {
             tracing::warn!(destination = %ledger.id, error = failed.text, "push failed, will retry");
             if failing.borrow().is_empty() {
-                // A request from before was not about this failure.
+                // An earlier set-aside request does not apply to this failure.
                 ledger.takes_set_aside();
             }
             self.set_aside = Some(set_aside.get());

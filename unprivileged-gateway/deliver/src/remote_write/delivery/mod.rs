@@ -1,13 +1,13 @@
-//! One load of parts, sent until all of it is accepted, dropped or in quarantine.
+//! Sends one load of parts until all of it is accepted, dropped or quarantined.
 //!
-//! - A rejected request is divided by parts, a part by series, until the rejected series stands alone; it goes to quarantine. Prometheus' 1.0
-//!   receiver stores nothing of a rejected request, Mimir and 2.0 keep the good series: sending them again is right for both ([`super::target_queues`]).
+//! - A rejected request is divided by parts, a part by series, until the rejected series is isolated; it goes to quarantine. Prometheus' 1.0 receiver
+//!   stores nothing of a rejected request, Mimir and 2.0 keep the good series: sending them again is right for both ([`super::target_queues`]).
 //! - A part that an earlier run may have sent is divided once: if both halves are rejected, the receiver has it already.
-//! - A request that fails without a word about its data is checked by [`crate::evidence`]. While nothing is accepted, requests of
-//!   one series are tried in its place, so that a receiver that is back is noticed and a request that fails alone is told from an outage.
-//!   What they bring is sent again with the whole: a receiver takes the newest sample of a series twice.
+//! - A failure that does not mention the data is judged by [`crate::evidence`]. While nothing is accepted, single-series trials are sent instead, to
+//!   notice the receiver's return and to distinguish a failing request from an outage. Their samples are sent again with the whole: a receiver
+//!   accepts the newest sample of a series twice.
 //!
-//! Limitation: looking for a culprit costs requests. If the first [`REJECTIONS_MIN`] rejections find nothing that is accepted, or after
+//! Limitation: isolating a series costs requests. If the first [`REJECTIONS_MIN`] rejections find nothing that is accepted, or after
 //! [`REJECTIONS_MAX`], the rest of what is rejected goes to quarantine together.
 
 mod attempt;
@@ -54,7 +54,7 @@ pub(super) struct Sender {
     pub(super) patience: Duration,
     pub(super) breaker: CircuitBreaker,
     pub(super) rejected: Arc<RejectedSeries>,
-    /// Failures of the receiver since the throttle last looked.
+    /// Failures of the receiver since the concurrency limit was last updated.
     pub(super) failures: Cell<u32>,
     /// What is known of the loads that fail, by their number.
     pub(super) failing: RefCell<BTreeMap<u64, Suspects>>,
@@ -73,7 +73,7 @@ pub(super) struct Sender {
 /// What became of a load.
 pub(super) struct Delivered {
     pub(super) lanes: Vec<u64>,
-    /// Records in the cursor tracker, and what to book for their parts. None: the process ends, and nothing may be booked.
+    /// Records in the cursor tracker, and the counts of their parts. None: the process is stopping, and nothing may be counted.
     pub(super) settled: Option<Vec<(u64, Counts)>>,
     /// If it was accepted at the first attempt: how long it took, and samples in it.
     pub(super) took: Option<(Duration, u32)>,
@@ -96,7 +96,7 @@ struct Group {
     is_suspect: bool,
     backoff: Backoff,
     retry_at: Option<Instant>,
-    /// One series that is the culprit but for [`Sender::patience`].
+    /// A single series identified as the cause, retried until [`Sender::patience`] is over.
     is_outlasting: bool,
 }
 
@@ -128,7 +128,7 @@ impl Group {
     }
 }
 
-/// What a load has in common.
+/// The delivery state of one load.
 struct Case<'a> {
     sender: &'a Sender,
     /// Identifies a load.
@@ -193,7 +193,7 @@ impl Sender {
         Delivered { lanes, settled: settled.map(|()| case.booked()), took: case.took }
     }
 
-    /// Sends descriptions of families, once: the next minute brings them again. No sample waits for them.
+    /// Sends metric metadata without retry, since it is sent again every minute. No sample waits for it.
     pub(super) async fn describe(&self, part: Part) -> Delivered {
         let (body, begun) = (Bytes::from(body([&part].into_iter())), Instant::now());
         let reply = match self.breaker.is_open() {
@@ -288,7 +288,7 @@ impl<'a> Case<'a> {
             if !groups.is_empty() && groups.iter().all(|group| group.is_outlasting) {
                 self.release();
             }
-            // The first that need not wait, else the one that waits shortest.
+            // The first that is ready, else the one with the shortest wait.
             let next = groups.iter().enumerate().min_by_key(|(_, group)| group.retry_at).map(|(at, _)| at);
             let Some(mut group) = next.and_then(|at| groups.remove(at)) else { break };
             if group.retry_at.is_some() {
@@ -337,7 +337,7 @@ impl<'a> Case<'a> {
         *good.borrow_mut() = last;
     }
 
-    /// Looks for what was rejected among the pieces of a group, or gives it up.
+    /// Isolates the rejected series among the pieces of a group, or quarantines it.
     async fn reject(&mut self, mut group: Group, rejection: &Rejection, groups: &mut VecDeque<Group>) {
         self.rejections += 1;
         if group.pieces.len() > 1 {
@@ -361,7 +361,7 @@ impl<'a> Case<'a> {
         if is_single || rejection.is_whole || self.rejections >= limit {
             return self.refuse(of, &part, rejection, is_single);
         }
-        // Of series that are likely to be rejected each is: a search among them would cost more.
+        // Series that are likely to be rejected are sent singly: bisecting them would cost more.
         let parts: Vec<Part> = match part.doubt {
             Some(_) => part.singles(protocol),
             None => part.bisect(protocol).into_iter().flatten().collect(),
@@ -396,7 +396,7 @@ impl<'a> Case<'a> {
         group.pieces.iter().for_each(|piece| self.refuse(piece.of, &piece.part, rejection, true));
     }
 
-    /// In halves, each with the failure of the whole behind it.
+    /// Divides a group into halves, each inheriting its failure.
     fn divide(&mut self, mut group: Group, groups: &mut VecDeque<Group>) {
         let pieces: Vec<Vec<Piece>> = match group.pieces.len() {
             1 => {
@@ -433,7 +433,7 @@ impl<'a> Case<'a> {
         self.refused.push((of, item.with_labels(labels).with_payload(series.into(), items)));
     }
 
-    /// All together, so that they wait for one sync. None: the process ends.
+    /// Quarantines the rejected items with one sync. None: the process is stopping.
     async fn keep_refused(&mut self) -> Option<()> {
         let Sender { quarantine, ledger, stop, .. } = self.sender;
         let refused = std::mem::take(&mut self.refused);
@@ -450,7 +450,7 @@ impl<'a> Case<'a> {
         kept.into_iter().all(|is_kept| is_kept).then_some(())
     }
 
-    /// Whether an operator, or the limit on what may wait, has given up something of this load.
+    /// Whether an operator, or the backlog limit, has dropped part of this load.
     fn is_interrupted(&self) -> bool {
         let Sender { ledger, set_aside, .. } = self.sender;
         if self.set_aside.is_some() && ledger.takes_set_aside() {
@@ -460,7 +460,7 @@ impl<'a> Case<'a> {
         self.set_aside.is_some_and(|before| set_aside.get() > before) || ledger.floor() > self.floor.max(oldest)
     }
 
-    /// Takes out what is not wanted any more.
+    /// Removes the pieces that were dropped or set aside.
     fn yield_to_operator(&mut self, groups: &mut VecDeque<Group>) {
         if !self.is_interrupted() {
             return;

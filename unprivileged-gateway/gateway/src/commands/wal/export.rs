@@ -15,7 +15,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use store::frame_json::ExportedFrame;
 use store::log_json;
-use store::quarantine::crossed_off;
+use store::quarantine::resolved_hashes;
 use wal::QUARANTINE;
 use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
 
@@ -51,12 +51,12 @@ pub(super) fn quarantine(
     // What is marked as delivered is behind it, so the log is read twice.
     let mut handled = BTreeSet::new();
     let mut notes = |stored: &ExportedFrame, _: &mut dyn Write| {
-        handled.extend(crossed_off(&stored.payload).into_iter().flatten());
+        handled.extend(resolved_hashes(&stored.payload).into_iter().flatten());
         Ok(())
     };
     export(source, &[QUARANTINE], None, &mut notes, &mut io::sink(), &mut io::sink())?;
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match stored.quarantined(usize::MAX) {
-        _ if crossed_off(&stored.payload).is_some() || handled.contains(&stored.hash()) => Ok(()),
+        _ if resolved_hashes(&stored.payload).is_some() || handled.contains(&stored.hash()) => Ok(()),
         Some(piece) => line(out, &log_json::piece(&piece)),
         None => line(out, &stored.line()),
     };

@@ -13,7 +13,7 @@ mod signal_receiver;
 
 use super::cluster_auth::{self, ClusterAuth};
 use super::wire::{ALPN, BUNDLE_BYTES_MAX};
-use super::{transport, turned};
+use super::{transport, until_set};
 use crate::leave::OrphanedLogs;
 use config::EdgeReceiver;
 use net::tls::{self, ReloadOutcome, TlsError};
@@ -36,19 +36,19 @@ use wal::NodeId;
 /// Concurrent handshakes; more have to prove their address first, and twice as many are rejected.
 const HANDSHAKES: usize = 64;
 /// Share of the memory budget for bytes that have arrived and were not read. Unit: 1/n.
-const ROOM_SHARE: u64 = 4;
-/// Share of it for a bundle that is open. Unit: 1/n.
+const WINDOW_SHARE: u64 = 4;
+/// Share of it for a decompressed bundle. Unit: 1/n.
 const BUNDLE_SHARE: u64 = 16;
-/// What the sessions get to acknowledge what they hold when the gateway ends.
+/// Time for the sessions to send their last acknowledgements at shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
-/// How long a "closed" may take to reach the other side.
-const GOODBYE: Duration = Duration::from_millis(300);
-/// Members that leave concurrently; and how long one may take.
+/// Time for the connection close to reach the peer.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
+/// Limit of concurrent hand-overs, and of the duration of one.
 const MEMBERS_MAX: usize = 64;
 const MEMBER_AGE: Duration = Duration::from_secs(600);
 pub(super) const CLOSED: VarInt = VarInt::from_u32(0);
 
-/// Why there is no port for other gateways.
+/// Why the listener for other gateways cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     #[error(
@@ -86,14 +86,14 @@ impl SessionContext {
             telemetry: parts.telemetry.clone(),
             budget: parts.budget.clone(),
             listener,
-            connections: NodeConnections::new(parts.budget.limit() / ROOM_SHARE),
+            connections: NodeConnections::new(parts.budget.limit() / WINDOW_SHARE),
             node: parts.store.folder().node(),
             name: parts.name.to_owned(),
             max_age,
         })
     }
 
-    /// The most that a bundle may hold: no edge gets more than a part of our memory by one.
+    /// Largest content of a bundle, so that one bundle takes only a part of the memory budget.
     fn bundles(&self) -> u32 {
         (self.budget.limit() / BUNDLE_SHARE).min(BUNDLE_BYTES_MAX as u64) as u32
     }
@@ -115,7 +115,7 @@ pub struct Listener {
     most: usize,
 }
 
-/// Where things are kept and counted, and what this gateway calls itself.
+/// The store, the counters and the name of this gateway.
 pub struct Parts<'a> {
     pub store: &'a Store,
     pub telemetry: &'a Telemetry,
@@ -139,7 +139,7 @@ impl Listener {
         Ok(Listener { endpoint, tls: Some(tls), transfer, most: config.max_connections as usize })
     }
 
-    /// The side entrance. If `at` is taken, it is on another port: the port is gossiped. Must run inside a tokio runtime.
+    /// Binds the hand-over listener. If `at` is in use, another port is taken, since the port is gossiped. Must run inside a tokio runtime.
     pub fn bind_hand_over(
         at: SocketAddr,
         cluster_auth: ClusterAuth,
@@ -148,7 +148,7 @@ impl Listener {
     ) -> Result<Listener, String> {
         let server = transport::server(cluster_auth::server()?).map_err(|e| e.to_string())?;
         let socket = transport::socket(at).or_else(|error| {
-            tracing::info!(%error, "UDP {at} (cluster.hand_over_port) cannot be had: any free port will do");
+            tracing::info!(%error, "UDP {at} (cluster.hand_over_port) is not available, using another port");
             transport::socket(SocketAddr::new(at.ip(), 0))
         });
         let socket = socket.map_err(|e| format!("no UDP port at {}: {e}", at.ip()))?;
@@ -168,7 +168,7 @@ impl Listener {
         let mut look = tokio::time::interval(tls::CHECK_EVERY);
         loop {
             let incoming = tokio::select! {
-                () = turned(&mut stopped) => break,
+                () = until_set(&mut stopped) => break,
                 _ = look.tick() => {
                     self.renew();
                     continue;
@@ -187,7 +187,7 @@ impl Listener {
             tracing::warn!("some edges did not get their last acknowledgement; they will resend");
         }
         self.endpoint.close(CLOSED, b"this gateway has ended");
-        let _ = tokio::time::timeout(GOODBYE, self.endpoint.wait_idle()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
     /// None: it was answered already.

@@ -13,13 +13,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use wal::{Epoch, NodeId};
 
-/// How long a connected node has to show that it is there, beside what the way to it and back takes.
+/// How long a connected node has to respond, in addition to the round-trip time.
 const LIVENESS_TIMEOUT: Duration = Duration::from_millis(750);
-/// How often that is looked at.
+/// Polling interval during that wait.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Least that a connection may have in flight. Unit: bytes.
 const WINDOW_MIN: u64 = 64 << 10;
-/// Sent to a connection whose node has come back by another.
+/// Close code for a connection replaced by a newer one of the same node.
 const REPLACED: VarInt = VarInt::from_u32(2);
 
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub(super) struct NodeConnections(Arc<Mutex<Inner>>);
 
 struct Inner {
     admitted: BTreeMap<NodeId, ActiveConnection>,
-    /// Room of all connections together, and what each has of it now. Unit: bytes.
+    /// The receive window of all connections together, and the current share of each. Unit: bytes.
     receive_window_total: u64,
     window: u32,
 }
@@ -60,11 +60,11 @@ pub(super) struct InUse {
 }
 
 impl NodeConnections {
-    /// `room`: for bytes that have arrived and were not read, all connections together.
-    pub(super) fn new(room: u64) -> NodeConnections {
+    /// `space`: for received bytes that are not read yet, all connections together.
+    pub(super) fn new(space: u64) -> NodeConnections {
         NodeConnections(Arc::new(Mutex::new(Inner {
             admitted: BTreeMap::new(),
-            receive_window_total: room,
+            receive_window_total: space,
             window: CONNECTION_WINDOW,
         })))
     }
@@ -94,7 +94,7 @@ impl NodeConnections {
         }
     }
 
-    /// Err: who sits there.
+    /// Err: the current holder of the slot.
     fn try_claim(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, ActiveConnection> {
         let mut inner = self.lock();
         if let Some(before) = inner.admitted.get(&node) {
@@ -126,7 +126,7 @@ impl NodeConnections {
 }
 
 impl Inner {
-    /// In steps of two, so that a thousand who come one after the other do not change each other's windows a thousand times.
+    /// Resizes the windows in powers of two, so that a thousand successive connections do not cause a thousand resizes.
     fn share(&mut self) {
         let each = self.receive_window_total / self.admitted.len().next_power_of_two() as u64;
         let window = each.clamp(WINDOW_MIN, CONNECTION_WINDOW.into()) as u32;

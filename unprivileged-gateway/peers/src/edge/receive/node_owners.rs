@@ -29,7 +29,7 @@ pub(super) enum OwnershipError {
     Disk { file: String, source: io::Error },
 }
 
-/// The book. Cheap to clone.
+/// The certificate name of each node. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct NodeOwners {
     path: PathBuf,
@@ -91,7 +91,7 @@ impl NodeOwners {
     }
 }
 
-/// Names of a certificate as its owner's: what DNS or a URI calls it. `der`: the certificate itself, already verified.
+/// The DNS and URI names of a certificate. `der`: the certificate itself, already verified.
 pub(super) fn names_of(der: &rustls::pki_types::CertificateDer<'_>) -> Vec<String> {
     let Ok(certificate) = webpki::EndEntityCert::try_from(der) else { return Vec::new() };
     let names = certificate.valid_dns_names().chain(certificate.valid_uri_names());

@@ -12,10 +12,10 @@ use std::time::Duration;
 use telemetry::now_ns;
 use wal::{NewFrame, Stream};
 
-/// Frames in an open drawer, at most. Unit: bytes.
+/// Appended frames after which a sync is awaited. Unit: bytes.
 const OPEN_MAX: usize = 1 << 20;
-/// When a member that was refused may come back.
-const COME_BACK: Duration = Duration::from_secs(1);
+/// The retry delay for a refused member.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     transfer: &SessionContext,
@@ -38,7 +38,7 @@ async fn take(
     out: &mut SendStream,
 ) -> Result<(), Refused> {
     let (quarantine, stream) = (transfer.store.quarantine(), Stream::Gateway(origin.node, begin.epoch));
-    let unavailable = |why: String| refused(Reason::Unavailable, COME_BACK, why);
+    let unavailable = |why: String| refused(Reason::Unavailable, RETRY_AFTER, why);
     let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, (begin.first, begin.next), now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
     let (mut next, mut notified, mut open) = (begin.next, begin.next, 0);
@@ -59,7 +59,7 @@ async fn take(
         };
         let Ok(Some(ReceivedMessage { message, payload, .. })) = arrived else { break };
         match message {
-            // The operator, who has no address.
+            // The only destination is the operator's cursor, which needs no registration.
             Message::Waiting(_) => {}
             Message::Frame(Frame { seq, items, raw_len, codec, .. }) if seq == next => {
                 let stamp = wal::Origin::Gateway { node: origin.node, epoch: begin.epoch, seq };
@@ -81,7 +81,7 @@ async fn take(
                 declared.map_err(|e| unavailable(e.to_string()))?;
                 next = gap.to;
             }
-            _ => return Err(refused(Reason::Order, COME_BACK, format!("number {next} of the quarantine was due"))),
+            _ => return Err(refused(Reason::Order, RETRY_AFTER, format!("number {next} of the quarantine was due"))),
         }
     }
     if next > notified {

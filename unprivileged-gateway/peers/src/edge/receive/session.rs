@@ -4,7 +4,7 @@
 
 use super::super::cluster_auth::{ClusterAuth, HandOverRole};
 use super::super::message_reader::{MessageReader, ReceivedMessage};
-use super::super::turned;
+use super::super::until_set;
 use super::super::wire::{GoAway, Hello, Message, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome};
 use super::node_connections::NodeSlot;
 use super::node_owners::names_of;
@@ -22,13 +22,13 @@ use tokio::time::timeout;
 
 /// Timeout of the handshake, and then of the hello.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// How long the lanes may take to send their last acknowledgements, once they read no more.
+/// How long the streams may take to send their last acknowledgements, once they stop reading.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// How long a refusal may take to be read.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
-/// A connection's age ends up to a tenth earlier, so that edges that came together do not come again together.
+/// A connection's maximum age is up to a tenth shorter, so that edges that connected together do not reconnect together.
 const AGE_JITTER: f64 = 0.1;
-/// Sent when a connection is closed for what was refused on it.
+/// Close code after a refusal.
 const REFUSED: VarInt = VarInt::from_u32(1);
 
 /// The first stream.
@@ -114,10 +114,10 @@ async fn admit(
             admitted.await.unwrap_or_else(|e| Err(e.to_string())).map_err(|why| refused(Reason::Name, 30_000, why))?;
         }
         PeerAuth::Members { cluster_auth, .. } => {
-            let Ok(Ok(Some(ReceivedMessage { message: Message::Pledge(key_proof), .. }))) =
+            let Ok(Ok(Some(ReceivedMessage { message: Message::KeyProof(key_proof), .. }))) =
                 timeout(HANDSHAKE_MAX, control.inbox.next()).await
             else {
-                return Err(refused(Reason::Malformed, 60_000, "a pledge was expected".into()));
+                return Err(refused(Reason::Malformed, 60_000, "a key proof was expected".into()));
             };
             let checked = cluster_auth.verify_peer(connection, (HandOverRole::LeavingNode, hello.node), &key_proof);
             checked.map_err(|(reason, why)| refused(reason, 60_000, why.to_owned()))?;
@@ -157,13 +157,13 @@ async fn serve(
     tokio::pin!(age);
     let go_away = loop {
         tokio::select! {
-            () = turned(&mut stopped) => break GoAway::Draining,
+            () = until_set(&mut stopped) => break GoAway::Draining,
             () = &mut age => break GoAway::Aged,
             Some(_) = lanes.join_next(), if !lanes.is_empty() => {}
             stream = connection.accept_bi() => match stream {
                 Ok(stream) => drop(lanes.spawn(signal_receiver::run(context.clone(), origin.clone(), stream, leaving.clone()))),
                 Err(e) => {
-                    // What they hold is in the log; the connection is gone.
+                    // Their frames are in the log; the connection is gone.
                     lanes.shutdown().await;
                     return e.to_string();
                 }
@@ -204,7 +204,7 @@ async fn close(connection: &Connection, control: &mut Control, mut lanes: JoinSe
     why.to_owned()
 }
 
-/// To a member that leaves: that we are one too, and what of its log is here already. Errors: why that is the end.
+/// Sends a leaving member our key proof and how much of its log is stored here. Errors: why the session ends.
 async fn send_progress(
     context: &SessionContext,
     cluster_auth: &ClusterAuth,
@@ -214,7 +214,7 @@ async fn send_progress(
 ) -> Result<(), String> {
     let key_proof =
         cluster_auth.prove_key(connection, HandOverRole::Successor, hello.node).ok_or("the session gives no proof")?;
-    let mut reported = Message::Pledge(key_proof).bytes(0);
+    let mut reported = Message::KeyProof(key_proof).bytes(0);
     for signal in Signal::ALL {
         let upto = timeout(SETTLE_MAX, context.store.stored_up_to(signal, hello.node)).await;
         let upto = upto.map_err(|_| format!("the disk under the {signal} log does not answer"))?;

@@ -5,7 +5,7 @@
 
 use super::super::bundle::BundleReader;
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
-use super::super::turned;
+use super::super::until_set;
 use super::super::wire::{Ack, Begin, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
 use super::{PeerAuth, SessionContext, quarantine, session};
 use bytes::Bytes;
@@ -23,28 +23,28 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 use wal::{DestinationId, NodeId, Stream};
 
-/// Appended and not yet on the disk, of one lane, before no more is read. Unit: bytes.
+/// Unsynced bytes of one stream at which reading pauses.
 const UNSYNCED_MAX: u64 = 4 << 20;
 /// How long a frame waits for a disk that is slow; then the edge has to retry.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a few bytes may take to be written.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How long what is appended may take to reach the disk when the lane ends.
+/// How long appended frames may take to be synced when the stream ends.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// The retry delay if the WAL gives none.
-const COME_BACK: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// When to retry a signal that nothing here takes.
 const UNSERVED: Duration = Duration::from_secs(30);
 
-/// Whose frames.
+/// The sender of the frames.
 #[derive(Clone)]
 pub(super) struct Origin {
     pub(super) node: NodeId,
-    /// One stream a signal: the next one waits until all of the last is settled.
+    /// One stream per signal: the next one waits until the previous one is settled.
     pub(super) turns: Arc<[Mutex<()>; 4]>,
 }
 
-/// Why a lane is over.
+/// Why a stream has ended.
 enum End {
     /// The edge has finished the stream.
     Finished,
@@ -74,7 +74,7 @@ struct SignalReceiver {
     source: Source,
     begin: Begin,
     node: NodeId,
-    /// Of a member that leaves: where its frames may still have to go.
+    /// In a hand-over: the destinations that may still need the frames.
     waiting: Vec<DestinationId>,
     stream: Stream,
     inbox: MessageReader<RecvStream>,
@@ -151,7 +151,7 @@ pub(super) async fn run(
     lane.finish(end).await;
 }
 
-/// Reads where a leaving node's frames may have to go, and has the log know it.
+/// Reads the destinations of a leaving node's frames, and registers them in the log.
 async fn waiting(
     transfer: &Arc<SessionContext>,
     signal: Signal,
@@ -167,13 +167,13 @@ async fn waiting(
                     break;
                 }
             }
-            _ => return Err(refused(Reason::Malformed, COME_BACK, "destinations were expected".into())),
+            _ => return Err(refused(Reason::Malformed, RETRY_AFTER, "destinations were expected".into())),
         }
     }
     let (store, all) = (transfer.store.clone(), ids.clone());
     let adopted = tokio::task::spawn_blocking(move || store.adopt(signal, &all).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
-    adopted.map(|()| ids).map_err(|why| refused(Reason::Unavailable, COME_BACK, why))
+    adopted.map(|()| ids).map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
 }
 
 pub(super) fn refused(reason: Reason, after: Duration, why: String) -> Refused {
@@ -181,7 +181,7 @@ pub(super) fn refused(reason: Reason, after: Duration, why: String) -> Refused {
 }
 
 fn malformed(why: &Malformed) -> End {
-    End::Refused(refused(Reason::Malformed, COME_BACK, why.to_string()))
+    End::Refused(refused(Reason::Malformed, RETRY_AFTER, why.to_string()))
 }
 
 impl SignalReceiver {
@@ -191,7 +191,7 @@ impl SignalReceiver {
         begun.map_err(|refusal| self.refusal(&refusal, 0, 0))
     }
 
-    /// Err: the end, whichever it is.
+    /// Err: why the stream ended, normally or not.
     async fn serve(&mut self, leaving: &mut watch::Receiver<bool>) -> Result<(), End> {
         loop {
             self.append_pending()?;
@@ -199,17 +199,17 @@ impl SignalReceiver {
                 self.append_pending()?;
                 tokio::task::yield_now().await;
             }
-            let room = self.front.is_none() && self.bundle.is_none() && self.unsynced < UNSYNCED_MAX;
+            let can_read = self.front.is_none() && self.bundle.is_none() && self.unsynced < UNSYNCED_MAX;
             let due = self.front.is_some() || !self.appended.is_empty();
             let slow = self.front.as_ref().map_or_else(Instant::now, |front| front.since) + DISK_TIMEOUT;
             tokio::select! {
-                () = turned(leaving) => return Err(End::Leaving),
+                () = until_set(leaving) => return Err(End::Leaving),
                 _ = self.rounds.changed(), if due => self.acknowledge().await?,
                 () = tokio::time::sleep_until(slow), if self.front.is_some() => {
                     let why = format!("the disk under this core's {} log does not keep up", self.signal);
-                    return Err(End::Refused(refused(Reason::Unavailable, COME_BACK, why)));
+                    return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
                 }
-                arrived = self.inbox.next(), if room => match arrived {
+                arrived = self.inbox.next(), if can_read => match arrived {
                     Ok(Some(arrived)) => self.take(arrived)?,
                     Ok(None) => return Ok(()),
                     Err(fault) => return Err(self.fault(fault)),
@@ -222,11 +222,11 @@ impl SignalReceiver {
         let why = fault.to_string();
         match fault {
             ReadFailure::Gone(_) => End::Gone,
-            ReadFailure::Malformed(_) => End::Refused(refused(Reason::Malformed, COME_BACK, why)),
+            ReadFailure::Malformed(_) => End::Refused(refused(Reason::Malformed, RETRY_AFTER, why)),
             ReadFailure::TooLarge { message, .. } => {
                 let Message::Frame(Frame { seq: at, items, .. }) = *message else {
                     // The edge knows how much a bundle may hold.
-                    return End::Refused(refused(Reason::Malformed, COME_BACK, why));
+                    return End::Refused(refused(Reason::Malformed, RETRY_AFTER, why));
                 };
                 self.transfer.telemetry.refused(self.source, self.signal, "too_large", items.into());
                 End::Refused(Refused { at, ..refused(Reason::UnacceptableFrame, Duration::ZERO, why) })
@@ -265,7 +265,7 @@ impl SignalReceiver {
         match &front.message {
             Message::Frame(frame) => {
                 self.in_order(frame.seq, frame.seq.saturating_add(1))?;
-                // A leaving node ends, so that nothing can go round for ever by it: that is no hop.
+                // A hand-over is not a hop: its sender ends, so it cannot form a loop.
                 if self.source == Source::Edge && frame.hops >= HOPS_MAX {
                     let why = format!("it has passed {HOPS_MAX} gateways: do two of them send to each other?");
                     self.transfer.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
@@ -289,7 +289,7 @@ impl SignalReceiver {
             Message::Gap(gap) => self.gap(gap)?,
             _ => {
                 let why = "neither a frame nor a gap".to_owned();
-                return Err(End::Refused(refused(Reason::Malformed, COME_BACK, why)));
+                return Err(End::Refused(refused(Reason::Malformed, RETRY_AFTER, why)));
             }
         }
         Ok(())
@@ -331,7 +331,7 @@ impl SignalReceiver {
             return Ok(());
         }
         let why = format!("number {from} of {} came where {} was due", self.signal, self.next);
-        Err(End::Refused(refused(Reason::Order, COME_BACK, why)))
+        Err(End::Refused(refused(Reason::Order, RETRY_AFTER, why)))
     }
 
     fn refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
@@ -341,7 +341,7 @@ impl SignalReceiver {
             RefusalClass::Exhausted => Reason::Full,
             RefusalClass::Unavailable => Reason::Unavailable,
         };
-        let after = refusal.retry_after.unwrap_or(COME_BACK);
+        let after = refusal.retry_after.unwrap_or(RETRY_AFTER);
         End::Refused(Refused { at, ..refused(reason, after, refusal.message.clone()) })
     }
 
@@ -368,7 +368,7 @@ impl SignalReceiver {
                 "the disk under this core's {} log has failed; what was not confirmed is to be sent again",
                 self.signal
             );
-            return Err(End::Refused(refused(Reason::Unavailable, COME_BACK, why)));
+            return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Which core to go to, when a name has several addresses.
+//! Selects a core when a name has several addresses.
 //!
 //! The node id decides, so the choice survives a restart and edges spread evenly. An edge moves only after a minute without its core,
 //! since only that one recognises duplicates. A core with a new address counts as another core.
@@ -14,10 +14,10 @@ pub(super) const STICKY_FOR: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct CoreSelector {
     node: NodeId,
-    /// Where it was welcomed last.
+    /// The core that last accepted it.
     at: Option<SocketAddr>,
     gone_since: Option<Instant>,
-    /// Attempts since it was welcomed anywhere.
+    /// Failed attempts since the last connection.
     failures: usize,
     drains: bool,
 }
@@ -36,7 +36,7 @@ impl CoreSelector {
         match self.at.filter(|at| ranked.contains(at)) {
             Some(at) if !self.drains && !is_gone => Some(at),
             Some(at) => {
-                // The others in turn, and then this one again: it may be the only one that lives.
+                // The others in turn, and then this one again: it may be the only one running.
                 let others: Vec<SocketAddr> = ranked.into_iter().filter(|other| *other != at).chain([at]).collect();
                 others.get(self.failures % others.len()).copied()
             }
@@ -58,10 +58,10 @@ impl CoreSelector {
         (self.gone_since, self.drains) = (Some(now), drains);
     }
 
-    /// An attempt came to nothing.
+    /// A connection attempt failed.
     pub(super) fn failed(&mut self, now: Instant) {
         self.gone_since.get_or_insert(now);
-        // While it waits for its own core it does not walk on in the list of the others.
+        // While it waits for its own core it does not advance in the list of the others.
         if self.at.is_none() || self.drains || self.gone_since.is_some_and(|s| now.duration_since(s) >= STICKY_FOR) {
             self.failures += 1;
         }
@@ -80,40 +80,40 @@ mod tests {
     #[test]
     fn it_stays_for_a_minute_then_moves_and_stays_there() {
         let (all, t) = (cores(3), Instant::now());
-        let mut home = CoreSelector::new(NodeId([1; 16]));
-        let first = home.select(&all, t).expect("there are three");
-        home.welcomed(first);
-        home.disconnected(false, t);
+        let mut selector = CoreSelector::new(NodeId([1; 16]));
+        let first = selector.select(&all, t).expect("there are three");
+        selector.welcomed(first);
+        selector.disconnected(false, t);
         for s in [0, 5, 59] {
             let now = t + Duration::from_secs(s);
-            assert_eq!(home.select(&all, now), Some(first), "after {s} s");
-            home.failed(now);
+            assert_eq!(selector.select(&all, now), Some(first), "after {s} s");
+            selector.failed(now);
         }
         let now = t + STICKY_FOR;
         let mut tried = Vec::new();
         for _ in 0..3 {
-            tried.extend(home.select(&all, now));
-            home.failed(now);
+            tried.extend(selector.select(&all, now));
+            selector.failed(now);
         }
         assert_eq!(tried.last(), Some(&first), "all others first: {tried:?}");
         assert_eq!(tried.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
-        home.welcomed(tried[0]);
-        home.disconnected(false, now);
-        assert_eq!(home.select(&all, now), Some(tried[0]), "it does not run back");
+        selector.welcomed(tried[0]);
+        selector.disconnected(false, now);
+        assert_eq!(selector.select(&all, now), Some(tried[0]), "it does not run back");
     }
 
     #[test]
-    fn it_leaves_a_core_that_drains_at_once_unless_there_is_no_other() {
+    fn it_leaves_a_draining_core_immediately_unless_there_is_no_other() {
         let (all, t) = (cores(2), Instant::now());
-        let mut home = CoreSelector::new(NodeId([1; 16]));
-        home.welcomed(all[0]);
-        home.disconnected(true, t);
-        assert_eq!(home.select(&all, t), Some(all[1]));
-        assert_eq!(home.select(&all[..1], t), Some(all[0]));
+        let mut selector = CoreSelector::new(NodeId([1; 16]));
+        selector.welcomed(all[0]);
+        selector.disconnected(true, t);
+        assert_eq!(selector.select(&all, t), Some(all[1]));
+        assert_eq!(selector.select(&all[..1], t), Some(all[0]));
         // Its address is gone from the name: no use waiting for it.
-        home.disconnected(false, t);
-        assert_eq!(home.select(&all[1..], t), Some(all[1]));
-        assert_eq!(home.select(&[], t), None);
+        selector.disconnected(false, t);
+        assert_eq!(selector.select(&all[1..], t), Some(all[1]));
+        assert_eq!(selector.select(&[], t), None);
     }
 
     #[test]

@@ -14,21 +14,21 @@ use store::reader::cursor_tracker::{Counts, CursorStep, CursorTracker};
 use telemetry::{Request, now_ns};
 use wal::{Epoch, Frame};
 
-/// Waits for the connection to take it, before more is read from the log. Unit: bytes.
+/// Queued data at which reading from the log pauses. Unit: bytes.
 const QUEUE_MAX: u64 = 512 << 10;
 /// Frames in flight, whatever their size.
 const SENT_MAX: usize = 16 << 10;
-/// A window that lets fewer bytes a second through costs more time than pressing saves processor: 100 Mbit/s.
+/// Below this many bytes per second (100 Mbit/s), bundling saves more time than it costs in CPU.
 const NARROW: f64 = 12.5e6;
-/// So many round trips with bytes waiting, and a window that began small is large if it can be.
+/// Round trips with data waiting after which the congestion window has grown, if it can.
 const ROUNDS: u32 = 8;
 
 /// Handed to the stream and not acknowledged.
 struct Sent {
     batch: u64,
-    /// Behind its numbers.
+    /// End of its sequence numbers.
     end: u64,
-    /// Behind its bytes, in the stream.
+    /// End of its bytes in the stream.
     at: u64,
     counts: Counts,
     items: u64,
@@ -45,7 +45,7 @@ pub(super) struct InFlight {
     /// Bytes put on the queue, bytes that the connection has taken off it, and bytes that were acknowledged.
     queued: u64,
     written: u64,
-    signed: u64,
+    acked: u64,
     sent: VecDeque<Sent>,
     /// How many of `sent` are wholly written, and up to which number.
     written_frames: usize,
@@ -54,21 +54,21 @@ pub(super) struct InFlight {
     /// Frames of another start follow: this stream takes no more.
     pub(super) ends: bool,
     width: PathCapacity,
-    /// Given while bytes wait for a narrow path to a core that takes bundles.
+    /// Set while data waits for a slow path to a core that accepts bundles.
     packer: Option<BundleBuilder>,
     packed: Vec<Frame>,
-    /// What may be unsigned before more is read. Unit: bytes.
-    unsigned_max: u64,
+    /// Unacknowledged data at which reading pauses. Unit: bytes.
+    unacked_max: u64,
     /// Records that left in bundles, since the last report.
     pub(super) bundled: u64,
 }
 
-/// What is known of how many bytes the path takes.
+/// Estimate of the path's capacity.
 #[derive(Debug, Default)]
 struct PathCapacity {
     /// Since when bytes have waited for a small window.
     since: Option<Instant>,
-    /// That was long enough. Holds until the window is large.
+    /// The window stayed small for long enough. Stays set until it is large.
     is_narrow: bool,
 }
 
@@ -95,7 +95,7 @@ impl InFlight {
             queue: VecDeque::new(),
             queued: 0,
             written: 0,
-            signed: 0,
+            acked: 0,
             sent: VecDeque::new(),
             written_frames: 0,
             flown_end: begin.next,
@@ -104,7 +104,7 @@ impl InFlight {
             width: PathCapacity::default(),
             packer: None,
             packed: Vec::new(),
-            unsigned_max: u64::MAX,
+            unacked_max: u64::MAX,
             bundled: 0,
         };
         in_flight.put(Message::Begin(*begin).bytes(0).into());
@@ -116,10 +116,10 @@ impl InFlight {
         self.queue.push_back(bytes);
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         !self.ends
             && self.queued - self.written < QUEUE_MAX
-            && self.queued - self.signed < self.unsigned_max
+            && self.queued - self.acked < self.unacked_max
             && self.sent.len() < SENT_MAX
     }
 
@@ -127,13 +127,13 @@ impl InFlight {
         self.sent.is_empty() && self.queue.is_empty()
     }
 
-    /// Looks how narrow the path is, before `more` bytes are put on it. `bundles`: the most that one may hold; 0: the core takes none.
+    /// Updates the path estimate before `more` bytes are queued. `bundles`: the most that one may hold; 0: the core accepts none.
     pub(super) fn update_path(&mut self, path: &PathStats, more: u64, bundles: usize, now: Instant) {
-        let waits = self.queued - self.signed + more > 2 * path.cwnd;
+        let waits = self.queued - self.acked + more > 2 * path.cwnd;
         let is_small = self.width.update_path(path, waits, now);
         self.packer = (bundles > 0 && waits && self.width.is_narrow).then(|| BundleBuilder::new(bundles));
-        // Enough for a disk there that takes its time; what still is here can be bundled with what comes.
-        self.unsigned_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
+        // Enough for a core with a slow disk; frames held back can be bundled with later ones.
+        self.unacked_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
     }
 
     pub(super) fn frame(&mut self, frame: Frame) {
@@ -172,7 +172,7 @@ impl InFlight {
         }
     }
 
-    /// Unchanged.
+    /// Queues a frame unbundled.
     fn send_single(&mut self, frame: Frame) {
         let bytes = frame.payload.len();
         self.put(Message::Frame(frame_header(&frame)).bytes(bytes).into());
@@ -221,11 +221,11 @@ impl InFlight {
         self.sent.iter().take(self.written_frames).map(|sent| sent.items).sum()
     }
 
-    /// Marks everything below `upto` as delivered, and adds it to `request`. Gives the cursor's next step, if it is one.
+    /// Marks everything below `upto` as delivered, and adds it to `request`. Returns the cursor's next step, if any.
     pub(super) fn settle(&mut self, upto: u64, request: &mut Request) -> Option<CursorStep> {
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.end <= upto) {
             self.written_frames -= 1;
-            self.signed = sent.at;
+            self.acked = sent.at;
             request.seconds = request.seconds.max(sent.since.elapsed().as_secs_f64());
             request.bytes += sent.counts.bytes;
             request.items += sent.items;

@@ -9,7 +9,7 @@ mod signal_sender;
 
 use super::message_reader::MessageReader;
 use super::wire::{ALPN, GoAway, Hello, Message, Refused, VERSION, Welcome};
-use super::{transport, turned};
+use super::{transport, until_set};
 use config::{Config, EdgeDestination};
 use core_selection::CoreSelector;
 use futures_util::future::join_all;
@@ -28,19 +28,19 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use wal::{DestinationId, Epoch, NodeId};
 
-/// How long a core may take to let us in.
+/// Timeout for a core to accept the connection.
 const WELCOME_MAX: Duration = Duration::from_secs(10);
 /// How long the name service may take.
 const LOOK_UP_MAX: Duration = Duration::from_secs(5);
 /// After the core has announced that it leaves, it closes; if it does not, we do.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
-/// How long our "closed" may take to reach the core.
-const GOODBYE: Duration = Duration::from_millis(200);
+/// Time for the connection close to reach the core.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Pause after a connection that had been good: the core may be back already.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 const CLOSED: VarInt = VarInt::from_u32(0);
 
-/// One `send.edge` entry at work.
+/// The sender of one `send.edge` entry.
 struct EdgeSender {
     id: DestinationId,
     to: EdgeDestination,
@@ -52,7 +52,7 @@ struct EdgeSender {
     telemetry: Telemetry,
     stop: watch::Receiver<bool>,
     cores: CoreSelector,
-    /// The core that welcomed us last.
+    /// The core that last accepted a connection.
     core: Option<NodeId>,
 }
 
@@ -108,18 +108,18 @@ fn tls(to: &EdgeDestination) -> Result<rustls::ClientConfig, net::client_tls::Cl
     client_config(&to.tls, &[ALPN])
 }
 
-/// A connection on which we are welcome.
+/// A connection that the core has accepted.
 struct CoreConnection {
     endpoint: Endpoint,
     connection: Connection,
     address: SocketAddr,
-    /// Carries node reports; the core takes its end for the end of the connection.
+    /// Carries node reports; the core treats its end as the end of the connection.
     out: SendStream,
     inbox: MessageReader<RecvStream>,
     core: Welcome,
 }
 
-/// Why there is none, and how long the core wants us to wait.
+/// Why connecting failed, and the delay that the core requested.
 struct ConnectFailure(String, Option<Duration>);
 
 impl std::convert::From<String> for ConnectFailure {
@@ -134,7 +134,7 @@ impl EdgeSender {
         while !*self.stop.borrow() {
             let mut stop = self.stop.clone();
             let joined = tokio::select! {
-                () = turned(&mut stop) => return,
+                () = until_set(&mut stop) => return,
                 joined = self.join() => joined,
             };
             let pause = match joined {
@@ -154,11 +154,11 @@ impl EdgeSender {
                     pause
                 }
             };
-            tokio::select! { () = turned(&mut stop) => {} () = tokio::time::sleep(pause) => {} }
+            tokio::select! { () = until_set(&mut stop) => {} () = tokio::time::sleep(pause) => {} }
         }
     }
 
-    /// Another core does not know what the last one has.
+    /// Handles the Welcome. A different core does not know what the previous one has stored.
     fn greet(&mut self, core: &Welcome, lanes: &mut [SignalSender]) {
         let moved = self.core.replace(core.node).is_some_and(|before| before != core.node);
         tracing::info!(destination = %self.id, core = core.name, node = %core.node, moved, "connected to a core");
@@ -189,7 +189,7 @@ impl EdgeSender {
             SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
         };
-        // A socket of its own for each connection: whatever the network remembers of the last one does not matter.
+        // A new socket for each connection, so that network state of the previous one does not matter.
         let socket = transport::socket(local).map_err(|e| at(&e))?;
         let runtime = std::sync::Arc::new(quinn::TokioRuntime);
         let endpoint = Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime).map_err(|e| at(&e))?;
@@ -245,7 +245,7 @@ impl EdgeSender {
                 _ => drop(connection.closed().await),
             }
         };
-        // Lanes end with the connection, when we are to stop, or when one of them has received what cannot be true.
+        // The senders end with the connection, at shutdown, or when one of them receives an invalid acknowledgement.
         let work = async {
             let ends = work.await;
             connection.close(CLOSED, b"");
@@ -263,7 +263,7 @@ impl EdgeSender {
         }
         let why = connection.close_reason().map_or_else(String::new, |reason| explained(&reason));
         tracing::info!(destination = %self.id, core = core.name, why, "the connection to the core is over");
-        let _ = timeout(GOODBYE, endpoint.wait_idle()).await;
+        let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
         drains
     }
 }

@@ -4,7 +4,7 @@
 //! next begins when all of it is acknowledged.
 
 use super::super::message_reader::{MessageReader, ReadFailure};
-use super::super::turned;
+use super::super::until_set;
 use super::super::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use super::in_flight::InFlight;
 use model::signal::Signal;
@@ -21,9 +21,9 @@ use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader};
 
 /// Read at a time. Unit: stored bytes.
 const READ_BYTES: usize = 512 << 10;
-/// How long the first record after a silence waits for further records.
+/// How long the first record after an idle period waits for more.
 const LINGER: Duration = Duration::from_millis(50);
-/// Pause after a failed read of the log, and after an end without a word.
+/// Pause after a failed read of the log, and after a stream ended without a reason.
 const AGAIN: Duration = Duration::from_secs(1);
 /// Sent to a core whose acknowledgement is invalid.
 const DISTRUSTED: VarInt = VarInt::from_u32(3);
@@ -32,7 +32,7 @@ const MALFORMED_MAX: u32 = 4;
 /// What is left out because this destination takes nothing new.
 const INTAKE_OFF: &str = "intake_off";
 
-/// Why a lane stops working on a connection.
+/// Why a sender stops using a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Stopped,
@@ -71,7 +71,7 @@ pub(super) struct SignalSender {
     telemetry: Telemetry,
 }
 
-/// What a turn waits for.
+/// The events that the send loop waits for.
 enum Event {
     Stop,
     Answer(Result<Option<Message>, ReadFailure>),
@@ -130,7 +130,7 @@ impl SignalSender {
                 StreamEnd::Next => {}
                 StreamEnd::End(end) => return end,
                 StreamEnd::Pause(pause) => tokio::select! {
-                    () = turned(&mut self.stop) => return End::Stopped,
+                    () = until_set(&mut self.stop) => return End::Stopped,
                     _ = connection.closed() => return End::Lost,
                     () = tokio::time::sleep(pause) => {}
                 },
@@ -146,7 +146,7 @@ impl SignalSender {
             Err(over) => return over,
         };
         let Ok((out, from)) = connection.open_bi().await else { return StreamEnd::End(End::Lost) };
-        // A hole without a frame behind it is the newest thing there is: ours.
+        // A hole with no frame after it belongs to the current epoch.
         let epoch = batch.frames.first().map_or(self.epoch, |frame| frame.epoch);
         let begin = Begin {
             signal: self.signal as u8,
@@ -173,7 +173,7 @@ impl SignalSender {
             }
             self.ledger.idle();
             tokio::select! {
-                () = turned(&mut self.stop) => return Err(StreamEnd::End(End::Stopped)),
+                () = until_set(&mut self.stop) => return Err(StreamEnd::End(End::Stopped)),
                 _ = connection.closed() => return Err(StreamEnd::End(End::Lost)),
                 _ = self.rounds.changed() => {}
             }
@@ -196,11 +196,11 @@ impl SignalSender {
         mut out: SendStream,
         mut inbox: MessageReader<RecvStream>,
     ) -> StreamEnd {
-        // After a silence: when to look into the log again.
+        // After an idle period: when to read the log again.
         let mut wake: Option<Instant> = None;
         loop {
             let mut caught_up = false;
-            if in_flight.has_room() && wake.is_none_or(|at| at <= Instant::now()) {
+            if in_flight.has_capacity() && wake.is_none_or(|at| at <= Instant::now()) {
                 let batch = match self.read(reader) {
                     Ok(batch) => batch,
                     Err(over) => return over,
@@ -220,7 +220,7 @@ impl SignalSender {
             }
             let writes = !in_flight.queue.is_empty();
             let event = tokio::select! {
-                () = turned(&mut self.stop) => Event::Stop,
+                () = until_set(&mut self.stop) => Event::Stop,
                 answer = inbox.next() => Event::Answer(answer.map(|arrived| arrived.map(|a| a.message))),
                 written = out.write_chunks(in_flight.queue.make_contiguous()), if writes => Event::Wrote(written),
                 _ = self.rounds.changed(), if caught_up => Event::More,
@@ -249,7 +249,7 @@ impl SignalSender {
             "the core confirms {} up to number {}, and was sent up to {}: nothing is marked as delivered for it",
             self.signal, durable.upto, in_flight.flown_end
         );
-        tracing::error!(destination = %self.id, why, "the core cannot be believed; the connection is closed");
+        tracing::error!(destination = %self.id, why, "invalid acknowledgement from the core, closing the connection");
         self.failed(&why, AGAIN);
         connection.close(DISTRUSTED, why.as_bytes());
         StreamEnd::End(End::InvalidAck)
@@ -264,7 +264,7 @@ impl SignalSender {
         if reason == Reason::Malformed {
             // If it was a bundle that it could not read, it can still read frames.
             self.bundles = 0;
-            // Everything before the frame that it cannot read is confirmed by now. The same one again and again is the cause.
+            // Everything before the unreadable frame is acknowledged by now. A frame that fails repeatedly is the cause.
             let next = self.log.cursor(&self.id).unwrap_or_default().seq;
             let times = self.malformed.filter(|(at, _)| *at == next).map_or(1, |(_, times)| times + 1);
             self.malformed = Some((next, times));
@@ -300,7 +300,7 @@ impl SignalSender {
                 in_flight.gap(frame.seq, 0, Cause::Unused, Counts::default());
             }
             if frame.was_delivered(&self.id) {
-                // By another gateway that is gone now: that counts as sent.
+                // Delivered by another gateway before its hand-over: that counts as sent.
                 in_flight.gap(frame.seq + 1, 0, Cause::Delivered, Counts::default());
             } else if frame.is_done(&self.id) {
                 in_flight.gap(frame.seq + 1, items, Cause::Excluded, Counts::dropped(INTAKE_OFF, items));

@@ -1,4 +1,5 @@
-//! What an edge holds is at the core once, in order and in the same bytes, whatever ends in between.
+//! Scenario: an edge sends to a core while either of them restarts.
+//! Guarantee: every frame is at the core once, in order and byte for byte.
 
 use super::*;
 use wal::Origin;
@@ -13,7 +14,7 @@ pub(super) fn comparable(frames: &[Frame]) -> Vec<(u64, wal::Codec, u32, Vec<u8>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_signals_arrive_once_in_order_and_as_they_lay() {
+async fn all_signals_arrive_once_in_order_and_unchanged() {
     let scenario = TestSetup::new();
     let (core, address, listening) = scenario.core(0);
     let edge = scenario.edge("edge", address);

@@ -1,4 +1,4 @@
-//! The fuzz body of the edge protocol (`unprivileged-gateway/fuzz`), run for a moment.
+//! Runs the fuzz body of the edge protocol (`unprivileged-gateway/fuzz`) briefly.
 
 #[path = "../../../../fuzz/bodies/edge_protocol.rs"]
 mod edge_protocol;
@@ -23,7 +23,7 @@ fn arbitrary_stream() {
         Message::Durable(Ack { upto: 8 }),
         Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
         Message::Leaving(GoAway::Draining),
-        Message::Pledge(KeyProof { proof: [3; 32], rules: 8 }),
+        Message::KeyProof(KeyProof { proof: [3; 32], rules: 8 }),
         Message::Waiting(PendingDestination { id: "loki/logs".into(), last: true }),
         Message::Held(StoredUpTo { signal: 3, upto: 78 }),
         Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),

@@ -1,4 +1,5 @@
-//! A member that leaves, and one that takes over: what is needed goes there, what is not does not, and nothing twice.
+//! Scenario: a member hands its backlog to a successor.
+//! Guarantee: only needed frames are transferred, each once, and only between members with the same key and destinations.
 
 use super::super::cluster_auth::ClusterAuth;
 use super::super::hand_over::{HandOverScope, SuccessorConnection};
@@ -30,7 +31,7 @@ impl TestSetup {
 }
 
 impl Gateway {
-    /// Lets members in that leave.
+    /// Starts the hand-over listener.
     fn listen(&self, cluster_auth: &ClusterAuth) -> (SocketAddr, OrphanedLogs, tokio::task::JoinHandle<()>) {
         let (budget, orphans) = (Budget::new(32 << 20), OrphanedLogs::open(&self.config.storage.path));
         let parts = Parts {
@@ -68,7 +69,7 @@ impl Gateway {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_never_twice() {
+async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     let scenario = TestSetup::new();
     let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, orphans, _listening) = successor.listen(&theirs);

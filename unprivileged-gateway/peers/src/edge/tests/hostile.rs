@@ -14,7 +14,7 @@ use wal::{Codec, Epoch, NodeId};
 
 const NODE: NodeId = NodeId([9; 16]);
 
-/// An edge whose every byte is the test's.
+/// An edge whose bytes the test writes directly.
 pub(super) struct RawEdge {
     endpoint: Endpoint,
     connection: Connection,
@@ -33,7 +33,7 @@ impl TestSetup {
         client_config(&tls, &[ALPN]).expect("a good configuration")
     }
 
-    /// A core whose every word is the test's.
+    /// A core whose messages the test writes directly.
     pub(super) fn fake(&self, name: &str) -> Endpoint {
         let Pair { cert, key } = self.pair(name);
         let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: Some(self.authority.ca()) };
@@ -62,7 +62,7 @@ impl TestSetup {
         let (endpoint, connection) = self.dial(pair, core).await;
         let (mut out, from) = connection.open_bi().await.expect("a stream");
         let hello = Hello { version: wire::VERSION, node: NODE, epoch, name: "stranger".into() };
-        out.write_all(&Message::Hello(hello).bytes(0)).await.expect("room");
+        out.write_all(&Message::Hello(hello).bytes(0)).await.expect("the write succeeds");
         let answer = MessageReader::new(from, None).next().await.expect("an answer").expect("a message").message;
         RawEdge { endpoint, connection, _out: out, answer }
     }
@@ -76,7 +76,7 @@ impl RawEdge {
     pub(super) async fn stream(&self, epoch: Epoch, next: u64) -> (SendStream, MessageReader<RecvStream>) {
         let (mut out, from) = self.connection.open_bi().await.expect("a stream");
         let begin = Begin { signal: 0, epoch, first: next, next, last: next + 100 };
-        out.write_all(&Message::Begin(begin).bytes(0)).await.expect("room");
+        out.write_all(&Message::Begin(begin).bytes(0)).await.expect("the write succeeds");
         (out, MessageReader::new(from, None))
     }
 }
@@ -87,11 +87,11 @@ fn frame(seq: u64, hops: u8) -> Vec<u8> {
     [Message::Frame(frame_header).bytes(payload.len()), payload.to_vec()].concat()
 }
 
-/// Lets an edge in that a fake core has accepted. The stream is to be kept.
+/// Sends Welcome to an edge that a fake core has accepted. Keep the returned stream open.
 pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
-    let (mut control, _hello) = edge.accept_bi().await.expect("it says Hello");
+    let (mut control, _hello) = edge.accept_bi().await.expect("it sends Hello");
     let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles, takes_reports: false };
-    control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("room");
+    control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("the write succeeds");
     control
 }
 
@@ -118,7 +118,7 @@ async fn an_edge_without_a_valid_certificate_is_refused_with_the_reason() {
     }
     edge.offer(Signal::Logs, 1, body(1, 10)).await;
     let threads = edge.send();
-    until("the edge says why", || edge.last_error(Signal::Logs).contains("refuses our certificate")).await;
+    until("the edge reports the reason", || edge.last_error(Signal::Logs).contains("refuses our certificate")).await;
     let expired = scenario.authority.issue_expired("old", &["old.example"]).expect("a certificate");
     let (_endpoint, connection) = scenario.dial(&expired, address).await;
     let why = connection.closed().await.to_string();
@@ -131,7 +131,7 @@ async fn an_edge_without_a_valid_certificate_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
+async fn a_node_has_one_certificate_name_and_one_connection() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
     let (mine, thief) = (scenario.pair("mine"), scenario.pair("thief"));
@@ -140,9 +140,9 @@ async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
     let stolen = scenario.connect_raw(&thief, address, start(2)).await;
     let refused = stolen.refused().expect("another name");
     assert!(refused.reason == Reason::Name && refused.why.contains("mine.example"), "{refused:?}");
-    // A copy of the disk, under the right name: refused while the first one lives, and both are named.
+    // A copy of the disk, under the right name: refused while the first one is connected, and both are named.
     let copy = scenario.connect_raw(&mine, address, start(3)).await;
-    let refused = copy.refused().expect("the seat is taken").clone();
+    let refused = copy.refused().expect("the node is already connected").clone();
     assert_eq!(refused.reason, Reason::InUse);
     for of in [&first, &copy] {
         let port = of.endpoint.local_addr().expect("it has one").port().to_string();
@@ -154,7 +154,7 @@ async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
     first.endpoint.rebind(elsewhere).expect("another socket");
     let next = scenario.connect_raw(&mine, address, start(4)).await;
     assert!(matches!(next.answer, Message::Welcome(_)), "{:?}", next.answer);
-    // The same start comes back, and need not wait for its own coat.
+    // The same process reconnects, and need not wait for its old connection to time out.
     let again = scenario.connect_raw(&mine, address, start(4)).await;
     assert!(matches!(again.answer, Message::Welcome(_)));
     assert_eq!((core.refused("name"), core.refused("in_use")), (1, 1));
@@ -168,14 +168,14 @@ async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
     let (core, address, _listening) = scenario.core(0);
     let foreign = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
     let (mut out, inbox) = foreign.stream(start(1), 7).await;
-    out.write_all(&[frame(7, 0), frame(8, 0), frame(10, 0), frame(9, 0)].concat()).await.expect("room");
+    out.write_all(&[frame(7, 0), frame(8, 0), frame(10, 0), frame(9, 0)].concat()).await.expect("the write succeeds");
     let reported = answers(inbox).await;
     assert!(matches!(reported.last(), Some(Message::Refused(Refused { reason: Reason::Order, .. }))), "{reported:?}");
     assert!(reported.contains(&Message::Durable(Ack { upto: 9 })), "{reported:?}");
     assert!(!reported.contains(&Message::Durable(Ack { upto: 10 })), "{reported:?}");
     // It continues at what was confirmed; what comes twice is stored once.
     let (mut out, inbox) = foreign.stream(start(1), 8).await;
-    out.write_all(&[frame(8, 0), frame(9, 0), frame(10, HOPS_MAX)].concat()).await.expect("room");
+    out.write_all(&[frame(8, 0), frame(9, 0), frame(10, HOPS_MAX)].concat()).await.expect("the write succeeds");
     let reported = answers(inbox).await;
     let unfit = Some(Reason::UnacceptableFrame);
     let last = reported.last().and_then(|m| if let Message::Refused(r) = m { Some((r.reason, r.at)) } else { None });
@@ -183,7 +183,7 @@ async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
     assert_eq!(core.frames(Signal::Logs).len(), 3);
     // Not a message at all.
     let (mut out, inbox) = foreign.stream(start(1), 10).await;
-    out.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("room");
+    out.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("the write succeeds");
     let reported = answers(inbox).await;
     assert!(matches!(reported[..], [Message::Refused(Refused { reason: Reason::Malformed, .. })]), "{reported:?}");
     assert_eq!((core.refused("order"), core.refused("unfit"), core.refused("malformed")), (1, 1, 1));
@@ -191,14 +191,14 @@ async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
+async fn an_acknowledgement_of_unsent_frames_is_rejected() {
     let scenario = TestSetup::new();
-    let liar = scenario.fake("liar");
-    let edge = scenario.edge("edge", liar.local_addr().expect("it is bound"));
+    let fake_core = scenario.fake("liar");
+    let edge = scenario.edge("edge", fake_core.local_addr().expect("it is bound"));
     edge.offer(Signal::Logs, 3, body(1, 10)).await;
     let threads = edge.send();
-    let lies = tokio::spawn(async move {
-        while let Some(incoming) = liar.accept().await {
+    let false_acks = tokio::spawn(async move {
+        while let Some(incoming) = fake_core.accept().await {
             let Ok(connection) = incoming.await else { continue };
             let _control = welcome(&connection, 0).await;
             let Ok((mut out, from)) = connection.accept_bi().await else { continue };
@@ -215,7 +215,7 @@ async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
     assert!(error.contains("nothing is marked as delivered"), "{error}");
     assert_eq!((edge.ledger(Signal::Logs).waiting.records, edge.ledger(Signal::Logs).sent), (3, 0));
     edge.end(threads).await;
-    lies.abort();
+    false_acks.abort();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -265,7 +265,7 @@ async fn there_is_no_early_data_to_replay() {
         let connection = connecting.await.expect("it is let in");
         let (mut out, from) = connection.open_bi().await.expect("a stream");
         let hello = Hello { version: wire::VERSION, node: NODE, epoch: start(1), name: "early".into() };
-        out.write_all(&Message::Hello(hello).bytes(0)).await.expect("room");
+        out.write_all(&Message::Hello(hello).bytes(0)).await.expect("the write succeeds");
         // By the time of the Welcome the ticket for the next connection is here.
         assert!(matches!(MessageReader::new(from, None).next().await, Ok(Some(_))));
     }

@@ -33,7 +33,7 @@ struct TestSetup {
     authority: Authority,
 }
 
-/// A gateway without listeners and page.
+/// A gateway without listeners and web UI.
 struct Gateway {
     store: Store,
     telemetry: Telemetry,
@@ -169,7 +169,7 @@ impl Gateway {
 async fn until(what: &str, mut true_now: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !true_now() {
-        assert!(begun.elapsed() < TIMEOUT, "waited {TIMEOUT:?} in vain for: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting for: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -1,4 +1,5 @@
-//! Certificates and connections grow old while records flow: no established connection is disturbed, and nothing is lost or stored twice.
+//! Scenario: certificates are renewed and connections reach their maximum age while records flow.
+//! Guarantee: a renewal disturbs no established connection, and nothing is lost or stored twice.
 
 use super::*;
 use std::path::Path;
@@ -36,7 +37,7 @@ fn der(path: &Path) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_no_connection() {
+async fn a_renewed_certificate_applies_to_new_connections_only() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
     let edge = Arc::new(scenario.edge("edge", address));
@@ -55,10 +56,10 @@ async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_no_connection()
             break;
         }
         assert!(shown == old && begun.elapsed() < TIMEOUT, "neither the old nor the new one, or too late");
-        // Between two looks.
+        // Between two checks.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    // Records flow on, on the connection that began under the old one.
+    // Records keep flowing on the connection opened under the old certificate.
     let sent = edge.ledger(Signal::Logs).sent;
     until("more is sent", || edge.ledger(Signal::Logs).sent > sent).await;
     assert_eq!(core.telemetry.edges().peers(), before, "the same connection, from the same port");

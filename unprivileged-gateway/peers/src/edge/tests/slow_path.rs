@@ -1,4 +1,5 @@
-//! A path on which a window of bytes takes long: frames travel in bundles there, and are at the core as they were at the edge.
+//! Scenario: edge and core are connected by a slow, lossy path.
+//! Guarantee: frames travel in bundles and arrive unchanged.
 
 use super::super::message_reader::MessageReader;
 use super::super::wire::{Ack, Bundle, Frame as FrameMessage, Message, Reason, Refused};
@@ -10,18 +11,18 @@ use tokio::sync::mpsc;
 use tokio::time::sleep_until;
 use wal::Codec;
 
-/// How late everything is, each way.
+/// One-way delay.
 const LATE: Duration = Duration::from_millis(5);
 /// Of the large datagrams of a side one in so many is lost, which keeps its window small.
 const LOST: usize = 25;
 
-/// Carries datagrams between any client and `to`, in order, late, and not all of them. Gives the address to come to.
+/// Forwards datagrams between any client and `to`, in order, with delay and loss. Returns the address to connect to.
 async fn lossy_path(to: SocketAddr) -> SocketAddr {
     let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
     let far = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
     let address = near.local_addr().expect("it is bound");
     let (forth, back) = (watch::Sender::new(to), watch::Sender::new(to));
-    // Who has come is whom the answers go to.
+    // Responses go to the most recent client.
     way(near.clone(), far.clone(), forth.subscribe(), Some(back.clone()));
     way(far, near, back.subscribe(), None);
     // Lives as long as the test.
@@ -63,7 +64,7 @@ fn noise() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_are_bundled_on_a_narrow_path_and_are_there_as_they_lay_here() {
+async fn frames_are_bundled_on_a_narrow_path_and_arrive_unchanged() {
     let scenario = TestSetup::new();
     let (core, address, listening) = scenario.core(0);
     let edge = scenario.edge("edge", lossy_path(address).await);
@@ -97,7 +98,7 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
         [Message::Frame(frame_header).bytes(payload.len()), payload].concat()
     };
     let bundle = |content: &[u8], reports: usize| {
-        let compressed = zstd::bulk::compress(content, 1).expect("it has room");
+        let compressed = zstd::bulk::compress(content, 1).expect("it compresses");
         [Message::Bundle(Bundle { content: reports as u32 }).bytes(compressed.len()), compressed].concat()
     };
     let (good, jump, cut) = ([frame(7), frame(8)].concat(), [frame(9), frame(11)].concat(), frame(10));
@@ -109,7 +110,7 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
     ];
     for (next, bytes, held, wrong) in cases {
         let (mut out, inbox): (_, MessageReader<_>) = foreign.stream(start(1), next).await;
-        out.write_all(&bytes).await.expect("room");
+        out.write_all(&bytes).await.expect("the write succeeds");
         out.finish().expect("it is open");
         let reported = answers(inbox).await;
         let refused = reported

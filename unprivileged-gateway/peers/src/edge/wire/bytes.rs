@@ -1,4 +1,4 @@
-//! The codec of the edge protocol, as drawn in `docs/wire.md`.
+//! The codec of the edge protocol, as specified in `docs/wire.md`.
 //!
 //! [`MessageHeader::read`] checks every length before memory is allocated. Unknown trailing fields are skipped, so a field can be added at the
 //! end of a message and never removed.
@@ -127,7 +127,7 @@ impl Message {
                 out.extend(durable.upto.to_le_bytes());
                 8
             }
-            Message::Pledge(key_proof) => {
+            Message::KeyProof(key_proof) => {
                 out.extend(key_proof.proof);
                 out.extend(key_proof.rules.to_le_bytes());
                 9
@@ -190,7 +190,7 @@ fn text(out: &mut Vec<u8>, text: &str) {
     out.extend(kept.as_bytes());
 }
 
-/// What is left of a message.
+/// The unread bytes of a message.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -224,7 +224,7 @@ impl Fields<'_> {
         let len = usize::from(self.take().map(u16::from_le_bytes)?);
         let (text, rest) = self.0.split_at_checked(len).filter(|_| len <= TEXT_BYTES_MAX)?;
         self.0 = rest;
-        // It is shown to users: what could steer a terminal or a log is not.
+        // It is shown to users, so control characters that could affect a terminal or a log are not kept.
         let text = std::str::from_utf8(text).ok()?;
         Some(text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect())
     }
@@ -287,7 +287,7 @@ impl Fields<'_> {
                 Message::Gap(Some(Gap { from, to, records, cause }).filter(|gap| gap.from < gap.to)?)
             }
             8 => Message::Durable(Ack { upto: self.u64()? }),
-            9 => Message::Pledge(KeyProof { proof: self.take()?, rules: self.u64()? }),
+            9 => Message::KeyProof(KeyProof { proof: self.take()?, rules: self.u64()? }),
             10 => Message::Waiting(PendingDestination { last: self.u8()? == 1, id: self.text()? }),
             11 => Message::Held(StoredUpTo { signal: self.u8()?, upto: self.u64()? }),
             12 => Message::Remains(UndeliveredRest { records: self.u64()?, bytes: self.u64()?, life: self.u64()? }),
@@ -324,7 +324,7 @@ mod tests {
             Message::Frame(Frame { seq: u64::MAX, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 }),
             Message::Gap(Gap { from: 1, to: 9, records: 100, cause: Cause::Damaged }),
             Message::Durable(Ack { upto: 77 }),
-            Message::Pledge(KeyProof { proof: [3; 32], rules: 8 }),
+            Message::KeyProof(KeyProof { proof: [3; 32], rules: 8 }),
             Message::Waiting(PendingDestination { id: "loki/logs".into(), last: true }),
             Message::Held(StoredUpTo { signal: 3, upto: 78 }),
             Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_reads_back_and_none_of_its_beginnings_does() {
+    fn every_message_reads_back_and_no_truncated_one_does() {
         for message in messages() {
             let bulk = if matches!(message, Message::Frame(_) | Message::Bundle(_)) { 1 << 20 } else { 0 };
             let bytes = message.bytes(bulk);
@@ -372,7 +372,7 @@ mod tests {
 
     /// The bytes of docs/wire.md, written by hand: a change of the layout has to change them here too.
     #[test]
-    fn a_frame_and_an_answer_are_the_bytes_of_the_page() {
+    fn a_frame_and_an_acknowledgement_match_the_documented_bytes() {
         let frame = Message::Frame(Frame { seq: 0x0a, items: 2, raw_len: 0x0300, codec: Codec::Raw, hops: 1, done: 2 });
         let wanted =
             [6, 0, 26, 0, 0, 3, 0, 0, 0x0a, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 3, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0];

@@ -7,15 +7,15 @@ use wal::{Codec, Epoch, NodeId};
 
 /// Version of everything below; both sides send theirs first.
 pub const VERSION: u16 = 1;
-/// Gateways that a record may pass. Two that send to each other would otherwise carry it round for ever.
+/// Gateways that a record may pass. Two that send to each other would otherwise forward it endlessly.
 pub const HOPS_MAX: u8 = 4;
-/// Most that a bundle may hold once it is open. Unit: bytes.
+/// Largest decompressed content of a bundle. Unit: bytes.
 pub const BUNDLE_BYTES_MAX: usize = 4 << 20;
 /// The most that one byte of a bundle may become, as with an LZ4 block.
 pub const BUNDLE_RATIO_MAX: usize = 255;
 /// Destinations that a signal of a member that leaves may have: one bit each in [`Frame::done`].
 pub const WAITING_MAX: usize = wal::DESTINATIONS_MAX;
-/// Stands for the quarantine where a signal is named: of a member whose disk ends with it.
+/// The signal number of the quarantine, which a member with an ephemeral disk hands over.
 pub const QUARANTINE: u8 = 4;
 
 /// A message of either side.
@@ -30,8 +30,8 @@ pub enum Message {
     Frame(Frame),
     Gap(Gap),
     Durable(Ack),
-    /// The next ones belong to a cluster, where one member leaves and another takes what it still holds.
-    Pledge(KeyProof),
+    /// This and the next three belong to the hand-over between members of a cluster.
+    KeyProof(KeyProof),
     Waiting(PendingDestination),
     Held(StoredUpTo),
     Remains(UndeliveredRest),
@@ -66,13 +66,13 @@ pub struct Welcome {
 /// The core is about to close: it reads no more, and acknowledges what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GoAway {
-    /// The connection is old: come back.
+    /// The connection has reached its maximum age: reconnect.
     Aged,
-    /// The core ends: go to another one, if there is another.
+    /// The core is shutting down: connect to another one, if there is any.
     Draining,
 }
 
-/// Why not, and when to retry.
+/// A refusal, with its reason and when to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub reason: Reason,
@@ -92,19 +92,19 @@ pub enum Reason {
     Name = 2,
     /// The node is connected from elsewhere.
     InUse = 3,
-    /// The log has no room.
+    /// The log is full.
     Full = 4,
     /// The log takes nothing at the moment.
     Unavailable = 5,
     /// Nothing here takes this signal.
     Unserved = 6,
-    /// This one frame, permanently.
+    /// This one frame is refused permanently.
     UnacceptableFrame = 7,
     /// A number is missing, or came twice.
     Order = 8,
-    /// Not the protocol.
+    /// A protocol violation.
     Malformed = 9,
-    /// As many connections as there may be.
+    /// The connection limit is reached.
     TooManyNodes = 10,
     /// The other side does not know the cluster's key.
     Key = 11,
@@ -117,7 +117,7 @@ pub enum Reason {
 pub struct Begin {
     /// In the order of `model::signal::Signal::ALL`; or [`QUARANTINE`], between members.
     pub signal: u8,
-    /// Whose numbers follow.
+    /// The epoch of the frames that follow.
     pub epoch: Epoch,
     /// The edge's synced cursor: nothing below it will ever come again.
     pub first: u64,
@@ -172,11 +172,11 @@ pub struct Ack {
     pub upto: u64,
 }
 
-/// Both sides, behind Hello and Welcome: we belong to the same cluster, and send to the same places.
+/// Sent by both sides after Hello and Welcome: proves the same cluster key and the same destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyProof {
     pub proof: [u8; 32],
-    /// Of `send`.
+    /// Hash of `send`.
     pub rules: u64,
 }
 
@@ -189,7 +189,7 @@ pub struct PendingDestination {
     pub last: bool,
 }
 
-/// What the other one has of a signal: everything below this number.
+/// The successor has stored everything of a signal below this number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredUpTo {
     pub signal: u8,
@@ -208,7 +208,7 @@ pub struct UndeliveredRest {
 /// Several frames, compressed as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bundle {
-    /// Bytes that it holds once it is open.
+    /// Decompressed size in bytes.
     pub content: u32,
 }
 
