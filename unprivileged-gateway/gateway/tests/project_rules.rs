@@ -107,15 +107,15 @@ fn one_version_of_each_protocol_crate() {
     }
 }
 
-/// Every Rust file of ours.
-fn sources(dir: &Path, out: &mut Vec<PathBuf>) {
+/// Every file of ours with this extension.
+fn sources(dir: &Path, extension: &str, out: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("a source folder").flatten() {
         let path = entry.path();
         let name = entry.file_name();
         let skip = ["target", "node_modules", ".git", "dist"].iter().any(|s| name == *s);
         match path.is_dir() {
-            true if !skip => sources(&path, out),
-            false if path.extension().is_some_and(|e| e == "rs") => out.push(path),
+            true if !skip => sources(&path, extension, out),
+            false if path.extension().is_some_and(|e| e == extension) => out.push(path),
             _ => {}
         }
     }
@@ -136,7 +136,7 @@ fn unsafe_code_stays_in_the_files_that_argue_for_it() {
         "privileged-probe/src/profiler/vdso.rs",
     ];
     let mut files = Vec::new();
-    sources(&root(), &mut files);
+    sources(&root(), "rs", &mut files);
     assert!(files.len() > 30, "the walk found the tree");
     let word = concat!("un", "safe");
     let opens: Vec<String> = files
@@ -170,4 +170,31 @@ fn the_architecture_page_is_short_and_names_files_that_exist() {
         .filter(|s| !root().join(s).exists() && !root().join("unprivileged-gateway").join(s).exists())
         .collect();
     assert!(missing.is_empty(), "ARCHITECTURE.md names files that do not exist: {missing:?}");
+}
+
+/// A heading as it is written in a link.
+fn anchor(heading: &str) -> String {
+    let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+}
+
+#[test]
+fn links_of_the_manual_lead_to_a_file_and_a_heading() {
+    let (mut pages, mut broken) = (Vec::new(), Vec::new());
+    sources(&root(), "md", &mut pages);
+    assert!(pages.len() > 30, "the walk found the manual");
+    for page in &pages {
+        let text = std::fs::read_to_string(page).expect("a page");
+        let prose = text.lines().filter(|line| !line.starts_with("    "));
+        let links = prose.flat_map(|line| line.split("](").skip(1)).filter_map(|rest| Some(rest.split_once(')')?.0));
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            let has_heading = |text: String| text.lines().any(|line| line.starts_with('#') && anchor(line) == heading);
+            if !(target.exists() && (heading.is_empty() || std::fs::read_to_string(target).is_ok_and(has_heading))) {
+                broken.push(format!("{}: {link}", page.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
 }

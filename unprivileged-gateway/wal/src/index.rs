@@ -1,4 +1,4 @@
-//! A disposable index in sled: offsets at every MiB, times and counts of segments, and short notes on frames (ADR 13).
+//! A disposable index in sled: offsets at every MiB, and times and counts of segments (ADR 13).
 //!
 //! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch discards the
 //! index, which is rebuilt from the segments. Without it a reader scans up to one segment.
@@ -18,8 +18,6 @@ use std::sync::{Arc, Mutex};
 
 /// sled's cache, bytes.
 const CACHE_BYTES: u64 = 4 << 20;
-/// A note longer than this is refused: sled puts large values into files that it never syncs.
-pub const NOTE_BYTES_MAX: usize = 4096;
 /// After this many rebuilds in one process the index stays disabled.
 const REBUILDS_MAX: u64 = 8;
 
@@ -78,7 +76,7 @@ impl Index {
         *lock(&log.0.index) = Some(self.clone());
     }
 
-    /// Whether it was begun empty, at the start or since: notes have to be written again.
+    /// Whether it was begun empty, at the start or since.
     pub fn is_fresh(&self) -> bool {
         self.fresh.load(Acquire)
     }
@@ -134,23 +132,6 @@ impl Index {
         let prefix = key(b's', log, &[]);
         let rows = self.with(|db| db.scan_prefix(&prefix).collect::<sled::Result<Vec<_>>>()).unwrap_or_default();
         rows.iter().filter_map(|(k, v)| read_summary(&prefix, k, v)).collect()
-    }
-
-    /// Stores a short note under a seq of a log.
-    pub fn note(&self, log: &str, seq: u64, note: &[u8]) {
-        if note.len() <= NOTE_BYTES_MAX {
-            let key = key(b'n', log, &[seq]);
-            let value = with_checksum(&key, note);
-            self.with(|db| db.insert(&key, value));
-        }
-    }
-
-    /// Notes with seq at or above `from`, at most `limit`.
-    pub fn notes(&self, log: &str, from: u64, limit: usize) -> Vec<(u64, Vec<u8>)> {
-        let (first, last) = (key(b'n', log, &[from]), key(b'n', log, &[u64::MAX]));
-        let rows = self.with(|db| db.range(first..last).take(limit).collect::<sled::Result<Vec<_>>>());
-        let rows = rows.unwrap_or_default();
-        rows.iter().filter_map(|(k, v)| Some((last_number(k)?, unsealed(k, v)?.to_vec()))).collect()
     }
 
     /// A place at or before `seq` in a segment, unchecked.

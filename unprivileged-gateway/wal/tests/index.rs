@@ -56,10 +56,8 @@ fn a_reader_far_behind_finds_its_place_through_the_index_and_without_it() {
     assert!(known.len() >= 2, "{known:?}");
     assert_eq!((known[0].first_seq, known[0].first_time), (1, 100));
     assert!(known.iter().all(|s| s.items == s.frames && s.bytes == s.frames * 20_016), "{known:?}");
-    index.note("quarantine", 7, b"loki/a: too old");
-    assert_eq!(index.notes("quarantine", 0, 10), [(7, b"loki/a: too old".to_vec())]);
     index.discard("requested by the test");
-    assert!(index.notes("quarantine", 0, 10).is_empty() && index.segments("logs").is_empty());
+    assert!(index.segments("logs").is_empty());
     assert_eq!(one(&log, 333), 333);
 }
 

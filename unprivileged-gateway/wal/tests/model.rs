@@ -1,7 +1,7 @@
 //! Scenario: seeded sequences of crashes, failed writes and syncs, full disks, renames and discards.
 //! Guarantee: the invariants of `sim` hold; a failing sequence is shrunk and printed.
 //!
-//! `BULKHEAD_STORIES=5000` runs more sequences; `BULKHEAD_SEED=n` repeats one.
+//! `BULKHEAD_RUNS=5000` runs more sequences; `BULKHEAD_SEED=n` repeats one.
 
 mod sim;
 
@@ -31,7 +31,7 @@ fn number(name: &str, default: u64) -> u64 {
 
 #[test]
 fn every_simulated_run_keeps_the_invariants() {
-    let (first, runs) = (number("BULKHEAD_SEED", 1), number("BULKHEAD_STORIES", 400));
+    let (first, runs) = (number("BULKHEAD_SEED", 1), number("BULKHEAD_RUNS", 400));
     for seed in first..first + runs {
         let mut rng = Prng(seed.wrapping_mul(77));
         let weights = match seed % 4 {
