@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import os
 import re
+import statistics
 import tempfile
 import time
 from functools import partial
@@ -15,16 +16,19 @@ from programs import HERE, build, programs
 from run import INCOMPLETE, count
 
 BPF_STATS = Path("/proc/sys/kernel/bpf_stats_enabled")
+MEMORY_EVERY_S = 20
 
 
 def cost(node, seconds):
     def used():
         return node.usage()[0], node.report()["bpf_ns"] / 1e9
 
-    before = used()
-    time.sleep(seconds)
+    before, began, mib = used(), time.monotonic(), []
+    while (left := began + seconds - time.monotonic()) > 0:
+        time.sleep(min(left, MEMORY_EVERY_S))
+        mib.append(node.usage()[1])
     probe, bpf = ((now - then) / seconds / os.cpu_count() for now, then in zip(used(), before, strict=True))
-    return f"probe {probe:.2%} and BPF {bpf:.2%} of {os.cpu_count()} cores, {node.usage()[1]:.0f} MiB, lost {node.counts('lost')}"
+    return f"probe {probe:.2%} and BPF {bpf:.2%} of {os.cpu_count()} cores, {statistics.median(mib):.0f} MiB (at most {max(mib):.0f}), lost {node.counts('lost')}"
 
 
 def mixed(node, folder, seconds, names):
