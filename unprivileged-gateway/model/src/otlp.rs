@@ -151,7 +151,11 @@ fn is_plain(message: &[u8], shape: &MessageSchema) -> bool {
 
 #[inline(always)]
 fn is_plain_value(any: &[u8]) -> bool {
-    wire::only_bytes(any, 1).map_or_else(|| wire::only_varint(any, 3).is_some(), is_text)
+    // `map_or_else` is not inlined here.
+    match wire::only_bytes(any, 1) {
+        Some(text) => is_text(text),
+        None => wire::only_varint(any, 3).is_some(),
+    }
 }
 
 /// Key and value of a `KeyValue` that holds just these, in this order, with a key shorter than 128 bytes.

@@ -6,6 +6,17 @@ use model::envelope::Kind;
 use model::wire::{Fields, Value};
 use telemetry::usage::{Amount, Usage};
 
+/// The keys that name a sender, each with its index among service, namespace and application.
+const KEYS: [(&str, usize); 7] = [
+    ("service.name", 0),
+    ("service_name", 0),
+    ("job", 0),
+    ("k8s.namespace.name", 1),
+    ("namespace", 1),
+    ("k8s.pod.label.app.kubernetes.io/name", 2),
+    ("app", 2),
+];
+
 pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
     let meta = &frame.intake_meta;
     let add = |names: [&str; 3], amount| usage.add(frame.signal, names, amount, meta.received_at / 1_000_000);
@@ -16,7 +27,11 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
             let is_single = top_level().nth(1).is_none();
             for (at, resource) in top_level().enumerate() {
                 let attributes = children(resource, 1).flat_map(|resource| children(resource, 1));
-                let pairs = attributes.filter_map(|pair| Some((text(pair, 1)?, text(children(pair, 2).next()?, 1)?)));
+                let pairs = attributes.filter_map(|pair| {
+                    let key = children(pair, 1).next()?;
+                    let (known, _) = KEYS.into_iter().find(|(known, _)| known.as_bytes() == key)?;
+                    Some((known, text(children(pair, 2).next()?, 1)?))
+                });
                 let amount = if is_single {
                     whole
                 } else {
@@ -43,11 +58,8 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
 fn names<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> [&'a str; 3] {
     let mut names = [""; 3];
     for (key, value) in pairs {
-        match key {
-            "service.name" | "service_name" | "job" => names[0] = value,
-            "k8s.namespace.name" | "namespace" => names[1] = value,
-            "k8s.pod.label.app.kubernetes.io/name" | "app" => names[2] = value,
-            _ => {}
+        if let Some((_, dimension)) = KEYS.into_iter().find(|(known, _)| *known == key) {
+            names[dimension] = value;
         }
     }
     names

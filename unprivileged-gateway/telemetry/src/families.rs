@@ -181,7 +181,8 @@ fn certificates(telemetry: &Telemetry) -> Family {
 fn logs(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     let mut bytes = Family::gauge("bulkhead_wal_bytes", "Bytes of the log's segments on the disk.");
     let mut segments = Family::gauge("bulkhead_wal_segments", "Segments of the log.");
-    let mut fill = Family::gauge("bulkhead_wal_fill_ratio", "Used share of the space that the WAL may take now, 0 to 1.");
+    let mut fill =
+        Family::gauge("bulkhead_wal_fill_ratio", "Used share of the space that the WAL may take now, 0 to 1.");
     let mut open = Family::gauge("bulkhead_wal_open", "1 while the log takes records, 0 while its intake is closed.");
     for log in snapshot.logs.iter().filter(|log| log.served) {
         let labels = || vec![("signal", log.name.to_owned())];

@@ -206,13 +206,14 @@ async fn serve_http2<I: Intake, S>(
     let service = service_fn(move |request: Request<Incoming>| {
         let shared = calls.clone();
         requests.notify_one();
-        async move {
+        // Boxed, or its kilobytes would be copied at each step of spawning a task.
+        Box::pin(async move {
             Ok::<_, Infallible>(match source == Source::OtlpHttp && !grpc::is_grpc(&request) {
                 // Boxed, so that the task of every gRPC call is no larger for it.
                 true => Box::pin(http::answer(&shared, peer, request)).await.map(Either::Left),
                 false => grpc::answer(&shared, peer, request).await.map(Either::Right),
             })
-        }
+        })
     });
     let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     builder
