@@ -15,8 +15,8 @@ tools=$(target_dir)/tools/lint
 if python_tools "$tools" scripts/lint-requirements.txt; then
     "$tools/bin/ruff" check --no-cache .
     # OpenTelemetry's SDK is installed in another environment.
-    for folder in unprivileged-gateway/tests/{real,contract} helm/tests/upgrade; do
-        "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$folder"
+    for sources in unprivileged-gateway/{tests/{real,contract},benches/instructions.py} helm/tests/upgrade; do
+        "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources"
     done
 else
     echo "SKIP lint of Python: ruff and mypy cannot be installed"

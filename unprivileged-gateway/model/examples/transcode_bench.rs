@@ -32,22 +32,10 @@ fn main() {
     let rounds = std::env::args().nth(1).and_then(|n| n.parse().ok()).unwrap_or(41);
     let payload = payload();
     let mut encoder = Encoder::new(Options::default());
-    let intake_meta = IntakeMetadata::default();
     let mut bodies = [0; 2];
     let lanes: [(&str, &mut dyn FnMut() -> usize); 3] = [
-        ("check (structural walk at intake)", &mut || {
-            for _ in 0..REQUESTS {
-                black_box(check(RequestKind::Logs, black_box(&payload)).expect("legal"));
-            }
-            0
-        }),
-        ("walk (bytes to push, snappy included)", &mut || {
-            for seq in 0..REQUESTS {
-                black_box(encoder.add(seq as u64, &intake_meta, black_box(&payload)));
-            }
-            let pushes = encoder.finish(&model::loki::Packing::default());
-            pushes.iter().map(|p| p.raw_bytes).sum()
-        }),
+        ("check (structural walk at intake)", &mut || validate(&payload)),
+        ("walk (bytes to push, snappy included)", &mut || transcode(&mut encoder, &payload)),
         ("twin (decode, own, encode, snappy)", &mut || conventional(black_box(&payload))),
     ];
     let mut times: [Vec<f64>; 3] = Default::default();
@@ -75,6 +63,21 @@ fn main() {
     println!("twin / walk: median {:.1}", ratios[ratios.len() / 2]);
     let per_line = |bytes: usize| bytes / (RECORDS * REQUESTS);
     println!("bytes a line before compression: walk {}, twin {}", per_line(bodies[0]), per_line(bodies[1]));
+}
+
+/// Like [`transcode`] it is not inlined: `benches/instructions.py` counts within both by name.
+#[inline(never)]
+fn validate(payload: &[u8]) -> usize {
+    (0..REQUESTS).map(|_| check(RequestKind::Logs, black_box(payload)).expect("legal").items as usize).sum()
+}
+
+#[inline(never)]
+fn transcode(encoder: &mut Encoder, payload: &[u8]) -> usize {
+    let intake_meta = IntakeMetadata::default();
+    for seq in 0..REQUESTS {
+        black_box(encoder.add(seq as u64, &intake_meta, black_box(payload)));
+    }
+    encoder.finish(&model::loki::Packing::default()).iter().map(|push| push.raw_bytes).sum()
 }
 
 fn payload() -> Vec<u8> {
