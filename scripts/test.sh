@@ -28,6 +28,15 @@ step() {
     fi
 }
 
+# in_background FUNCTION: its steps are printed by join_background, so that outputs do not mix.
+in_background() { (trap - INT; log=/dev/null "$1" >"$scratch/$1.out" 2>&1) & }
+
+join_background() {
+    wait
+    cat "$scratch"/*.out | tee -a "$log"
+    rm "$scratch"/*.out
+}
+
 cargo_test() { cargo test --locked --workspace --profile ci --no-fail-fast "$@"; }
 
 all_but_e2e() {
@@ -76,6 +85,11 @@ contract() {
     done
 }
 
+instructions() {
+    need valgrind valgrind "counting instructions" || { echo "SKIP instructions: valgrind is missing" && return 0; }
+    python3 -B unprivileged-gateway/benches/instructions.py "$BULKHEAD_BIN_DIR"
+}
+
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need python3 python3 "senders that are not ours" || true
 need strace strace "the order of fdatasync and answer" || true
@@ -93,38 +107,46 @@ journal_library=$(unpacked libmicrohttpd12 "usr/lib/$(uname -m)-linux-gnu/libmic
 host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')
 export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 900"
 
-step "format" cargo fmt --all --check
-step "lint" cargo clippy --locked --workspace --all-targets --profile ci -- -D warnings
-step "lint of scripts" scripts/lint.sh
-step "advisories" scripts/advisories.sh
-# With the tests: `cargo build --bins` would choose other features for a third of all dependencies and compile those twice.
-step "binaries" cargo test --locked --workspace --profile ci --no-run
-export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
-# These two depend on having the cores to themselves. Most scenarios wait, so more of them run than there are cores.
-step "scenarios" cargo_test --test e2e -- --test-threads 4
-step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
-
-crates() {
-    step "tests" all_but_e2e
+# These only compute, so they get the time that the scenarios leave.
+static_checks() {
+    renice -n 19 "$BASHPID" >/dev/null
+    step "format" cargo fmt --all --check
+    # In a folder of its own, because cargo locks the folder that it builds in.
+    step "lint" cargo clippy --locked --workspace --all-targets --profile ci --target-dir "$CARGO_TARGET_DIR/clippy" -- -D warnings
+    step "lint of scripts" scripts/lint.sh
+    step "advisories" scripts/advisories.sh
     step "sabotage: the log's tests turn red when a rule is taken away" unprivileged-gateway/wal/tests/sabotage/run.sh
+    step "instructions a record" instructions
+    step "nix" nix_files
 }
 
-product() {
-    # After the scenarios, which unpack third-party SDKs under target/tools.
-    step "page" page
-    step "compatibility" contract
-    step "real backends" scripts/real.sh --short
-    step "nix" nix_files
+web_ui() { step "page" page; }
+
+installations() {
     step "packages" packages
     step "whole machine" smoke
+    step "compatibility" contract
+    step "real backends" scripts/real.sh --short
     step "chart" helm/tests/run.sh
     step "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
 }
 
-(trap - INT; log=/dev/null product >"$scratch/product" 2>&1) &
-crates
-wait
-tee -a "$log" <"$scratch/product"
+# With the tests: `cargo build --bins` would choose other features for a third of all dependencies and compile those twice.
+step "binaries" cargo_test --no-run
+export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
+# Most tests wait for events, so more of them run than there are cores.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
+
+in_background static_checks
+step "scenarios" cargo_test --test e2e
+join_background
+# It profiles busy programs, and needs the cores to itself.
+step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
+# The web UI's tests use the SDKs that the scenarios have unpacked under target/tools.
+in_background web_ui
+in_background installations
+step "tests" all_but_e2e
+join_background
 mapfile -t failed <"$scratch/failed"
 
 say "skipped here"
