@@ -42,7 +42,7 @@ def runtimes(name):
 
 def java_8_flags(java):
     """Without them its compiler records too few addresses of inlined methods."""
-    is_8 = '"1.8.' in subprocess.getoutput(f"{java} -version")
+    is_8 = not (Path(java).resolve().parent.parent / "lib/modules").exists()
     return ["-XX:+UnlockDiagnosticVMOptions", "-XX:+DebugNonSafepoints"] if is_8 else []
 
 
