@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 # Functions of the example `transcode_bench`, and their instructions a record.
-RECORDED = {"validate": 1, "transcode": 1}
+RECORDED = {"validate": 4221, "transcode": 6983}
 ALLOWED = 1.2
 # One round and two of warm-up, of 8 requests with 1,000 records.
 RECORDS = 3 * 8 * 1000
