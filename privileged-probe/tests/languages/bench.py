@@ -91,6 +91,7 @@ def main():
         build(folder)
         for lane in options.lanes:
             with Node(options.binaries, *(["--off-cpu-ms=10"] if lane == "off-cpu" else [])) as node:
+                until("a status", node.report)
                 LANES[lane](node, folder, options.seconds)
 
 
