@@ -1,7 +1,7 @@
 //! Reloads the configuration on SIGHUP, POST `/-/reload`, or a change of a file ([`files`]), one reload at a time.
 //!
 //! An invalid configuration changes nothing. Otherwise the [`supervisor`] restarts the components that differ. Settings in
-//! [`restart_only`] keep their values and are reported.
+//! `config::restart_only` keep their values and are reported.
 
 mod component;
 mod files;
