@@ -41,8 +41,10 @@ impl TestDir {
     fn new() -> TestDir {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o777)).expect("opened");
-        // A clone below /root is closed to others, hence the copy.
-        std::fs::copy(env!("CARGO_BIN_EXE_probe"), folder.path().join("probe")).expect("copied");
+        // A clone below /root is closed to others, hence the copy. Another process writes it: a child that another test is starting
+        // would inherit our descriptor, and a file that is open for writing cannot be executed.
+        let copy = Command::new("cp").arg(env!("CARGO_BIN_EXE_probe")).arg(folder.path().join("probe")).status();
+        assert!(copy.expect("cp runs").success());
         TestDir { folder }
     }
 
@@ -71,14 +73,10 @@ impl TestDir {
             .spawn()
             .expect("starts");
         let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
-        let mut reported = vec![];
-        for line in lines.by_ref() {
-            let line = line.expect("text");
-            let ready = line.contains("\"ready");
-            reported.push(line);
-            if ready {
-                break;
-            }
+        let mut reported: Vec<String> = vec![];
+        while !reported.last().is_some_and(|line| line.contains("\"ready")) {
+            let Some(line) = lines.next() else { panic!("the probe ended with {:?}: {reported:#?}", child.wait()) };
+            reported.push(line.expect("text"));
         }
         // A thread has to continue reading, or the probe would block on a full pipe.
         std::thread::spawn(move || lines.for_each(drop));

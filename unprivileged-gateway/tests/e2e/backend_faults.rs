@@ -33,9 +33,13 @@ fn faults_met(sink: &Sink) -> u64 {
 async fn waits_and_delivers(fault: Fault) {
     let name = format!("{fault:?}");
     let (_setup, gateway, sink, sent) = under(fault).await;
-    wait_for("the fault was met twice", SEEN, || (faults_met(&sink) >= 2).then_some(()));
+    wait_for("the gateway reports the fault", SEEN, || {
+        (!gateway.destination("loki", "logs").last_error.is_empty()).then_some(())
+    });
+    let met = faults_met(&sink);
+    wait_for("it tries again", SEEN, || (faults_met(&sink) > met).then_some(()));
     let waiting = gateway.destination("loki", "logs");
-    assert!(waiting.waiting == 5_000 && !waiting.last_error.is_empty() && waiting.adds_up(), "{name}: {waiting:?}");
+    assert!(waiting.waiting == 5_000 && waiting.adds_up(), "{name}: {waiting:?}");
     assert!(gateway.ready(), "a backend's trouble is not the gateway's: {name}");
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);

@@ -68,7 +68,9 @@ impl ProbeSetup {
     fn program(&self) -> PathBuf {
         let copy = self.folder.join("probe");
         if !copy.exists() {
-            fs::copy(binary("probe"), &copy).expect("a copy of the probe");
+            // Another process writes it: a child that another test is starting would inherit our descriptor, and a file that is open
+            // for writing cannot be executed.
+            assert!(Command::new("cp").arg(binary("probe")).arg(&copy).status().expect("cp runs").success());
             fs::set_permissions(&copy, fs::Permissions::from_mode(0o755)).expect("our own file");
         }
         copy
