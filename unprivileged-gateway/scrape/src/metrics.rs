@@ -204,7 +204,9 @@ fn parse(
     stamp: ScrapeTime,
     series: &mut TargetCache,
 ) -> Result<ScrapeRecord, FetchError> {
-    let mut body = Vec::with_capacity(2 * answer.body.len());
+    // Every series gets the target's labels. Only a small page is worth spare capacity to avoid a copy.
+    let growth = if answer.body.len() <= INLINE_BYTES { 4 } else { 2 };
+    let mut body = Vec::with_capacity(growth * answer.body.len());
     let sums = series
         .scraped(how, &target.labels, &answer.body, format, stamp, &mut body)
         .map_err(|failure| FetchError::new(failure.reason, failure.text))?;

@@ -1,6 +1,7 @@
 //! When a target is scraped: at an offset within its interval that follows from its key, by the wall clock.
 //!
-//! So targets are spread over the interval, and restarts and other nodes use the same times.
+//! So targets are spread over the interval, and restarts and other nodes use the same times. Offsets are rounded, so that the targets of a busy
+//! gateway share its wake-ups.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,6 +11,10 @@ use std::time::Duration;
 /// than a thousandth of the interval. Unit: milliseconds.
 const TOLERANCE_MS: i64 = 10;
 
+/// Offsets are multiples of the interval divided by this, or of [`STEP_MS_MAX`] if that is less.
+const STEPS: i64 = 200;
+const STEP_MS_MAX: i64 = 100;
+
 fn millis(interval: Duration) -> i64 {
     i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).max(1)
 }
@@ -17,7 +22,8 @@ fn millis(interval: Duration) -> i64 {
 /// The first tick at or after `from_ms`. Times are Unix milliseconds; `key` is `discovery::Target::key`.
 pub fn next_slot(key: u64, interval: Duration, from_ms: i64) -> i64 {
     let interval = millis(interval);
-    let offset = (key % interval.unsigned_abs()) as i64;
+    let step = (interval / STEPS).clamp(1, STEP_MS_MAX);
+    let offset = (key % interval.unsigned_abs()) as i64 / step * step;
     from_ms.saturating_add(offset.wrapping_sub(from_ms).rem_euclid(interval))
 }
 
@@ -88,6 +94,16 @@ mod tests {
             let after = next_slot(key, interval, from + later);
             prop_assert_eq!((after - first).rem_euclid(length), 0);
             prop_assert_eq!(next_slot(key, interval, first + 1), first + length);
+        }
+    }
+
+    #[test]
+    fn targets_are_spread_evenly_over_few_ticks() {
+        for (seconds, ticks) in [(10, 200), (60, 600)] {
+            let mut targets = std::collections::BTreeMap::<i64, u64>::new();
+            (0..60_000)
+                .for_each(|key| *targets.entry(next_slot(key, Duration::from_secs(seconds), 0)).or_default() += 1);
+            assert_eq!(targets.into_values().collect::<Vec<_>>(), vec![60_000 / ticks; ticks as usize]);
         }
     }
 

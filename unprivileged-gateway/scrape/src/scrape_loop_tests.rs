@@ -111,13 +111,15 @@ async fn every_target_is_scraped_at_its_own_tick_and_carries_its_time() {
     let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
     let job = job("static/a", "/", &addresses);
     loop_test.publish(&[&job]);
-    loop_test.pass(300).await;
-    let events = loop_test.read();
+    loop_test.pass(301).await;
+    let mut events = loop_test.read();
+    let first_ms = events[0].0;
+    events.retain(|(at, ..)| *at < first_ms + 300_000);
     assert_eq!(events.len(), 5000, "500 targets, ten rounds");
     for target in &job.targets {
         let times: Vec<i64> =
             events.iter().filter(|(_, i, _)| i == target.labels.get("instance")).map(|(at, ..)| *at).collect();
-        assert!(times.iter().all(|at| *at as u64 % 30_000 == target.key % 30_000), "{times:?}");
+        assert!(times.iter().all(|at| *at as u64 % 30_000 == target.key % 30_000 / 100 * 100), "{times:?}");
         assert!(times.windows(2).all(|pair| pair[1] - pair[0] == 30_000));
     }
     // Spread over the interval: no second has three times its share.
