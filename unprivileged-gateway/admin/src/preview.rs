@@ -195,13 +195,18 @@ fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, 
         return Ok(Vec::new());
     };
     let mut shares = Vec::new();
-    for wal in store.logs() {
-        let from = wal.log.newest(SAMPLE_BYTES as u64).map_err(|e| ApiError::busy(e.to_string()))?;
-        let mut share = DroppedShare { by: format!("process, on the newest {}", wal.signal), dropped: 0, of: 0 };
-        for frame in wal.log.reader(from).read(SAMPLE_BYTES).map_err(|e| ApiError::busy(e.to_string()))?.frames {
+    for signal in model::signal::Signal::ALL {
+        let (shards, mut frames) = (store.shards(signal), Vec::new());
+        for shard in shards {
+            let bytes = SAMPLE_BYTES / shards.len();
+            let from = shard.log.newest(bytes as u64).map_err(|e| ApiError::busy(e.to_string()))?;
+            frames.extend(shard.log.reader(from).read(bytes).map_err(|e| ApiError::busy(e.to_string()))?.frames);
+        }
+        let mut share = DroppedShare { by: format!("process, on the newest {signal}"), dropped: 0, of: 0 };
+        for frame in frames {
             let Ok(frame_codec::DecodedFrame { kind, intake_meta, raw }) = frame_codec::open(&frame) else { continue };
             let stored = IncomingFrame {
-                signal: wal.signal,
+                signal,
                 kind,
                 items: frame.items,
                 intake_meta,

@@ -15,16 +15,18 @@ use wal::Log;
 
 type Answer = Result<Response, ApiError>;
 
-async fn read(app: &App, signal: Signal, query: impl FnOnce(&Log, &Config) -> Answer + Send + 'static) -> Answer {
+async fn read(app: &App, signal: Signal, query: impl FnOnce(&[Log], &Config) -> Answer + Send + 'static) -> Answer {
     let (store, config) = app.parts.wal.store()?;
-    let unserved =
-        || ApiError::missing(format!("this gateway stores no {signal}: configure a destination or the local view"));
-    let log = store.log(signal).ok_or_else(unserved)?.log.clone();
+    let shards: Vec<Log> = store.shards(signal).iter().map(|shard| shard.log.clone()).collect();
+    if shards.is_empty() {
+        let text = format!("this gateway stores no {signal}: configure a destination or the local view");
+        return Err(ApiError::missing(text));
+    }
     let permit = app.wal_searches.clone().acquire_owned().await;
     blocking(move || {
         // Held by the work, which outlives a client that hangs up.
         let _permit = permit;
-        query(&log, &config)
+        query(&shards, &config)
     })
     .await?
 }
@@ -38,8 +40,8 @@ fn unreadable(error: ReadError) -> ApiError {
 
 pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let query = Query::parse(uri.query());
-    read(&app, Signal::Logs, move |log, config| {
-        let page = stored::lines(log, config, &filter(&query)?, query.number("cursor")?);
+    read(&app, Signal::Logs, move |shards, config| {
+        let page = stored::lines(shards, config, &filter(&query)?, query.number("cursor")?);
         Ok(json(StatusCode::OK, &page.map_err(unreadable)?))
     })
     .await
@@ -47,8 +49,8 @@ pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
 
 pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let query = Query::parse(uri.query());
-    read(&app, Signal::Traces, move |log, _| {
-        let page = stored::spans(log, &trace_query(&query)?, query.text("trace_id"), query.number("cursor")?);
+    read(&app, Signal::Traces, move |shards, _| {
+        let page = stored::spans(shards, &trace_query(&query)?, query.text("trace_id"), query.number("cursor")?);
         Ok(json(StatusCode::OK, &page.map_err(unreadable)?))
     })
     .await
@@ -57,8 +59,8 @@ pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> Answer {
 pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let query = Query::parse(uri.query());
     let requested = profile_query(&app, &query)?;
-    read(&app, Signal::Profiles, move |log, _| {
-        encode_profile(stored::profile(log, &requested).map_err(unreadable)?, query.text("format"))
+    read(&app, Signal::Profiles, move |shards, _| {
+        encode_profile(stored::profile(shards, &requested).map_err(unreadable)?, query.text("format"))
     })
     .await
 }

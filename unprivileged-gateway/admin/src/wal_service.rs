@@ -10,7 +10,7 @@ use model::signal::Signal;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard};
 use store::Store;
-use store::operations::{FORGET_RULE, ForgetError, LookError, given, listed};
+use store::operations::{FORGET_RULE, ForgetError, LookError, given, listed, signal_of};
 use telemetry::{Suspects, Telemetry};
 use wal::DestinationId;
 
@@ -70,7 +70,7 @@ impl WalAdmin for StoreAdmin {
         })?;
         for given in &gone {
             tracing::warn!(destination = %id, log = given.log, records = given.records, "forgotten at an operator's word");
-            if let Some(signal) = Signal::ALL.into_iter().find(|s| s.name() == given.log) {
+            if let Some(signal) = signal_of(&given.log) {
                 self.telemetry.dropped(signal, FORGET_RULE, given.records);
             }
         }
@@ -108,9 +108,10 @@ impl WalAdmin for StoreAdmin {
         let config = self.config.load_full();
         let mut rows = Vec::new();
         for signal in retained::signals(&config, destination).map_err(ApiError::missing)? {
-            let served = self.store.log(signal).filter(|_| wanted.is_none_or(|wanted| wanted == signal));
-            let Some(served) = served else { continue };
-            let round = retained::replay((&self.store, &config), destination, (signal, &served.log), span);
+            if wanted.is_some_and(|wanted| wanted != signal) || self.store.log(signal).is_none() {
+                continue;
+            }
+            let round = retained::replay((&self.store, &config), destination, signal, span);
             let row = tokio::runtime::Handle::current().block_on(round);
             let row = row.map_err(|text| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text))?;
             tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "held records sent again");

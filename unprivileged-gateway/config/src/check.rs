@@ -150,7 +150,16 @@ fn fit_request(config: &mut Config, checker: &mut Checker<'_>) {
 }
 
 fn storage(config: &Config, checker: &mut Checker<'_>) {
-    checker.at_least("storage.max", config.storage.max, STORAGE_BYTES_MIN);
+    let crate::Storage { max, shards, .. } = config.storage;
+    checker.at_least("storage.max", max, STORAGE_BYTES_MIN);
+    if !(1..=crate::SHARDS_MAX).contains(&shards) {
+        let message = format!("`storage.shards` is {shards}; it may be 1 to {}", crate::SHARDS_MAX);
+        checker.error("storage.shards", message, "write at most the number of cores");
+    } else if shards > 1 && max / u64::from(shards) < STORAGE_BYTES_MIN {
+        let (each, max) = (print_size(STORAGE_BYTES_MIN), print_size(max));
+        let message = format!("{shards} shards need {each} each, and `storage.max` is {max}");
+        checker.error("storage.shards", message, "raise `storage.max`, or use fewer shards");
+    }
     checker.within("storage.commit_window", config.storage.commit_window, Duration::ZERO, COMMIT_WINDOW_MAX);
 }
 

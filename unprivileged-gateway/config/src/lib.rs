@@ -168,6 +168,9 @@ pub struct Storage {
     pub commit_window: Duration,
     /// Stores logs, traces and OTLP metrics with LZ4, as scraped series always are: less disk for more CPU.
     pub compress: bool,
+    /// Number of WALs for logs and traces that come as OTLP, 1 to 64. Each has its own writer and its own thread for each destination. For a machine with
+    /// many cores and many senders: the sender's address chooses the shard.
+    pub shards: u16,
     /// How long delivered records are kept, by signal; they are deleted earlier when space is needed.
     #[serde(with = "unit::durations", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<Signal, DurationText>")]
@@ -177,6 +180,9 @@ pub struct Storage {
     pub ephemeral: bool,
 }
 
+/// Largest `storage.shards`.
+pub const SHARDS_MAX: u16 = 64;
+
 impl Default for Storage {
     fn default() -> Storage {
         Storage {
@@ -184,6 +190,7 @@ impl Default for Storage {
             max: 8 << 30,
             commit_window: Duration::from_millis(20),
             compress: false,
+            shards: 1,
             retain: BTreeMap::new(),
             ephemeral: false,
         }

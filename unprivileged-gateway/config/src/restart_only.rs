@@ -18,6 +18,7 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
     hold("storage.max", old.storage.max == new.storage.max);
     hold("storage.commit_window", old.storage.commit_window == new.storage.commit_window);
     hold("storage.compress", old.storage.compress == new.storage.compress);
+    hold("storage.shards", old.storage.shards == new.storage.shards);
     hold("storage.retain", old.storage.retain == new.storage.retain);
     let budget = hold("memory.budget", old.memory == new.memory);
     // Another address or certificate with the old credentials, or the other way round, would admit the wrong users or none.

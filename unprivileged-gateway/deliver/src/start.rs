@@ -1,4 +1,4 @@
-//! Starts one thread per destination and signal, so that a slow transform or a stuck backend never shares a thread with intake.
+//! Starts one thread per destination, signal and shard, so that a slow transform or a stuck backend never shares a thread with intake.
 
 use crate::exporter::Exporter;
 use crate::loki::{LokiExporter, encoder};
@@ -28,12 +28,12 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
     let mut threads = Vec::new();
     // The view and other gateways have loops of their own.
     let elsewhere = [VIEW.0, store::destination_config::KIND];
-    for signal in Signal::ALL {
+    for served in store.logs() {
+        let signal = served.signal;
         for destination in destinations_of(config, signal).into_iter().filter(|d| !elsewhere.contains(&d.kind.as_str()))
         {
             let id = DestinationId::new(&destination.kind, &destination.name);
             let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
-            let served = store.log(signal).ok_or_else(|| failed(format!("{signal} has no log")))?;
             let ledger = served.ledger(&id).ok_or_else(|| failed("it was not registered".into()))?;
             let name = &destination.name;
             let to = config.send.remote_write.get(name).filter(|_| destination.kind == "remote_write");
@@ -50,7 +50,7 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
                         sums: config.storage.path.join("sums").join(name),
                     },
                 )?;
-                threads.push(thread(&id, signal, move || remote_write::run(setup))?);
+                threads.push(thread(&id, served.log.name(), move || remote_write::run(setup))?);
                 continue;
             }
             let (out, patience, line_bytes) = protocol(config, store, &destination.kind, name, signal)?;
@@ -68,7 +68,7 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
                 files: file_lines::labels(config),
                 joiner: file_lines::joiner(config, line_bytes),
             });
-            threads.push(thread(&id, signal, move || runner.run())?);
+            threads.push(thread(&id, served.log.name(), move || runner.run())?);
         }
     }
     Ok(threads)
@@ -100,7 +100,7 @@ pub fn validate(config: &Config, store: &Store) -> Result<(), SetupError> {
 /// A thread with an event loop of its own.
 fn thread<F: Future<Output = ()>>(
     id: &DestinationId,
-    signal: Signal,
+    log: &str,
     work: impl FnOnce() -> F + Send + 'static,
 ) -> Result<JoinHandle<()>, SetupError> {
     let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
@@ -110,7 +110,7 @@ fn thread<F: Future<Output = ()>>(
         .map_err(|e| failed(format!("no event loop: {e}")))?;
     let name = id.as_str().split_once('/').map_or(id.as_str(), |(_, name)| name);
     std::thread::Builder::new()
-        .name(format!("{name}/{signal}"))
+        .name(format!("{name}/{log}"))
         .spawn(move || runtime.block_on(work()))
         .map_err(|e| failed(format!("no thread: {e}")))
 }

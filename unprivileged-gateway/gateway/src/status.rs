@@ -92,12 +92,9 @@ impl StatusSource for Status {
         let store = &self.0.store;
         let mut logs: Vec<LogStatus> = Signal::ALL
             .into_iter()
-            .map(|signal| match store.log(signal) {
-                Some(l) => log_status(signal.name(), &l.log, store),
-                None => LogStatus { name: signal.name(), ..LogStatus::default() },
-            })
+            .map(|signal| log_status(signal.name(), store.shards(signal).iter().map(|shard| &shard.log), store))
             .collect();
-        logs.push(log_status(QUARANTINE, store.quarantine().log(), store));
+        logs.push(log_status(QUARANTINE, [store.quarantine().log()], store));
         let worst = |l: &LogStatus| match &l.closed {
             Some(_) => StorageState::Closed,
             None => StorageState::of_fill(l.fill),
@@ -123,22 +120,21 @@ impl StatusSource for Status {
     }
 }
 
-fn log_status(name: &'static str, log: &wal::Log, store: &Store) -> LogStatus {
-    let stats = log.stats();
-    let fill = stats.pressure.fraction;
-    LogStatus {
+/// The sum over a log's shards; not served if it has none.
+fn log_status<'a>(name: &'static str, shards: impl IntoIterator<Item = &'a wal::Log>, store: &Store) -> LogStatus {
+    shards.into_iter().map(wal::Log::stats).fold(LogStatus { name, ..LogStatus::default() }, |sum, stats| LogStatus {
         name,
         served: true,
-        bytes: stats.bytes,
-        segments: stats.segments as u64,
+        bytes: sum.bytes + stats.bytes,
+        segments: sum.segments + stats.segments as u64,
         guarantee_bytes: store.space().guarantee(name),
         capacity_bytes: store.space().capacity(name),
-        fill,
-        closed: stats.closed,
-    }
+        fill: stats.pressure.fraction,
+        closed: sum.closed.or(stats.closed),
+    })
 }
 
-/// One row a destination over all its signals, the worst state first.
+/// One row a destination over all its signals and shards, the worst state first.
 fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> {
     let mut rows: BTreeMap<String, DestinationStatus> = BTreeMap::new();
     let nothing = BTreeMap::new();
@@ -158,11 +154,12 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
                 ledgers: Vec::new(),
                 condition: Condition { pace: ledger.account().pace(Instant::now()), ..Condition::default() },
             });
-            let look = ledger.look(log, processed);
-            if look.waiting.records == 0 {
+            if row.ledgers.last().is_none_or(|look| look.signal != served.signal) {
+                row.ledgers.push(ledger.look(store.shards(served.signal), processed));
+            }
+            if row.ledgers.last().is_some_and(|look| look.waiting.records == 0) {
                 ledger.settled();
             }
-            row.ledgers.push(look);
             let health = ledger.health();
             let state = if *configured { health.state } else { DestinationState::Removed };
             if rank(state) > rank(row.state) {
@@ -180,7 +177,7 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
     rows
 }
 
-/// Adds what is known of one signal.
+/// Adds what is known of one signal and shard.
 fn condition(all: &mut Condition, one: Health) {
     for (reason, rejection) in one.rejections {
         let known = all.rejections.entry(reason).or_default();

@@ -13,9 +13,9 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Mutex;
 
 /// An answer's body, bytes: a status message, never more.
@@ -27,6 +27,8 @@ const RECONNECT: Duration = Duration::from_millis(50);
 pub(crate) struct Target {
     pub protocol: Protocol,
     pub address: SocketAddr,
+    /// The address to connect from; None: any.
+    pub source: Option<Ipv4Addr>,
     pub signal: Signal,
     pub compression: Compression,
 }
@@ -85,7 +87,14 @@ async fn alive(channel: Option<Channel>) -> Option<Channel> {
 }
 
 async fn connect(target: &Target) -> io::Result<Channel> {
-    let socket = TcpStream::connect(target.address).await?;
+    let socket = match target.source {
+        None => TcpStream::connect(target.address).await?,
+        Some(source) => {
+            let socket = TcpSocket::new_v4()?;
+            socket.bind((source, 0).into())?;
+            socket.connect(target.address).await?
+        }
+    };
     socket.set_nodelay(true)?;
     let io = TokioIo::new(socket);
     match target.protocol {

@@ -137,6 +137,9 @@ struct RunArgs {
     saturate: bool,
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     connections: u16,
+    /// Connects from 127.0.0.1, 127.0.0.2 and so on, so that a gateway on this machine sees a sender for each connection.
+    #[arg(long)]
+    own_addresses: bool,
     /// Calls in flight a connection, gRPC only.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     in_flight: u16,
@@ -404,6 +407,7 @@ async fn run_verb(args: RunArgs) -> ExitCode {
         body_bytes: args.body_bytes.clamp(loadgen::payload::ID_LEN, 8 << 20),
         rate: args.rate,
         connections: usize::from(args.connections),
+        own_addresses: args.own_addresses,
         in_flight: usize::from(args.in_flight),
         duration: Duration::from_secs_f64(args.duration.min(1e6)),
         records: args.records,

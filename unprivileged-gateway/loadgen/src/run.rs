@@ -13,6 +13,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,6 +40,8 @@ pub struct Options {
     /// Records a second over all connections; `None`: as fast as answers come.
     pub rate: Option<f64>,
     pub connections: usize,
+    /// Each connection comes from a loopback address of its own, as those of different pods do.
+    pub own_addresses: bool,
     /// Calls in flight a connection (HTTP/1.1: always 1).
     pub in_flight: usize,
     pub duration: Duration,
@@ -92,6 +95,7 @@ impl Options {
             body_bytes: 95,
             rate: None,
             connections: 2,
+            own_addresses: false,
             in_flight: 4,
             duration: Duration::from_secs(10),
             records: None,
@@ -188,7 +192,8 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
     let o = &shared.options;
     let mut workers = tokio::task::JoinSet::new();
     for connection in 0..o.connections.max(1) {
-        let line = Arc::new(Connection::new(shared.target));
+        let source = o.own_addresses.then(|| Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + connection as u32));
+        let line = Arc::new(Connection::new(Target { source, ..shared.target }));
         let next_seq = Arc::new(AtomicU64::new(0));
         for call in 0..in_flight {
             let first = (connection * in_flight + call) * each;
@@ -240,6 +245,7 @@ impl Shared {
             target: Target {
                 protocol: options.endpoint.protocol,
                 address: options.endpoint.address,
+                source: None,
                 signal: options.signal,
                 compression: options.compression,
             },

@@ -5,12 +5,13 @@
 //! await one within seconds.
 
 use crate::intake::{IncomingFrame, Intake, Refusal, RefusalClass};
-use crate::{SignalLog, Store, frame_codec};
+use crate::{SignalLog, Store, frame_codec, is_sharded};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use telemetry::source::Source;
 use wal::{Appended, Codec, NewFrame, Outcome, Refused, Stream, Watermark};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Bytes that may wait for one log's next sync before senders are refused. Unit: bytes.
 pub(super) const PENDING_MAX: usize = 24 << 20;
@@ -25,6 +26,7 @@ pub const SCRAPE_SKIPPED_FROM: f64 = 0.95;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     pub signal: Signal,
+    shard: usize,
     seq: u64,
 }
 
@@ -62,7 +64,7 @@ impl Store {
     ///
     /// Errors: the sender still holds the frame. The caller counts accepted and refused records.
     pub fn append(&self, offered: &IncomingFrame, after: Option<Receipt>) -> Result<AppendResult, Refusal> {
-        let l = self.log_for(offered.signal)?;
+        let l = self.shard_for(offered.signal, self.choose_shard(offered))?;
         self.check_capacity(l, offered.source)?;
         let stages = self.0.stages.load();
         let worked = stages.as_ref().map(|stages| stages.apply(offered)).transpose()?.unwrap_or_default();
@@ -94,9 +96,9 @@ impl Store {
             origin: offered.origin.as_ref(),
             done: &draining,
             appended_at: offered.intake_meta.received_at,
-            after: after.filter(|r| r.signal == l.signal).map_or(0, |r| r.seq),
+            after: after.filter(|r| (r.signal, r.shard) == (l.signal, l.shard)).map_or(0, |r| r.seq),
         };
-        let receipt = |seq| Receipt { signal: l.signal, seq };
+        let receipt = |seq| Receipt { signal: l.signal, shard: l.shard, seq };
         let appended = match l.log.append(frame).map_err(|e| self.refusal(l, &e))? {
             Appended::New { seq } => AppendResult::New(receipt(seq)),
             Appended::Duplicate { seq } => AppendResult::Duplicate(receipt(seq)),
@@ -113,7 +115,7 @@ impl Store {
 
     /// Waits for the sync that covers a frame. Safe to cancel.
     pub async fn wait_synced(&self, receipt: Receipt) -> Result<(), Refusal> {
-        let l = self.log_for(receipt.signal)?;
+        let l = self.shard_for(receipt.signal, receipt.shard)?;
         let mut rounds = l.committer.rounds();
         loop {
             match l.log.outcome(receipt.seq) {
@@ -122,7 +124,7 @@ impl Store {
                     let why = l.log.stats().closed.unwrap_or_else(|| "a write or sync failed".into());
                     return Err(unavailable(
                         "disk_failed",
-                        format!("the {} log in {} could not be written: {why}", l.signal, self.0.path),
+                        format!("the {} log in {} could not be written: {why}", l.log.name(), self.0.path),
                     ));
                 }
                 Outcome::Pending => drop(rounds.changed().await),
@@ -150,8 +152,20 @@ impl Store {
         self.log(signal)?.log.synced_watermark(stream)
     }
 
+    /// By the sender's address, so that its records stay in order across its connections. Other sources need the first shard's watermarks.
+    fn choose_shard(&self, offered: &IncomingFrame) -> usize {
+        if !is_sharded(offered.signal) || !matches!(offered.source, Source::OtlpGrpc | Source::OtlpHttp) {
+            return 0;
+        }
+        (xxh3_64(offered.intake_meta.peer.as_bytes()) % self.0.intake_shards as u64) as usize
+    }
+
     pub(super) fn log_for(&self, signal: Signal) -> Result<&SignalLog, Refusal> {
-        self.log(signal).filter(|_| self.is_served(signal)).ok_or_else(|| {
+        self.shard_for(signal, 0)
+    }
+
+    fn shard_for(&self, signal: Signal, shard: usize) -> Result<&SignalLog, Refusal> {
+        self.shards(signal).get(shard).filter(|l| l.served.load(Ordering::Relaxed)).ok_or_else(|| {
             unavailable("unserved", format!("nothing here takes {signal}: configure a destination or the local view"))
         })
     }

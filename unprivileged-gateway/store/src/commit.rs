@@ -8,8 +8,8 @@
 
 use crate::commit_window::{Arrivals, CommitWindow};
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -28,6 +28,8 @@ const IDLE_COMMIT: Duration = Duration::from_secs(1);
 const REOPEN_FIRST: Duration = Duration::from_millis(500);
 const REOPEN_MAX: Duration = Duration::from_secs(10);
 
+const NO_READ_PAUSE: u64 = u64::MAX;
+
 const IDLE: u8 = 0;
 const GATHERING: u8 = 1;
 const BUSY: u8 = 2;
@@ -40,6 +42,8 @@ struct Shared {
     urgent: AtomicBool,
     rounds: watch::Sender<u64>,
     pace: Mutex<Pace>,
+    /// A copy of the window's, since every receiving thread reads that of every WAL.
+    read_pause_ns: AtomicU64,
 }
 
 struct Pace {
@@ -80,9 +84,11 @@ impl Committer {
             urgent: AtomicBool::new(false),
             rounds: watch::Sender::new(0),
             pace: Mutex::new(Pace { window: CommitWindow::new(window), requests: 0, last_request: Instant::now() }),
+            read_pause_ns: AtomicU64::new(NO_READ_PAUSE),
         });
+        let thread = std::thread::Builder::new().name(format!("wal-{}", log.name()));
         let worker = Worker { name, log, window, max_wait, telemetry, shared: shared.clone() };
-        let thread = std::thread::Builder::new().name(format!("wal-{name}")).spawn(move || {
+        let thread = thread.spawn(move || {
             // After a panic in here only recovery can determine what is on the disk (ADR 0012).
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run())).is_err() {
                 std::process::abort();
@@ -107,7 +113,7 @@ impl Committer {
     }
 
     pub(super) fn read_pause(&self) -> Option<Duration> {
-        self.shared.pace().window.read_pause()
+        Some(self.shared.read_pause_ns.load(Relaxed)).filter(|ns| *ns != NO_READ_PAUSE).map(Duration::from_nanos)
     }
 
     /// Changes after every commit, successful or not: then query the log for the outcome.
@@ -167,7 +173,7 @@ impl Worker {
             }
         }
         if stats.closed.is_some() {
-            reopen.attempt(self.name, &self.log);
+            reopen.attempt(self.log.name(), &self.log);
         }
     }
 
@@ -182,14 +188,15 @@ impl Worker {
             Ok(_) => self.log.release_memory(),
             Err(e) => {
                 self.trace(started.elapsed().as_secs_f64(), None);
-                tracing::error!(log = self.name, error = %e, "commit failed; senders keep what was not acknowledged")
+                tracing::error!(log = self.log.name(), error = %e, "commit failed; senders keep what was not acknowledged")
             }
         }
     }
 
     fn trace(&self, seconds: f64, synced: Option<&wal::Synced>) {
         let (frames, bytes, below) = synced.map_or((0, 0, 0), |s| (s.frames(), s.bytes(), s.below()));
-        let commit = Commit { log: self.name, seconds, frames, bytes, below, ok: synced.is_some() };
+        let (_, shard) = wal::split_shard_name(self.log.name());
+        let commit = Commit { log: self.name, shard, seconds, frames, bytes, below, ok: synced.is_some() };
         self.telemetry.traced(&commit, now_ns());
     }
 
@@ -222,6 +229,8 @@ impl Worker {
         let (bytes, mut pace) = (self.log.pending().bytes, self.shared.pace());
         let (requests, silence) = (std::mem::take(&mut pace.requests), pace.last_request.elapsed());
         pace.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
+        let pause = pace.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);
+        self.shared.read_pause_ns.store(pause, Relaxed);
         *stop
     }
 }

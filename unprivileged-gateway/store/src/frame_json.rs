@@ -85,8 +85,10 @@ impl ExportedFrame {
             Ok(raw) => Contents::open(&raw, usize::MAX),
             Err(problem) => Contents::closed(&self.payload, problem),
         };
+        let (signal, shard) = wal::split_shard_name(&self.log);
         Line {
-            signal: &self.log,
+            signal,
+            shard: (shard > 0).then_some(shard),
             seq: self.seq,
             epoch: &self.epoch,
             appended_at: self.appended_at.to_string(),
@@ -115,6 +117,8 @@ impl ExportedFrame {
 #[derive(Serialize)]
 pub struct Line<'a> {
     signal: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<usize>,
     seq: u64,
     epoch: &'a EpochName,
     appended_at: String,

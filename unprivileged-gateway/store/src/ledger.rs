@@ -3,6 +3,7 @@
 //! Invariant: accepted = sent + waiting + quarantined + dropped + damaged in every snapshot, since the cursor and the counts move under one lock
 //! (`telemetry::Destination`) that a snapshot takes too. Counts are not kept across restarts: `accepted` begins with the recovered backlog.
 
+use crate::SignalLog;
 use crate::reader::cursor_tracker::CursorStep;
 use model::signal::Signal;
 use std::collections::BTreeMap;
@@ -10,8 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use telemetry::{
-    BacklogTotals, DestinationState, FinishedRecords, LastError, LedgerSnapshot, RecordsAndBytes, Request, Waiting,
-    now_ns,
+    BacklogTotals, DestinationState, FinishedRecords, LastError, LedgerSnapshot, RecordsAndBytes, Request, now_ns,
 };
 use telemetry::{Rejection, Suspects};
 use wal::{DestinationId, Log};
@@ -81,10 +81,11 @@ pub struct Health {
     pub failing_since_ms: Option<u64>,
 }
 
-/// The ledger of one destination for one signal.
+/// The ledger of one destination for one signal and shard. The shards share the counters in `account`.
 pub struct Ledger {
     pub id: DestinationId,
     pub signal: Signal,
+    pub shard: usize,
     /// Cumulative records of the log when counting began, less what was waiting then.
     base: u64,
     /// What `process` had dropped then, by stage.
@@ -114,6 +115,7 @@ impl Ledger {
         Ledger {
             id,
             signal,
+            shard: wal::split_shard_name(log.name()).1,
             base,
             processed,
             account,
@@ -144,9 +146,18 @@ impl Ledger {
         });
     }
 
-    /// A consistent snapshot. `processed`: what `process` has dropped of this signal, by stage. It counts as accepted for this destination too.
-    pub fn look(&self, log: &Log, processed: &BTreeMap<String, u64>) -> LedgerSnapshot {
-        let mut look = self.held(log);
+    /// A consistent snapshot of the destination over all `shards` of this signal. `processed`: what `process` has dropped of this signal, by
+    /// stage. It counts as accepted for this destination too.
+    pub fn look(&self, shards: &[SignalLog], processed: &BTreeMap<String, u64>) -> LedgerSnapshot {
+        let mut look = self.account.read(self.signal, || {
+            let mut totals = BacklogTotals::default();
+            for shard in shards {
+                if let Some(ledger) = shard.ledger(&self.id) {
+                    ledger.add_backlog(&shard.log, &mut totals);
+                }
+            }
+            totals
+        });
         let since = |(rule, records): (&String, &u64)| {
             (rule.clone(), records.saturating_sub(self.processed.get(rule).copied().unwrap_or_default()))
         };
@@ -155,22 +166,14 @@ impl Ledger {
         look
     }
 
-    fn held(&self, log: &Log) -> LedgerSnapshot {
-        self.account.read(self.signal, || {
-            let stats = log.stats();
-            let Some(d) = stats.destinations.into_iter().find(|d| d.id == self.id) else {
-                return BacklogTotals::default();
-            };
-            let age = d.waiting.oldest_appended_at.map_or(0, |at| now_ns().saturating_sub(at));
-            BacklogTotals {
-                accepted: stats.items.saturating_sub(self.base),
-                waiting: Waiting {
-                    records: d.waiting.items.saturating_sub(self.ahead.load(Ordering::Relaxed)),
-                    bytes: d.waiting.bytes,
-                    oldest_age_s: Duration::from_nanos(age).as_secs_f64(),
-                },
-            }
-        })
+    fn add_backlog(&self, log: &Log, totals: &mut BacklogTotals) {
+        let stats = log.stats();
+        let Some(d) = stats.destinations.into_iter().find(|d| d.id == self.id) else { return };
+        let age = d.waiting.oldest_appended_at.map_or(0, |at| now_ns().saturating_sub(at));
+        totals.accepted += stats.items.saturating_sub(self.base);
+        totals.waiting.records += d.waiting.items.saturating_sub(self.ahead.load(Ordering::Relaxed));
+        totals.waiting.bytes += d.waiting.bytes;
+        totals.waiting.oldest_age_s = totals.waiting.oldest_age_s.max(Duration::from_nanos(age).as_secs_f64());
     }
 
     pub fn account(&self) -> &Arc<telemetry::Destination> {
@@ -246,7 +249,9 @@ impl Ledger {
                 tracing::warn!(%destination, %signal, reason, records, total, from, error = text, "destination rejected records");
             }
         }
-        if let Some(records) = announced.due(AT_MOST, given_up, now) {
+        if self.shard == 0
+            && let Some(records) = announced.due(AT_MOST, given_up, now)
+        {
             tracing::warn!(%destination, %signal, records, total = given_up, "more waits than `at_most` allows, the oldest records are dropped");
         }
         let culprit = health.suspects.filter(|suspects| suspects.others_accepted);

@@ -1,8 +1,10 @@
-//! The store: one WAL for each signal, and the write path into them.
+//! The store: the WALs of each signal, and the write path into them.
 //!
 //! Invariant: [`Store::append_and_sync`] returns success only after the [`commit`] thread has synced the frame. Before that it passes [`enrich`]
 //! and [`process`]; [`budget`] bounds its memory. A [`Ledger`] counts what became of it for each destination, [`QuarantineLog`] keeps
 //! what was rejected, and [`reader`] serves the delivery loops.
+//!
+//! Logs and traces have `storage.shards` WALs, the other signals one. What does not come as OTLP is in the first (ADR 23).
 //!
 //! While a sync hangs, pending bytes are bounded and further requests are refused.
 
@@ -67,9 +69,10 @@ pub enum StoreError {
     Io { path: String, source: std::io::Error },
 }
 
-/// One signal's log with its commit thread and the ledgers of its destinations.
+/// One shard of a signal, with its commit thread and the ledgers of its destinations.
 pub struct SignalLog {
     pub signal: Signal,
+    pub shard: usize,
     pub log: Log,
     pub committer: Committer,
     ledgers: ArcSwap<Ledgers>,
@@ -88,7 +91,9 @@ struct Inner {
     folder: Folder,
     space: Arc<Space>,
     /// One slot per signal; filled when the signal is first served, and never emptied.
-    logs: BTreeMap<Signal, OnceLock<SignalLog>>,
+    logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>>,
+    /// `storage.shards`. Further shards are left from an earlier start: they are delivered, and take nothing new.
+    intake_shards: usize,
     quarantine: QuarantineLog,
     indexer_thread: indexer::Indexer,
     path: String,
@@ -114,22 +119,33 @@ impl Store {
         names.push(QUARANTINE);
         let later: Vec<&str> = later.iter().map(|s| s.name()).collect();
         let space = Space::with_later(config.storage.max, &names, &later);
-        let place = LogLocation { path: &shown, folder: &folder, space: &space, telemetry: &telemetry };
-        let logs: BTreeMap<Signal, OnceLock<SignalLog>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
+        let intake_shards = config.storage.shards.into();
+        let place = LogLocation { path: &shown, folder: &folder, space: &space, telemetry: &telemetry, intake_shards };
+        let logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
         for signal in served {
             let _ = logs[&signal].set(place.signal(signal, config)?);
         }
-        let log = place.open(QUARANTINE, Duration::ZERO)?;
+        let log = place.open(QUARANTINE, 0, Duration::ZERO)?;
         log.register(&[QuarantineLog::retaining_destination()], now_ns())
             .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
         let io = |source| StoreError::Io { path: shown.clone(), source };
         let quarantine = QuarantineLog::start(log, &config.node.name, config.storage.commit_window, telemetry.clone())
             .map_err(io)?;
-        let open = logs.values().filter_map(OnceLock::get);
+        let open = logs.values().filter_map(OnceLock::get).flatten();
         let all = open.map(|l| l.log.clone()).chain([quarantine.log().clone()]).collect();
         let indexer_thread = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
         let stages = ArcSwapOption::empty();
-        Ok(Store(Arc::new(Inner { folder, space, logs, quarantine, indexer_thread, path: shown, telemetry, stages })))
+        Ok(Store(Arc::new(Inner {
+            folder,
+            space,
+            logs,
+            intake_shards,
+            quarantine,
+            indexer_thread,
+            path: shown,
+            telemetry,
+            stages,
+        })))
     }
 
     /// Makes the registered destinations those of `config`, synced before it returns; a newly served signal gets its log. The delivery loop of a
@@ -138,12 +154,12 @@ impl Store {
         let Inner { folder, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
         for (signal, place) in logs {
             match place.get() {
-                Some(log) => log.register(config, telemetry)?,
+                Some(shards) => shards.iter().try_for_each(|shard| shard.register(config, telemetry))?,
                 None if serves(config, *signal) => {
-                    space.activate(signal.name());
-                    let log = LogLocation { path, folder, space, telemetry }.signal(*signal, config)?;
-                    indexer_thread.add(log.log.clone());
-                    let _ = place.set(log);
+                    let location = LogLocation { path, folder, space, telemetry, intake_shards: self.0.intake_shards };
+                    let shards = location.signal(*signal, config)?;
+                    shards.iter().for_each(|shard| indexer_thread.add(shard.log.clone()));
+                    let _ = place.set(shards);
                 }
                 None => {}
             }
@@ -167,12 +183,24 @@ impl Store {
         self.log(signal).is_some_and(|log| log.served.load(Ordering::Relaxed))
     }
 
+    /// The first shard of a signal.
     pub fn log(&self, signal: Signal) -> Option<&SignalLog> {
-        self.0.logs.get(&signal)?.get()
+        self.shards(signal).first()
     }
 
+    /// Empty: the signal has not been served since the start.
+    pub fn shards(&self, signal: Signal) -> &[SignalLog] {
+        self.0.logs.get(&signal).and_then(OnceLock::get).map_or(&[], Vec::as_slice)
+    }
+
+    /// The most shards that a signal has; at least 1.
+    pub fn shard_count(&self) -> usize {
+        self.logs().map(|l| l.shard).max().unwrap_or_default() + 1
+    }
+
+    /// All shards of all signals.
     pub fn logs(&self) -> impl Iterator<Item = &SignalLog> {
-        self.0.logs.values().filter_map(OnceLock::get)
+        self.0.logs.values().filter_map(OnceLock::get).flatten()
     }
 
     /// How long an idle receiver should pause before reading its sockets. While many small requests wait for the next commit anyway, reading several
@@ -207,10 +235,12 @@ struct LogLocation<'a> {
     folder: &'a Folder,
     space: &'a Arc<Space>,
     telemetry: &'a Telemetry,
+    intake_shards: usize,
 }
 
 impl LogLocation<'_> {
-    fn open(&self, name: &'static str, retain: Duration) -> Result<Log, StoreError> {
+    fn open(&self, signal: &'static str, shard: usize, retain: Duration) -> Result<Log, StoreError> {
+        let name = &wal::shard_name(signal, shard);
         let disk = self.folder.disk(name).map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let nonce = Box::new(|| fastrand::u64(..));
         let mut options = LogOptions::new(name, self.folder.node(), self.folder.epoch(), self.space.clone(), nonce);
@@ -222,19 +252,42 @@ impl LogLocation<'_> {
             path: self.path.to_owned(),
             source,
         })?;
-        self.telemetry.recovered(name, begun.elapsed());
-        report(name, &recovery, self.telemetry);
+        self.telemetry.recovered(signal, begun.elapsed());
+        report(signal, name, &recovery, self.telemetry);
         Ok(log)
     }
 
-    fn signal(&self, signal: Signal, config: &Config) -> Result<SignalLog, StoreError> {
-        let log = self.open(signal.name(), retain(config, signal))?;
+    /// Opens the configured shards of a signal, and those that the folder holds.
+    fn signal(&self, signal: Signal, config: &Config) -> Result<Vec<SignalLog>, StoreError> {
+        let wanted = if is_sharded(signal) { self.intake_shards } else { 1 };
+        let exists = |shard: &usize| self.folder.path().join(wal::shard_name(signal.name(), *shard)).is_dir();
+        let count = (wanted..config::SHARDS_MAX.into()).rfind(exists).map_or(wanted, |last| last + 1);
+        self.space.activate(signal.name(), count);
+        let mut shards = vec![self.shard(signal, 0, config, &[])?];
+        // A destination that is out of the configuration for a while must find the records of a new shard too.
+        let absent = shards[0].log.stats().destinations.into_iter().filter(|d| !d.configured);
+        let absent: Vec<DestinationId> = absent.map(|d| d.id).collect();
+        for shard in 1..count {
+            shards.push(self.shard(signal, shard, config, &absent)?);
+        }
+        Ok(shards)
+    }
+
+    fn shard(
+        &self,
+        signal: Signal,
+        shard: usize,
+        config: &Config,
+        absent: &[DestinationId],
+    ) -> Result<SignalLog, StoreError> {
+        let log = self.open(signal.name(), shard, retain(config, signal))?;
+        log.adopt(absent, now_ns()).map_err(|source| StoreError::Register { log: log.name().into(), source })?;
         let committer =
             Committer::start(signal.name(), log.clone(), config.storage.commit_window, self.telemetry.clone())
                 .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let (ledgers, draining) = Default::default();
         let (wanted, compresses) = Default::default();
-        let served = SignalLog { signal, log, committer, ledgers, draining, served: wanted, compresses };
+        let served = SignalLog { signal, shard, log, committer, ledgers, draining, served: wanted, compresses };
         served.register(config, self.telemetry)?;
         Ok(served)
     }
@@ -255,7 +308,7 @@ impl SignalLog {
         let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
         self.log
             .register(&wanted, now_ns())
-            .map_err(|source| StoreError::Register { log: signal.name().into(), source })?;
+            .map_err(|source| StoreError::Register { log: self.log.name().into(), source })?;
         let known = self.ledgers();
         // A ledger continues unless its destination was replaced, or was removed and added again.
         let goes_on = |d: &wal::DestinationStats| {
@@ -292,7 +345,7 @@ fn folder(path: &Path) -> Result<Folder, FolderError> {
 }
 
 /// What recovery found, logged once and counted.
-fn report(name: &'static str, recovery: &wal::Recovery, telemetry: &Telemetry) {
+fn report(signal: &'static str, name: &str, recovery: &wal::Recovery, telemetry: &Telemetry) {
     tracing::info!(
         log = name,
         segments = recovery.segments,
@@ -307,7 +360,7 @@ fn report(name: &'static str, recovery: &wal::Recovery, telemetry: &Telemetry) {
             to = range.to,
             "unreadable at the tail; it may have been acknowledged"
         );
-        telemetry.damaged(name, "torn_tail_records", range.to.saturating_sub(range.from));
+        telemetry.damaged(signal, "torn_tail_records", range.to.saturating_sub(range.from));
     }
     for range in &recovery.damaged {
         tracing::error!(
@@ -316,11 +369,16 @@ fn report(name: &'static str, recovery: &wal::Recovery, telemetry: &Telemetry) {
             to = range.to,
             "unreadable below a synced offset: acknowledged records are damaged"
         );
-        telemetry.damaged(name, "damaged_records", range.to.saturating_sub(range.from));
+        telemetry.damaged(signal, "damaged_records", range.to.saturating_sub(range.from));
     }
     if let Some(why) = &recovery.closed {
         tracing::error!(log = name, why, "intake is closed; records on disk are read and sent");
     }
+}
+
+/// Samples must reach their backend in order whoever sent them, and profiles are few.
+fn is_sharded(signal: Signal) -> bool {
+    matches!(signal, Signal::Logs | Signal::Traces)
 }
 
 /// A signal is served if something takes it: a destination, or the local view.

@@ -56,9 +56,14 @@ pub fn given(destination: &str, given: &[DroppedBacklog]) -> Value {
     })
 }
 
+/// The signal of a WAL with this name. None: quarantine.
+pub fn signal_of(log: &str) -> Option<Signal> {
+    Signal::ALL.into_iter().find(|signal| signal.name() == wal::split_shard_name(log).0)
+}
+
 /// Whether the configuration gives `log` this destination. The operator's cursor in quarantine counts as configured.
 pub fn is_configured(config: &Config, log: &str, id: &DestinationId) -> bool {
-    match Signal::ALL.into_iter().find(|s| s.name() == log) {
+    match signal_of(log) {
         Some(signal) => destinations_of(config, signal).iter().any(|d| d.id() == *id),
         None => log == QUARANTINE && QuarantineLog::retaining_destination().id() == *id,
     }

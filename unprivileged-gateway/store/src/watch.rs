@@ -34,7 +34,7 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Rece
 fn report_intake(store: &Store, refusing: &mut [bool]) {
     /// Hysteresis: a WAL at its limit crosses the threshold constantly.
     const MARGIN: f64 = 0.05;
-    for signal in store.logs().map(|log| log.signal) {
+    for signal in Signal::ALL.into_iter().filter(|signal| store.log(*signal).is_some()) {
         let (fill, refusing) = (store.space().pressure(signal.name()).fraction, &mut refusing[signal as usize]);
         if !*refusing && fill >= PUSH_REFUSED_FROM {
             tracing::warn!(%signal, "senders are refused: this signal's share of storage.max is {:.0} % full; fix its destinations or raise storage.max", fill * 100.0);

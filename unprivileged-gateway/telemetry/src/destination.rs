@@ -98,6 +98,8 @@ pub struct Request {
     pub items: u64,
     /// Seconds from receipt to this request, of the oldest record in it.
     pub age_s: Option<f64>,
+    /// The shard of the WAL that it was read from.
+    pub shard: usize,
     /// Of the last frame in it; 0 where it is not known.
     pub last_seq: u64,
 }

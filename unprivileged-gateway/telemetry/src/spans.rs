@@ -4,7 +4,6 @@
 //! push is the child of the sampled commit that holds its last record. Spans go to the local view only, so they cause no further commits or pushes.
 
 use crate::destination::{DestinationInfo, ExportProtocol, Request, lock};
-use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
@@ -35,8 +34,9 @@ const PARENTS_MAX: usize = 64;
 /// One write-and-sync of one log.
 #[derive(Clone, Copy, Debug)]
 pub struct Commit {
-    /// [`Signal::name`] or the quarantine's.
+    /// A signal's name, or the quarantine's.
     pub log: &'static str,
+    pub shard: usize,
     pub seconds: f64,
     pub frames: u64,
     pub bytes: u64,
@@ -64,6 +64,7 @@ struct SpanBuffer {
 
 struct Parent {
     log: &'static str,
+    shard: usize,
     first: u64,
     below: u64,
     trace_id: Vec<u8>,
@@ -102,6 +103,7 @@ impl Spans {
         }
         let parent = Parent {
             log: commit.log,
+            shard: commit.shard,
             first,
             below: commit.below,
             trace_id: span.trace_id.clone(),
@@ -128,7 +130,7 @@ impl Spans {
             return;
         }
         let mut span = new_span(name, SpanKind::Client, request.seconds, now_ns);
-        if let Some(parent) = held.parent(request.signal, request.last_seq) {
+        if let Some(parent) = held.parent(request) {
             span.trace_id = parent.trace_id.clone();
             span.parent_span_id = parent.span_id.clone();
         }
@@ -193,8 +195,11 @@ impl SpanBuffer {
         has_space
     }
 
-    fn parent(&self, signal: Signal, seq: u64) -> Option<&Parent> {
-        let holds = |parent: &&Parent| parent.log == signal.name() && (parent.first..parent.below).contains(&seq);
+    fn parent(&self, request: &Request) -> Option<&Parent> {
+        let holds = |parent: &&Parent| {
+            (parent.log, parent.shard) == (request.signal.name(), request.shard)
+                && (parent.first..parent.below).contains(&request.last_seq)
+        };
         self.parents.iter().rev().find(holds)
     }
 }
@@ -237,6 +242,7 @@ fn attribute(key: &str, value: Value) -> KeyValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::signal::Signal;
 
     const NOW: u64 = 1_700_000_000_000_000_000;
 
@@ -247,11 +253,11 @@ mod tests {
     }
 
     fn commit(seconds: f64, below: u64) -> Commit {
-        Commit { log: "logs", seconds, frames: 3, bytes: 900, below, ok: true }
+        Commit { log: "logs", shard: 0, seconds, frames: 3, bytes: 900, below, ok: true }
     }
 
     fn request(status: i32, last_seq: u64) -> Request {
-        Request { signal: Signal::Logs, status, seconds: 0.02, bytes: 500, items: 9, age_s: None, last_seq }
+        Request { signal: Signal::Logs, status, seconds: 0.02, bytes: 500, items: 9, age_s: None, shard: 0, last_seq }
     }
 
     fn loki() -> DestinationInfo {

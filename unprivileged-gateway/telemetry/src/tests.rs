@@ -105,6 +105,7 @@ fn busy() -> (Telemetry, StatusSnapshot) {
                 bytes: 900,
                 items: 5,
                 age_s: Some(0.2),
+                shard: 0,
                 last_seq: 0,
             });
         }
@@ -432,8 +433,16 @@ fn promtool_accepts_the_classic_text() {
 fn the_pace_is_that_of_the_last_seconds_and_counts_what_was_accepted() {
     let destination = Telemetry::new().register(loki("logs"));
     assert_eq!(destination.pace(Instant::now()), None);
-    let mut request =
-        Request { signal: Signal::Logs, status: 204, seconds: 0.1, bytes: 1, items: 1_000, age_s: None, last_seq: 0 };
+    let mut request = Request {
+        signal: Signal::Logs,
+        status: 204,
+        seconds: 0.1,
+        bytes: 1,
+        items: 1_000,
+        age_s: None,
+        shard: 0,
+        last_seq: 0,
+    };
     (0..50).for_each(|_| destination.request(request));
     (request.status, request.seconds) = (500, 0.4);
     destination.request(request);

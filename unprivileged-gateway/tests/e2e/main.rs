@@ -33,6 +33,7 @@ mod reload;
 mod scrape;
 mod sdk;
 mod self_monitoring;
+mod shards;
 mod startup_errors;
 mod sync_before_ack;
 mod target_access;

@@ -23,6 +23,7 @@ pub struct Setup {
     pub scratch: Scratch,
     pub storage: PathBuf,
     pub storage_max: String,
+    pub shards: usize,
     pub http: SocketAddr,
     pub grpc: SocketAddr,
     pub otlp_http: SocketAddr,
@@ -48,6 +49,7 @@ impl Default for Setup {
             name: "e2e".into(),
             storage: scratch.path().join("wal"),
             storage_max: "1GiB".into(),
+            shards: 1,
             http: local(free_port()),
             grpc: local(free_port()),
             otlp_http: local(free_port()),
@@ -79,7 +81,8 @@ impl Setup {
         let mut y = String::new();
         let Setup { http, grpc, otlp_http, storage_max, .. } = self;
         let _ = writeln!(y, "node: {{ name: {} }}", self.name);
-        let _ = writeln!(y, "storage: {{ path: {}, max: {storage_max} }}", self.storage.display());
+        let shards = if self.shards > 1 { format!(", shards: {}", self.shards) } else { String::new() };
+        let _ = writeln!(y, "storage: {{ path: {}, max: {storage_max}{shards} }}", self.storage.display());
         let _ = writeln!(y, "http: {{ listen: \"{http}\", auth: none }}");
         let tail = |more: &str| if more.is_empty() { String::new() } else { format!(", {more}") };
         let more = tail(&self.otlp_more);

@@ -51,7 +51,7 @@ pub struct LogQuery {
     pub before: Option<LineId>,
 }
 
-/// Names a line permanently: WAL frame and place in it. Printed as 24 hex digits, so that text order is arrival order.
+/// Names a line: the number of its frame and its place in it. Printed as 24 hex digits, so that text order is arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineId {
     seq: u64,

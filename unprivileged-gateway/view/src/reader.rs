@@ -1,9 +1,10 @@
 //! The local view as a destination: one reader a signal that never fails, never waits and never holds back deletion.
 //!
-//! After a start it finds the beginning of its window by binary search and reads from there.
+//! After a start it finds the beginning of its window by binary search and reads from there, all shards in the order of receipt.
 
 use crate::View;
 use config::{Config, LocalView};
+use futures_util::future::select_all;
 use model::chunk::FileLabels;
 use model::chunk::join::{Line, LineAssembler};
 use model::envelope::{IntakeMetadata, Kind};
@@ -14,10 +15,10 @@ use std::time::Duration;
 use store::frame_codec::{self, DecodedFrame};
 use store::reader::cursor_tracker::{BATCH_BYTES, Counts, CursorTracker};
 use store::reader::file_lines::{self, Chunk, IdleLineTimer};
-use store::{Ledger, Store, VIEW};
+use store::{Ledger, SignalLog, Store, VIEW};
 use telemetry::now_ns;
 use tokio::sync::watch;
-use wal::{DestinationId, Frame, Log, SkipReason};
+use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 
 /// Old records expire also while nothing arrives.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
@@ -39,12 +40,13 @@ pub fn start(
     let id = DestinationId::new(VIEW.0, VIEW.1);
     let mut threads = Vec::new();
     for signal in Signal::ALL {
-        let Some(served) = store.log(signal) else { continue };
-        let Some(ledger) = served.ledger(&id) else { continue };
+        let shards: Vec<Shard> = store.shards(signal).iter().filter_map(|shard| Shard::new(shard, &id)).collect();
+        if shards.is_empty() {
+            continue;
+        }
         let feed = ViewReader {
-            log: served.log.clone(),
-            rounds: served.committer.rounds(),
-            ledger,
+            shards,
+            number: 0,
             view: view.clone(),
             stop: stop.clone(),
             labels: file_lines::labels(config),
@@ -59,10 +61,52 @@ pub fn start(
     Ok(threads)
 }
 
-struct ViewReader {
+/// The view's cursor in one shard.
+struct Shard {
     log: Log,
     rounds: watch::Receiver<u64>,
     ledger: Arc<Ledger>,
+    /// What is below it was counted before the restart.
+    counted_from: u64,
+    tracker: CursorTracker,
+}
+
+impl Shard {
+    fn new(shard: &SignalLog, id: &DestinationId) -> Option<Shard> {
+        Some(Shard {
+            log: shard.log.clone(),
+            rounds: shard.committer.rounds(),
+            ledger: shard.ledger(id)?,
+            counted_from: shard.log.cursor(id).map_or(0, |cursor| cursor.seq),
+            tracker: CursorTracker::default(),
+        })
+    }
+
+    fn count(&mut self, item: &MergedItem) {
+        let (seqs, items, damaged) = match item {
+            MergedItem::Frame(frame) => (frame.seq..frame.seq + 1, frame.items.into(), 0),
+            // Segments that were deleted for space are skipped: the view never holds back deletion, and nothing is damaged.
+            MergedItem::Skipped(gap) if gap.why == SkipReason::Deleted => (gap.from..gap.to, gap.items, 0),
+            MergedItem::Skipped(gap) => (gap.from..gap.to, gap.items, gap.items),
+        };
+        if seqs.start >= self.counted_from {
+            let batch = self.tracker.add_batch(seqs.end, items);
+            self.tracker.finish(batch, Counts::damaged(damaged));
+        }
+    }
+
+    fn advance(&mut self) {
+        if let Some(step) = self.tracker.step() {
+            self.ledger.pass(&self.log, &step);
+        }
+        self.ledger.succeeded();
+    }
+}
+
+struct ViewReader {
+    shards: Vec<Shard>,
+    /// The number under which the view knows the current frame.
+    number: u64,
     view: View,
     stop: watch::Receiver<bool>,
     labels: Arc<FileLabels>,
@@ -72,34 +116,20 @@ struct ViewReader {
 
 impl ViewReader {
     async fn run(mut self, settings: LocalView) {
-        let cursor = self.log.cursor(&self.ledger.id).map_or(0, |c| c.seq);
-        let window = u64::try_from(settings.window.as_nanos()).unwrap_or(u64::MAX);
-        let from = first_since(&self.log, now_ns().saturating_sub(window)).min(cursor);
-        let mut reader = self.log.reader(from);
-        let mut tracker = CursorTracker::default();
+        let since = now_ns().saturating_sub(u64::try_from(settings.window.as_nanos()).unwrap_or(u64::MAX));
+        let reader = |shard: &Shard| shard.log.reader(first_since(&shard.log, since).min(shard.counted_from));
+        let mut reader: MergedReader = self.shards.iter().map(reader).collect();
         while !*self.stop.borrow() {
             match reader.read(BATCH_BYTES) {
-                Ok(batch) if batch.frames.is_empty() && batch.skipped.is_empty() => self.wait().await,
-                Ok(batch) => {
-                    for gap in batch.skipped.iter().filter(|gap| gap.from >= cursor) {
-                        let id = tracker.add_batch(gap.to, gap.items);
-                        // Segments that were deleted for space are skipped: the view never holds back deletion, and nothing is damaged.
-                        let damaged = if gap.why == SkipReason::Damaged { gap.items } else { 0 };
-                        tracker.finish(id, Counts::damaged(damaged));
+                Ok(items) if items.is_empty() => self.wait().await,
+                Ok(items) => {
+                    for (shard, item) in &items {
+                        if let Some(frame) = item.frame() {
+                            self.show(frame);
+                        }
+                        self.shards[*shard].count(item);
                     }
-                    for frame in &batch.frames {
-                        self.show(frame);
-                    }
-                    // What is below the cursor was counted before the restart.
-                    let new = batch.frames.iter().filter(|f| f.seq >= cursor);
-                    if let Some(last) = batch.frames.last().filter(|f| f.seq >= cursor) {
-                        let id = tracker.add_batch(last.seq + 1, new.map(|f| u64::from(f.items)).sum());
-                        tracker.finish(id, Counts::default());
-                    }
-                    if let Some(step) = tracker.step() {
-                        self.ledger.pass(&self.log, &step);
-                    }
-                    self.ledger.succeeded();
+                    self.shards.iter_mut().for_each(Shard::advance);
                 }
                 Err(e) => {
                     tracing::warn!(error = %e, "the local view cannot read the log; trying again");
@@ -110,17 +140,19 @@ impl ViewReader {
     }
 
     fn show(&mut self, frame: &Frame) {
+        // The view needs rising numbers. Those of shards overlap, so the time takes their place.
+        self.number = if self.shards.len() == 1 { frame.seq } else { frame.appended_at.max(self.number + 1) };
         let DecodedFrame { kind, intake_meta, raw } = match frame_codec::open(frame) {
             Ok(decoded) => decoded,
             Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "left out of the local view"),
         };
         let shown = match kind {
-            Kind::OtlpLogs => self.view.logs(frame.seq, &intake_meta, &raw),
-            Kind::OtlpTraces => self.view.traces(frame.seq, &intake_meta, &raw),
-            Kind::OtlpMetrics => self.view.otlp_metrics(frame.seq, &intake_meta, &raw),
-            Kind::Series => self.view.series(frame.seq, &intake_meta, &raw),
+            Kind::OtlpLogs => self.view.logs(self.number, &intake_meta, &raw),
+            Kind::OtlpTraces => self.view.traces(self.number, &intake_meta, &raw),
+            Kind::OtlpMetrics => self.view.otlp_metrics(self.number, &intake_meta, &raw),
+            Kind::Series => self.view.series(self.number, &intake_meta, &raw),
             Kind::Pprof if !is_of_time(&intake_meta) => return,
-            Kind::Pprof => self.view.profiles(frame.seq, &intake_meta, &raw),
+            Kind::Pprof => self.view.profiles(self.number, &intake_meta, &raw),
             Kind::LogChunk => return self.show_lines(frame),
             // What SDKs push has many forms, and most of them carry too little to be shown beside the rest.
             Kind::Quarantined | Kind::PyroscopeIngest => return,
@@ -141,7 +173,7 @@ impl ViewReader {
                 shown.push(Line { text, ..line });
                 shown.len() < LINES_AT_A_TIME
             });
-            self.view.lines((frame.seq, first), received_at, &shown, &self.labels);
+            self.view.lines((self.number, first), received_at, &shown, &self.labels);
             first += shown.len() as u32;
             if !more {
                 return;
@@ -150,7 +182,9 @@ impl ViewReader {
     }
 
     async fn wait(&mut self) {
-        self.ledger.idle();
+        self.shards.iter().for_each(|shard| shard.ledger.idle());
+        let log_of_files = self.shards[0].log.clone();
+        let commits = select_all(self.shards.iter_mut().map(|shard| Box::pin(shard.rounds.changed())));
         let closing = self.closing.due(&self.joiner);
         let silence = async {
             match closing {
@@ -160,8 +194,8 @@ impl ViewReader {
         };
         tokio::select! {
             _ = self.stop.changed() => {}
-            _ = self.rounds.changed() => {}
-            () = silence => self.closing.append(&self.log, now_ns()),
+            _ = commits => {}
+            () = silence => self.closing.append(&log_of_files, now_ns()),
             () = tokio::time::sleep(EXPIRE_EVERY) => self.view.expire(now_ns()),
         }
     }

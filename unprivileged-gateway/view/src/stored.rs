@@ -17,7 +17,7 @@ use serde::Serialize;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk};
-use wal::{Frame, Log};
+use wal::{Frame, Log, MergedItem, MergedReader};
 
 const EARLY_MS: u64 = 60_000;
 const LATE_MS: u64 = 3_600_000;
@@ -27,10 +27,13 @@ const READ_BYTES: u64 = 128 << 20;
 
 pub type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Where a query continues.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+/// Where a query continues, in each shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(into = "String")]
-pub struct Cursor {
+pub struct Cursor(Vec<Position>);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Position {
     /// The frame in which the oldest unfinished line begins.
     read_from: u64,
     seq: u64,
@@ -40,7 +43,8 @@ pub struct Cursor {
 
 impl From<Cursor> for String {
     fn from(cursor: Cursor) -> String {
-        format!("{}.{}.{}", cursor.read_from, cursor.seq, cursor.returned)
+        let text = |at: &Position| format!("{}.{}.{}", at.read_from, at.seq, at.returned);
+        cursor.0.iter().map(text).collect::<Vec<_>>().join("-")
     }
 }
 
@@ -48,10 +52,11 @@ impl std::str::FromStr for Cursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Cursor, ()> {
-        match text.split('.').map(str::parse).collect::<Vec<_>>()[..] {
-            [Ok(read_from), Ok(seq), Ok(returned)] => Ok(Cursor { read_from, seq, returned }),
+        let position = |text: &str| match text.split('.').map(str::parse).collect::<Vec<_>>()[..] {
+            [Ok(read_from), Ok(seq), Ok(returned)] => Ok(Position { read_from, seq, returned }),
             _ => Err(()),
-        }
+        };
+        text.split('-').map(position).collect::<Result<_, _>>().map(Cursor)
     }
 }
 
@@ -69,64 +74,79 @@ pub struct Page<T> {
     bytes: usize,
     /// Of the current frame.
     #[serde(skip)]
+    shard: usize,
+    #[serde(skip)]
     matches: u64,
 }
 
 impl<T> Page<T> {
     fn offer(&mut self, seq: u64, bytes: usize, record: impl FnOnce() -> Option<T>) {
         self.matches += 1;
-        if seq == self.next.seq && self.matches > self.next.returned && self.bytes < PAGE_BYTES {
+        let next = &mut self.next.0[self.shard];
+        if seq == next.seq && self.matches > next.returned && self.bytes < PAGE_BYTES {
             self.records.extend(record());
-            (self.next.returned, self.bytes) = (self.matches, self.bytes + bytes);
+            (next.returned, self.bytes) = (self.matches, self.bytes + bytes);
         }
     }
 
-    /// `visit` offers a frame's matches, and returns the first frame that it would need again.
+    /// An empty page that continues at `cursor`, or else begins at `from_ms`.
+    fn begin(shards: &[Log], from_ms: Option<u64>, cursor: Option<Cursor>) -> Result<Page<T>, ReadError> {
+        let (mut next, mut held_since_ms) = (cursor.unwrap_or_default(), None);
+        if next.0.is_empty() {
+            for log in shards {
+                let seq = first_since(log, from_ms.unwrap_or(0).saturating_sub(EARLY_MS).saturating_mul(1_000_000));
+                next.0.push(Position { read_from: seq, seq, returned: 0 });
+                if seq > 1 && seq == log.stats().oldest_seq {
+                    let oldest_ms = log.reader(seq).read(1)?.frames.first().map(|frame| frame.appended_at / 1_000_000);
+                    held_since_ms = held_since_ms.max(oldest_ms.filter(|_| oldest_ms > from_ms));
+                }
+            }
+        }
+        // A restart may have added shards since the cursor was given out.
+        next.0.resize(shards.len(), Position::default());
+        let records = Vec::new();
+        Ok(Page { records, next, has_more: false, unreadable: 0, held_since_ms, bytes: 0, shard: 0, matches: 0 })
+    }
+
+    /// `visit` offers a frame's matches, and returns the first frame of its shard that it would need again.
     fn read(
-        log: &Log,
+        shards: &[Log],
         (from_ms, to_ms): (Option<u64>, Option<u64>),
         cursor: Option<Cursor>,
         mut visit: impl FnMut(&Frame, &mut Page<T>) -> Result<Option<u64>, ReadError>,
     ) -> Result<Page<T>, ReadError> {
-        let next = cursor.unwrap_or_else(|| {
-            let seq = first_since(log, from_ms.unwrap_or(0).saturating_sub(EARLY_MS).saturating_mul(1_000_000));
-            Cursor { read_from: seq, seq, returned: 0 }
-        });
-        let mut page = Page {
-            records: Vec::new(),
-            next,
-            has_more: false,
-            unreadable: 0,
-            held_since_ms: None,
-            bytes: 0,
-            matches: 0,
-        };
-        let mut is_at_oldest = cursor.is_none() && next.seq > 1 && next.seq == log.stats().oldest_seq;
-        let (mut reader, mut read) = (log.reader(next.read_from), 0);
+        let (mut page, mut read) = (Page::begin(shards, from_ms, cursor)?, 0);
+        let mut reader: MergedReader =
+            shards.iter().zip(&page.next.0).map(|(log, at)| log.reader(at.read_from)).collect();
         loop {
-            let batch = reader.read(BATCH_BYTES)?;
-            if batch.frames.is_empty() && batch.skipped.is_empty() {
+            let items = reader.read(BATCH_BYTES)?;
+            if items.is_empty() {
                 return Ok(page);
             }
-            page.unreadable += batch.skipped.iter().filter(|gap| gap.to > next.seq).map(|gap| gap.items).sum::<u64>();
-            for frame in &batch.frames {
-                let (at_ms, is_new) = (frame.appended_at / 1_000_000, frame.seq >= page.next.seq);
-                if std::mem::take(&mut is_at_oldest) && Some(at_ms) > from_ms {
-                    page.held_since_ms = Some(at_ms);
-                }
-                if to_ms.is_some_and(|to| at_ms > to.saturating_add(LATE_MS)) {
+            for (shard, item) in items {
+                let next = &mut page.next.0[shard];
+                let frame = match item {
+                    MergedItem::Frame(frame) => frame,
+                    MergedItem::Skipped(gap) => {
+                        page.unreadable += if gap.to > next.seq { gap.items } else { 0 };
+                        continue;
+                    }
+                };
+                if to_ms.is_some_and(|to| frame.appended_at / 1_000_000 > to.saturating_add(LATE_MS)) {
                     return Ok(page);
                 }
-                if frame.seq > page.next.seq {
-                    (page.next.seq, page.next.returned) = (frame.seq, 0);
+                let (is_new, read_from) = (frame.seq >= next.seq, next.read_from);
+                if frame.seq > next.seq {
+                    (next.seq, next.returned) = (frame.seq, 0);
                 }
-                page.matches = 0;
-                let needed = visit(frame, &mut page).unwrap_or_else(|_| {
+                (page.shard, page.matches) = (shard, 0);
+                let needed = visit(&frame, &mut page).unwrap_or_else(|_| {
                     page.unreadable += if is_new { frame.items.into() } else { 0 };
-                    Some(page.next.read_from)
+                    Some(read_from)
                 });
-                if is_new && page.next.returned >= page.matches {
-                    page.next = Cursor { read_from: needed.unwrap_or(frame.seq + 1), seq: frame.seq + 1, returned: 0 };
+                let (next, seq) = (&mut page.next.0[shard], frame.seq + 1);
+                if is_new && next.returned >= page.matches {
+                    *next = Position { read_from: needed.unwrap_or(seq), seq, returned: 0 };
                     read += u64::from(frame.raw_len);
                 }
                 if page.bytes >= PAGE_BYTES || read >= READ_BYTES {
@@ -139,14 +159,16 @@ impl<T> Page<T> {
 
 /// The lines of a page are in the order of their time.
 pub fn lines(
-    log: &Log,
+    shards: &[Log],
     config: &Config,
     filter: &LogFilter,
     cursor: Option<Cursor>,
 ) -> Result<Page<ShownLine>, ReadError> {
     let (compiled, labels) = (CompiledFilter::new(filter), file_lines::labels(config));
     let mut joiner = file_lines::joiner(config, log_line::LINE_BYTES_MAX);
-    let mut page = Page::read(log, (filter.from_ms, filter.to_ms), cursor, |frame, page| {
+    let mut page = Page::read(shards, (filter.from_ms, filter.to_ms), cursor, |frame, page| {
+        // Files are in the first shard. The shard's number keeps the ids of lines unique.
+        let (has_files, number) = (page.shard == 0, (page.shard as u64) << 56 | frame.seq);
         let mut offer = |chunks: Vec<log_line::Chunk>| {
             for chunk in chunks {
                 for (at, line) in chunk.lines.iter().enumerate().filter(|(_, line)| compiled.passes(&chunk.group, line))
@@ -158,18 +180,23 @@ pub fn lines(
             }
         };
         let (chunk, mut index) = (Chunk::read(frame)?, 0);
-        chunk.walk(&mut joiner, &mut None, &mut |line| {
-            let is_service = line.source.service().is_none_or(|service| filter.has_service(service));
-            if is_service && compiled.may_be_in(&line.text) && compiled.has_level(|| log_line::file_level(&line.text)) {
-                offer(log_line::of_files((frame.seq, index), chunk.intake_meta.received_at, &[line], &labels, 0));
-            }
-            index += 1;
-            true
-        });
-        if let Some(raw) = chunk.otlp().filter(|raw| compiled.may_be_in(raw)) {
-            offer(log_line::decode(frame.seq, &chunk.intake_meta, raw, 0)?);
+        if has_files {
+            chunk.walk(&mut joiner, &mut None, &mut |line| {
+                let is_service = line.source.service().is_none_or(|service| filter.has_service(service));
+                if is_service
+                    && compiled.may_be_in(&line.text)
+                    && compiled.has_level(|| log_line::file_level(&line.text))
+                {
+                    offer(log_line::of_files((number, index), chunk.intake_meta.received_at, &[line], &labels, 0));
+                }
+                index += 1;
+                true
+            });
         }
-        Ok(joiner.first_needed_frame())
+        if let Some(raw) = chunk.otlp().filter(|raw| compiled.may_be_in(raw)) {
+            offer(log_line::decode(number, &chunk.intake_meta, raw, 0)?);
+        }
+        Ok(joiner.first_needed_frame().filter(|_| has_files))
     })?;
     page.records.sort_by_cached_key(|line| line.ts_ns.parse::<u64>().ok());
     Ok(page)
@@ -177,7 +204,7 @@ pub fn lines(
 
 /// All spans of `trace_id`. Without one: the spans that match a search or have failed, if the query has such a filter, and else the requests.
 pub fn spans(
-    log: &Log,
+    shards: &[Log],
     query: &TraceQuery,
     trace_id: &str,
     cursor: Option<Cursor>,
@@ -191,7 +218,7 @@ pub fn spans(
             && (span.end - span.start) as f64 >= query.min_ms * 1e6
             && search.matches(span)
     };
-    Page::read(log, (query.from_ms, query.to_ms), cursor, |frame, page| {
+    Page::read(shards, (query.from_ms, query.to_ms), cursor, |frame, page| {
         let decoded = frame_codec::open(frame)?;
         if decoded.kind == Kind::OtlpTraces && id.is_none_or(|id| memchr::memmem::find(&decoded.raw, &id).is_some()) {
             let spans = span::decode(&decoded.intake_meta, &decoded.raw)?;
@@ -206,10 +233,10 @@ pub fn spans(
     })
 }
 
-pub fn profile(log: &Log, query: &ProfileQuery) -> Result<MergedProfile, ReadError> {
+pub fn profile(shards: &[Log], query: &ProfileQuery) -> Result<MergedProfile, ReadError> {
     let (mut merged, mut cursor) = (MergedProfile::default(), None);
     loop {
-        let page = Page::<()>::read(log, (query.from_ms, query.to_ms), cursor, |frame, _| {
+        let page = Page::<()>::read(shards, (query.from_ms, query.to_ms), cursor, |frame, _| {
             let decoded = frame_codec::open(frame)?;
             if decoded.kind == Kind::Pprof && is_of_time(&decoded.intake_meta) {
                 let window = Window::read(&decoded.intake_meta, &decoded.raw)?;

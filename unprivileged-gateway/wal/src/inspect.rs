@@ -169,9 +169,10 @@ fn logs_in(path: &Path) -> io::Result<Vec<String>> {
         }
     }
     const ORDER: [&str; 4] = ["logs", "traces", "metrics", "profiles"];
-    let place = |name: &String| match ORDER.iter().position(|known| known == name) {
-        Some(i) => i,
-        None => ORDER.len() + usize::from(name == crate::space::QUARANTINE),
+    let place = |name: &String| {
+        let (log, shard) = crate::split_shard_name(name);
+        let other = ORDER.len() + usize::from(name == crate::space::QUARANTINE);
+        (ORDER.iter().position(|known| *known == log).unwrap_or(other), shard)
     };
     names.sort_by(|a, b| place(a).cmp(&place(b)).then(a.cmp(b)));
     Ok(names)

@@ -1,6 +1,6 @@
 //! The write-ahead log (WAL): an acknowledged frame is on the disk and stays until every destination has passed it.
 //!
-//! The types to know are [`Log`], one per signal in a locked [`Folder`], and the [`Disk`] trait beneath it. The format is in `docs/wire.md`; ADR 2
+//! The types to know are [`Log`], one or more per signal in a locked [`Folder`], and the [`Disk`] trait beneath it. The format is in `docs/wire.md`; ADR 2
 //! explains why it is our own. The caller supplies time (unix nanoseconds), nonces and threads.
 //!
 //! | topic | modules |
@@ -10,6 +10,7 @@
 //! | destinations, cursors, reading | `destinations`, `state`, `reader`, `visible` |
 //! | recovery | `recover`, `open` |
 //! | disk space | `space`, `delete` |
+//! | several WALs of one signal | `shard` ([`MergedReader`]) |
 //! | read-only inspection | [`inspect`] |
 //! | offset lookup | [`Index`] |
 //! | transfer to another node | `hand_over` ([`HandOverReader`]), `relay` |
@@ -34,6 +35,7 @@ mod recover;
 mod relay;
 mod scan;
 mod segment;
+mod shard;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated_disk;
 mod space;
@@ -59,6 +61,7 @@ pub use reader::{Frame, ReadBatch, ReadError, Reader, SkipReason, Skipped};
 pub use record::{Codec, Epoch, PAYLOAD_BYTES_MAX};
 pub use recover::{Recovery, SeqRange, StateFound};
 pub use relay::StreamProgress;
+pub use shard::{MergedItem, MergedReader, shard_name, split_shard_name};
 pub use space::{Level, Pressure, QUARANTINE, Space};
 pub use state::{Cursor, Destination, DestinationId, From, OnRemove};
 pub use stats::{DestinationStats, Stats, Waiting};

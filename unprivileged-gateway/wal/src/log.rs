@@ -28,7 +28,7 @@ pub const TAIL_BYTES: usize = 8 << 20;
 
 /// Parameters of a log.
 pub struct LogOptions {
-    /// "logs", "traces", ..., "quarantine": known to [`Space`].
+    /// "logs", "traces", ..., "quarantine", or a shard of one: known to [`Space`].
     pub name: String,
     /// The node that owns the log.
     pub node: NodeId,
@@ -61,7 +61,7 @@ impl LogOptions {
             name: name.into(),
             node,
             epoch,
-            segment_bytes: space.segment_bytes(),
+            segment_bytes: space.segment_bytes(name),
             space,
             nonce,
             tail_bytes: TAIL_BYTES,

@@ -52,7 +52,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
             frozen: false,
             delete_failed: false,
             reserve_used: false,
-            reserve_bytes: options.space.reserve_bytes(),
+            reserve_bytes: options.space.reserve_bytes(&options.name),
             state_records: Vec::new(),
             stale_segments: Vec::new(),
         }),

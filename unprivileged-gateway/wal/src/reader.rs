@@ -180,6 +180,12 @@ impl Reader {
         self.next
     }
 
+    /// Synced payload bytes from its position on. None: it is too far behind to tell without the disk.
+    pub fn unread_bytes(&self) -> Option<u64> {
+        let shown = lock(&self.inner.shown);
+        shown.place(self.next).map(|place| shown.totals.bytes.saturating_sub(place.bytes_before))
+    }
+
     /// Frames up to about `max_bytes` of payload, at least one if there is any.
     pub fn read(&mut self, max_bytes: usize) -> Result<ReadBatch, ReadError> {
         let mut batch = ReadBatch::default();

@@ -1,11 +1,14 @@
 //! Shares `storage.max` between the WALs.
 //!
 //! Used bytes are what the segments hold on disk. Each served log is guaranteed an eighth of the cap and quarantine a fiftieth; 70, 85, 95 and 100 %
-//! are checked per log against its guarantee plus what is free of the shared part. Limitations: uncommitted bytes of *other* logs are not counted, so
+//! are checked per log against its guarantee plus what is free of the shared part. Shards count as one log. Limitations: uncommitted bytes of *other* logs are not counted, so
 //! the cap may be exceeded by one group; and a log activated later gets its share immediately, though the others may still occupy it.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use crate::log::lock;
+use crate::shard::split_shard_name;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 /// Share of the cap guaranteed to a served log: one in this many.
 pub(crate) const GUARANTEE_OF: u64 = 8;
@@ -46,9 +49,11 @@ pub struct Pressure {
 struct LogShare {
     name: String,
     guarantee: u64,
+    /// The sum of `used_by_shard`, which appends read without a lock.
     used: AtomicU64,
-    /// False: not activated yet, so it has no share.
-    here: AtomicBool,
+    used_by_shard: Mutex<BTreeMap<usize, u64>>,
+    /// 0: not activated yet, so it has no share.
+    shards: AtomicU64,
 }
 
 /// The byte cap shared by all logs of a folder.
@@ -66,21 +71,22 @@ impl Space {
 
     /// The same, where `later` may be served after a reload: see [`Space::activate`].
     pub fn with_later(max: u64, logs: &[&str], later: &[&str]) -> Arc<Space> {
-        let part = |name: &&str, here| LogShare {
+        let part = |name: &&str, shards| LogShare {
             name: name.to_string(),
             guarantee: max / if *name == QUARANTINE { QUARANTINE_OF } else { GUARANTEE_OF },
             used: AtomicU64::new(0),
-            here: AtomicBool::new(here),
+            used_by_shard: Mutex::default(),
+            shards: AtomicU64::new(shards),
         };
-        let now = logs.iter().map(|name| part(name, true));
-        let parts = now.chain(later.iter().map(|name| part(name, false))).collect();
+        let now = logs.iter().filter(|name| split_shard_name(name).1 == 0).map(|name| part(name, 1));
+        let parts = now.chain(later.iter().map(|name| part(name, 0))).collect();
         Arc::new(Space { max, parts })
     }
 
-    /// Gives a log that was named as a later one its share. Call before it is opened.
-    pub fn activate(&self, log: &str) {
+    /// Gives a log its share, if it was named as a later one, and sets the number of its shards. Call before it is opened.
+    pub fn activate(&self, log: &str, shards: usize) {
         if let Some(part) = self.parts.iter().find(|part| part.name == log) {
-            part.here.store(true, Relaxed);
+            part.shards.store(shards as u64, Relaxed);
         }
     }
 
@@ -89,14 +95,14 @@ impl Space {
         self.max
     }
 
-    /// Segment size for this cap, in bytes.
-    pub fn segment_bytes(&self) -> u64 {
-        (self.max / 64).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+    /// Segment size for this cap, in bytes. It shrinks with the number of shards, since each keeps two delivered segments.
+    pub fn segment_bytes(&self, log: &str) -> u64 {
+        (self.max / 64 / self.shards(log)).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
     }
 
-    /// Bytes that one log holds back on disk for cursors and deletions.
-    pub fn reserve_bytes(&self) -> u64 {
-        reserve_of(self.max) / self.here().count().max(1) as u64
+    /// Bytes that each shard of a log holds back on disk for cursors and deletions.
+    pub fn reserve_bytes(&self, log: &str) -> u64 {
+        reserve_of(self.max) / self.here().count().max(1) as u64 / self.shards(log)
     }
 
     /// Bytes of all segments of all logs.
@@ -143,15 +149,22 @@ impl Space {
 
     pub(crate) fn set_used(&self, log: &str, bytes: u64) {
         if let Some(p) = self.part(log) {
-            p.used.store(bytes, Relaxed);
+            let mut by_shard = lock(&p.used_by_shard);
+            by_shard.insert(split_shard_name(log).1, bytes);
+            p.used.store(by_shard.values().sum(), Relaxed);
         }
     }
 
     fn here(&self) -> impl Iterator<Item = &LogShare> {
-        self.parts.iter().filter(|part| part.here.load(Relaxed))
+        self.parts.iter().filter(|part| part.shards.load(Relaxed) > 0)
+    }
+
+    fn shards(&self, log: &str) -> u64 {
+        self.part(log).map_or(1, |part| part.shards.load(Relaxed))
     }
 
     fn part(&self, log: &str) -> Option<&LogShare> {
+        let (log, _) = split_shard_name(log);
         self.here().find(|part| part.name == log)
     }
 }
@@ -186,15 +199,15 @@ mod tests {
         assert_eq!((s.capacity("logs"), s.capacity("traces")), (alone.capacity("logs"), 0));
         assert_eq!(s.pressure("traces").level, Level::Full);
         s.set_used("logs", s.capacity("logs"));
-        s.activate("traces");
+        s.activate("traces", 1);
         assert_eq!(s.capacity("traces"), 200, "what the other holds of the shared part is not free");
-        assert_eq!(s.reserve_bytes(), alone.reserve_bytes() / 2);
+        assert_eq!(s.reserve_bytes("logs"), alone.reserve_bytes("logs") / 2);
     }
 
     #[test]
     fn segments_are_a_sixty_fourth_within_bounds() {
-        assert_eq!(Space::new(1 << 20, &["a"]).segment_bytes(), 1 << 20);
-        assert_eq!(Space::new(1 << 30, &["a"]).segment_bytes(), 16 << 20);
-        assert_eq!(Space::new(1 << 40, &["a"]).segment_bytes(), 64 << 20);
+        assert_eq!(Space::new(1 << 20, &["a"]).segment_bytes("a"), 1 << 20);
+        assert_eq!(Space::new(1 << 30, &["a"]).segment_bytes("a"), 16 << 20);
+        assert_eq!(Space::new(1 << 40, &["a"]).segment_bytes("a"), 64 << 20);
     }
 }

@@ -1,4 +1,4 @@
-//! `gateway wal replay`: sends retained records of a time range ([`TimeRange`]) to one destination again, in WAL order.
+//! `gateway wal replay`: sends retained records of a time range ([`TimeRange`]) to one destination again, in the order of their receipt.
 //!
 //! If the backend stays unavailable, the result names the time to continue from. `storage.retain` decides how far back it reaches. Loki
 //! discards duplicates; Tempo and Pyroscope store them.
@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::time::Duration;
 use store::{Store, VIEW, destinations_of};
 use wal::inspect::LogView;
-use wal::{DestinationId, Log};
+use wal::{DestinationId, MergedItem, MergedReader};
 
 /// Log bytes that make a batch.
 const BATCH_BYTES: usize = 1 << 20;
@@ -62,27 +62,35 @@ pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, Strin
     if signals.is_empty() { Err(format!("{id} is not in the configuration")) } else { Ok(signals) }
 }
 
-/// Sends what `log` holds of `span`. Errors: the destination cannot be sent to, or the log cannot be read; a sentence.
+/// Sends what the WAL holds of `span`. Errors: the destination cannot be sent to, or the log cannot be read; a sentence.
 pub async fn replay(
     (store, config): (&Store, &Config),
     id: &DestinationId,
-    (signal, log): (Signal, &Log),
+    signal: Signal,
     span: TimeRange,
 ) -> Result<Row, String> {
     let mut to = ReplaySender::new(config, store, id, signal).map_err(|e| e.to_string())?;
-    let view = LogView::live(log).map_err(|e| format!("reading the log: {e}"))?;
-    let (first, held_since) = begins(&view, span.from);
+    let (mut readers, mut held_since) = (Vec::new(), 0);
+    for shard in store.shards(signal) {
+        let view = LogView::live(&shard.log).map_err(|e| format!("reading the log: {e}"))?;
+        let (first, since) = begins(&view, span.from);
+        // A shard that was added later, and has deleted nothing, lacks nothing.
+        if shard.shard == 0 || view.segments().next().is_some_and(|oldest| oldest.first_seq > 1) {
+            held_since = held_since.max(since);
+        }
+        readers.push(shard.log.reader(first));
+    }
     let mut row = Row { signal: signal.name().to_owned(), held_since_ms: held_since / 1_000_000, ..Row::default() };
-    let mut reader = log.reader(first);
+    let mut reader: MergedReader = readers.into_iter().collect();
     loop {
-        let batch = reader.read(BATCH_BYTES).map_err(|e| format!("reading the log: {e}"))?;
-        let is_end = batch.frames.is_empty() && batch.skipped.is_empty();
+        let items = reader.read(BATCH_BYTES).map_err(|e| format!("reading the log: {e}"))?;
+        let mut frames: Vec<_> = items.iter().map(|(_, item)| item).filter_map(MergedItem::frame).cloned().collect();
         // Frames are in order of receipt, unless the clock was set back.
-        let is_past = batch.frames.iter().all(|frame| frame.appended_at >= span.to) && !batch.frames.is_empty();
-        if is_end || is_past {
+        let is_past = frames.iter().all(|frame| frame.appended_at >= span.to) && !frames.is_empty();
+        if items.is_empty() || is_past {
             return Ok(row);
         }
-        let frames: Vec<_> = batch.frames.into_iter().filter(|frame| span.holds(frame.appended_at)).collect();
+        frames.retain(|frame| span.holds(frame.appended_at));
         let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
         row.refused += refused;

@@ -33,11 +33,13 @@ use telemetry::{Request, Suspects, now_ns};
 use tokio::sync::watch;
 use wal::{DestinationId, Frame, Log};
 
-/// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes, at most one a second.
+/// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
 const LINGER: Duration = Duration::from_millis(200);
 const LINGER_MAX: Duration = Duration::from_secs(1);
 /// Log bytes of a batch that earn one more [`LINGER`].
 const LINGER_BYTES: u64 = 64 << 10;
+/// Ends the wait, while the records are still in the WAL's memory. Less than a batch, so that no small second one follows.
+const ENOUGH_BYTES: u64 = BATCH_BYTES as u64 * 3 / 4;
 /// Batches that may queue behind an unfinished one before the loop waits for it.
 const TRACKER_MAX: usize = 512;
 /// Reason of records that an operator set aside.
@@ -155,7 +157,7 @@ impl DestinationLoop {
             self.report();
             self.send(&mut work);
             self.step();
-            self.wait(&mut work).await;
+            self.wait(&reader, &mut work).await;
         }
         self.finish_batches(&mut work).await;
         // A record that fails alone would have the next start send again all that was sent after it.
@@ -353,6 +355,7 @@ impl DestinationLoop {
                 bytes,
                 items,
                 age_s: None,
+                shard: ledger.shard,
                 last_seq,
             });
             Some(answer)
@@ -382,7 +385,7 @@ impl DestinationLoop {
     }
 
     /// Waits for a finished operation, a timer or new records.
-    async fn wait(&mut self, work: &mut Work) {
+    async fn wait(&mut self, reader: &wal::Reader, work: &mut Work) {
         let now = Instant::now();
         let nothing_waits = self.dispatcher.is_empty() && self.limited.iter().all(Limited::is_over);
         if nothing_waits && self.open.is_none() && work.is_empty() {
@@ -399,7 +402,7 @@ impl DestinationLoop {
             Some(at) => tokio::time::sleep_until(at.into()).await,
             None => std::future::pending().await,
         };
-        let waits_for_more = self.caught_up && self.look_at.is_none();
+        let waits_for_more = self.caught_up && self.look_at.is_none_or(|at| at > now);
         let it = &mut self.setup;
         tokio::select! {
             _ = it.stop.changed() => {}
@@ -407,9 +410,9 @@ impl DestinationLoop {
             () = timer(due) => {}
             () = timer(closing) => self.closing.append(&it.log, now_ns()),
             _ = it.rounds.changed(), if waits_for_more => {
-                let enough = it.log.waiting(&it.id).bytes >= BATCH_BYTES as u64;
+                let (now, is_enough) = (Instant::now(), reader.unread_bytes().is_none_or(|bytes| bytes >= ENOUGH_BYTES));
                 let linger = LINGER.mul_f64(1.0 + self.last_batch as f64 / LINGER_BYTES as f64).min(LINGER_MAX);
-                self.look_at = Some(if enough { now } else { now + linger });
+                self.look_at = Some(if is_enough { now } else { self.look_at.unwrap_or(now + linger) });
             }
         }
     }

@@ -185,7 +185,8 @@ impl SeriesSource {
 
     pub(crate) fn ledger(&self) -> LedgerSnapshot {
         let served = self.store.log(Signal::Metrics).expect("metrics are served");
-        served.ledgers()[&DestinationId::new("remote_write", "sink")].look(&served.log, &Default::default())
+        served.ledgers()[&DestinationId::new("remote_write", "sink")]
+            .look(self.store.shards(Signal::Metrics), &Default::default())
     }
 
     /// Once nothing waits.

@@ -45,6 +45,9 @@ pub struct Options {
     /// Of the requests.
     #[arg(long, value_enum, default_value = "none")]
     compression: Compression,
+    /// `storage.shards` of the started gateway; each adds four connections, and each connection has an address of its own.
+    #[arg(long, default_value_t = 1, conflicts_with = "endpoint", value_parser = clap::value_parser!(u32).range(1..=64))]
+    shards: u32,
     /// The gateway to start [default: the one beside loadgen].
     #[arg(long, value_name = "FILE", conflicts_with = "endpoint")]
     #[serde(skip)]
@@ -93,10 +96,7 @@ async fn rounds(options: &Options, sink_runtime: &tokio::runtime::Handle) -> any
     let sink = sink_runtime.spawn(Sink::start(sink::Options { loki, settings, ..sink::Options::default() })).await??;
     let system = match options.endpoint.zip(options.pid) {
         Some((endpoint, pid)) => System::running(endpoint, pid)?,
-        None => {
-            System::start(options.gateway.clone(), scratch.path(), sink.loki.context("the sink has no address")?)
-                .await?
-        }
+        None => System::start(options, scratch.path(), sink.loki.context("the sink has no address")?).await?,
     };
     let mut report = output::Report::new(options, system.name.clone());
     let mut test = round::LoadTest::new(options, &system, &sink, scratch.path().join("ledger.json"))?;

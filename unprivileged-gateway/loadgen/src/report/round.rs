@@ -178,14 +178,16 @@ impl<'a> LoadTest<'a> {
     }
 
     async fn load(&mut self, rate: u32, phase: &'static str, seconds: u16) -> anyhow::Result<Summary> {
-        let calls = f64::from(rate) * LATENCY_ALLOWED / f64::from(self.options.batch) / f64::from(CONNECTIONS);
-        self.next_sender += CONNECTIONS;
+        let connections = CONNECTIONS * self.options.shards;
+        let calls = f64::from(rate) * LATENCY_ALLOWED / f64::from(self.options.batch) / f64::from(connections);
+        self.next_sender += connections;
         let options = run::Options {
             batch: self.options.batch.into(),
             body_bytes: self.options.body_bytes.into(),
             compression: self.options.compression,
             rate: Some(rate.into()),
-            connections: CONNECTIONS as usize,
+            connections: connections as usize,
+            own_addresses: self.options.shards > 1,
             in_flight: (calls as usize).clamp(4, 100),
             duration: Duration::from_secs(seconds.into()),
             first_sender: self.next_sender,

@@ -4,7 +4,7 @@ use crate::{Endpoint, Protocol};
 use anyhow::{Context, ensure};
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -31,19 +31,23 @@ impl System {
     }
 
     /// Starts a gateway with default settings and one destination.
-    pub(super) async fn start(program: Option<PathBuf>, folder: &Path, loki: SocketAddr) -> anyhow::Result<System> {
-        let program = program.unwrap_or(std::env::current_exe()?.with_file_name("gateway"));
+    pub(super) async fn start(options: &super::Options, folder: &Path, loki: SocketAddr) -> anyhow::Result<System> {
+        let program = options.gateway.clone().unwrap_or(std::env::current_exe()?.with_file_name("gateway"));
         let version = Command::new(&program).arg("--version").output();
         let version =
             version.with_context(|| format!("cannot run {}; name the gateway with --gateway", program.display()))?;
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let (config, log) = (folder.join("gateway.yaml"), folder.join("gateway.log"));
-        let settings = serde_json::json!({
+        let mut settings = serde_json::json!({
             "storage": { "path": std::path::absolute(folder.join("storage"))? },
             "http": { "listen": "127.0.0.1:0" },
             "receive": { "otlp": { "grpc": address, "http": "off" } },
             "send": { "loki": { "sink": { "url": format!("http://{loki}/loki/api/v1/push") } } },
         });
+        // Left out otherwise, for a gateway of an earlier release.
+        if options.shards > 1 {
+            settings["storage"]["shards"] = options.shards.into();
+        }
         fs::write(&config, settings.to_string())?;
         // Variables could point it at the storage or the probe of a gateway in service.
         let child = Command::new(&program)

@@ -1,7 +1,7 @@
 //! Transfers a leaving gateway's undelivered records to another member.
 //!
 //! [`wal::HandOverReader`] reads the frames and tracks acknowledgements. The successor authenticates and reports what it already has; its side is
-//! in `receive/`, and `leave/` chooses it. One connection carries all signals.
+//! in `receive/`, and `leave/` chooses it. One connection carries all signals of a shard.
 
 use super::cluster_auth::{self, ANY_NAME, ClusterAuth, HandOverRole};
 use super::message_reader::{MessageReader, ReceivedMessage};
@@ -12,7 +12,7 @@ use super::wire::{
 };
 use ::cluster::HandOverOutcome;
 use config::Congestion;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use model::signal::Signal;
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use std::cell::RefCell;
@@ -36,6 +36,13 @@ const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// An authenticated member that is ready to take over.
 pub struct SuccessorConnection {
+    shards: Vec<ShardConnection>,
+    /// Its node name.
+    pub name: String,
+}
+
+struct ShardConnection {
+    shard: usize,
     endpoint: Endpoint,
     connection: Connection,
     control: SendStream,
@@ -43,8 +50,7 @@ pub struct SuccessorConnection {
     _answers: MessageReader<RecvStream>,
     /// By signal: everything of our log below this number is there.
     held: [u64; Signal::ALL.len() + 1],
-    /// Its node name.
-    pub name: String,
+    successor: String,
 }
 
 /// The node id under which a successor stores our frames. It differs from our own id, which a `send.edge` to the same member may use, and whose
@@ -61,6 +67,60 @@ impl SuccessorConnection {
         store: &Store,
         name: &str,
     ) -> Result<SuccessorConnection, String> {
+        let connect = |shard| ShardConnection::connect(at, cluster_auth, (store, shard), name);
+        let shards = try_join_all((0..store.shard_count()).map(connect)).await?;
+        Ok(SuccessorConnection { name: shards[0].successor.clone(), shards })
+    }
+
+    /// Marks what the successor already has as delivered. Call it before anything of it is sent elsewhere. Gives the records. Errors: a sentence.
+    pub fn apply_known(&self, store: &Store, what: HandOverScope) -> Result<u64, String> {
+        let apply = |(source, to): (LogSource<'_>, &ShardConnection)| {
+            source.advance_cursors(source.transfer().skip_to(to.held[usize::from(source.number())]))
+        };
+        self.log_sources(store, what).into_iter().map(apply).sum()
+    }
+
+    /// Hands over the backlog, each WAL separately. Safe to cancel: acknowledged frames are marked as delivered. Returns the outcome and, if data
+    /// remains, the reason.
+    pub async fn transfer(&self, store: &Store, what: HandOverScope) -> (HandOverOutcome, String) {
+        let log_sources = self.log_sources(store, what);
+        let results = join_all(log_sources.iter().map(|(log_source, to)| clear(log_source, &to.connection))).await;
+        let (mut gave, mut why) = (HandOverOutcome::All, Vec::new());
+        for ((log_source, _), result) in log_sources.iter().zip(results) {
+            let Err(End { broken, text }) = result else { continue };
+            why.push(format!("{}: {text}", log_source.log().name()));
+            gave = if broken || gave == HandOverOutcome::Broken {
+                HandOverOutcome::Broken
+            } else {
+                HandOverOutcome::Refused
+            };
+        }
+        (gave, why.join("; "))
+    }
+
+    /// Reports what stays on this volume, and closes.
+    pub async fn finish(self, mut remains: Option<UndeliveredRest>) {
+        join_all(self.shards.into_iter().map(|shard| shard.finish(remains.take()))).await;
+    }
+
+    /// Each WAL with its connection.
+    fn log_sources<'a>(&self, store: &'a Store, what: HandOverScope) -> Vec<(LogSource<'a>, &ShardConnection)> {
+        let of_shard = |to: &'_ ShardConnection| {
+            let (shard, quarantine) = (to.shard, LogSource::Quarantine(store.quarantine().log()));
+            let quarantine = (what == HandOverScope::Quarantine && shard == 0).then_some(quarantine);
+            store.logs().filter(move |log| log.shard == shard).map(LogSource::Of).chain(quarantine)
+        };
+        self.shards.iter().flat_map(|to| of_shard(to).map(move |source| (source, to))).collect()
+    }
+}
+
+impl ShardConnection {
+    async fn connect(
+        at: SocketAddr,
+        cluster_auth: &ClusterAuth,
+        (store, shard): (&Store, usize),
+        name: &str,
+    ) -> Result<ShardConnection, String> {
         let local = match at {
             SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
@@ -73,7 +133,7 @@ impl SuccessorConnection {
         let meeting = async {
             let connection = endpoint.connect_with(config, at, ANY_NAME).map_err(|e| e.to_string())?;
             let connection = connection.await.map_err(|e| e.to_string())?;
-            SuccessorConnection::introduce(endpoint, connection, cluster_auth, store, name).await
+            ShardConnection::introduce(endpoint, connection, cluster_auth, (store, shard), name).await
         };
         let late = |_| format!("no answer within {} s", WELCOME_MAX.as_secs());
         timeout(WELCOME_MAX, meeting).await.map_err(late)?
@@ -83,10 +143,10 @@ impl SuccessorConnection {
         endpoint: Endpoint,
         connection: Connection,
         cluster_auth: &ClusterAuth,
-        store: &Store,
+        (store, shard): (&Store, usize),
         name: &str,
-    ) -> Result<SuccessorConnection, String> {
-        let node = hand_over_id(store.folder().node());
+    ) -> Result<ShardConnection, String> {
+        let node = hand_over_id(store.folder().node().of_shard(shard));
         let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
         let key_proof =
             cluster_auth.prove_key(&connection, HandOverRole::LeavingNode, node).ok_or("the session gives no proof")?;
@@ -112,38 +172,10 @@ impl SuccessorConnection {
                 *held = reported.upto;
             }
         }
-        Ok(SuccessorConnection { endpoint, connection, control, _answers: answers, held, name: welcome.name })
+        Ok(ShardConnection { shard, endpoint, connection, control, _answers: answers, held, successor: welcome.name })
     }
 
-    /// Marks what the successor already has as delivered. Call it before anything of it is sent elsewhere. Gives the records. Errors: a sentence.
-    pub fn apply_known(&self, store: &Store, what: HandOverScope) -> Result<u64, String> {
-        log_sources(store, what)
-            .map(|log_source| {
-                log_source.advance_cursors(log_source.transfer().skip_to(self.held[usize::from(log_source.number())]))
-            })
-            .sum()
-    }
-
-    /// Hands over the backlog, each signal separately. Safe to cancel: acknowledged frames are marked as delivered. Returns the outcome and, if data
-    /// remains, the reason.
-    pub async fn transfer(&self, store: &Store, what: HandOverScope) -> (HandOverOutcome, String) {
-        let log_sources: Vec<LogSource<'_>> = log_sources(store, what).collect();
-        let results = join_all(log_sources.iter().map(|log_source| clear(log_source, &self.connection))).await;
-        let (mut gave, mut why) = (HandOverOutcome::All, Vec::new());
-        for (log_source, result) in log_sources.iter().zip(results) {
-            let Err(End { broken, text }) = result else { continue };
-            why.push(format!("{}: {text}", log_source.log().name()));
-            gave = if broken || gave == HandOverOutcome::Broken {
-                HandOverOutcome::Broken
-            } else {
-                HandOverOutcome::Refused
-            };
-        }
-        (gave, why.join("; "))
-    }
-
-    /// Reports what stays on this volume, and closes.
-    pub async fn finish(mut self, remains: Option<UndeliveredRest>) {
+    async fn finish(mut self, remains: Option<UndeliveredRest>) {
         let reported = async {
             if let Some(remains) = remains {
                 let _ = self.control.write_all(&Message::Remains(remains).bytes(0)).await;
@@ -191,11 +223,6 @@ pub enum HandOverScope {
 enum LogSource<'a> {
     Of(&'a SignalLog),
     Quarantine(&'a Log),
-}
-
-fn log_sources(store: &Store, what: HandOverScope) -> impl Iterator<Item = LogSource<'_>> {
-    let quarantine = (what == HandOverScope::Quarantine).then(|| LogSource::Quarantine(store.quarantine().log()));
-    store.logs().map(LogSource::Of).chain(quarantine)
 }
 
 impl LogSource<'_> {

@@ -232,6 +232,7 @@ impl Sender {
             bytes: body.len() as u64,
             items: items.into(),
             age_s: of.map(|case| Duration::from_nanos(now_ns().saturating_sub(case.oldest)).as_secs_f64()),
+            shard: self.ledger.shard,
             last_seq: of.map_or(0, |case| case.last_seq),
         });
     }

@@ -6,7 +6,6 @@
 
 use super::{Answer, Client, Failure, SOON, Source, requested};
 use crate::cli::Exit;
-use model::signal::Signal;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -15,6 +14,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use store::frame_json::ExportedFrame;
 use store::log_json;
+use store::operations::signal_of;
 use store::quarantine::resolved_hashes;
 use wal::QUARANTINE;
 use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
@@ -33,10 +33,10 @@ pub(super) fn logs(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Answer<Exit> {
-    let wanted: Vec<&str> = match signal {
-        Some(signal) => vec![signal],
-        None => Signal::ALL.into_iter().map(Signal::name).collect(),
-    };
+    let names = source.log_names()?;
+    let is_wanted = |log: &&str| signal_of(log).is_some_and(|of| signal.is_none_or(|wanted| wanted == of.name()));
+    let mut wanted: Vec<&str> = names.iter().map(String::as_str).filter(is_wanted).collect();
+    wanted.sort_by_key(|log| signal_of(log));
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| line(out, &stored.line());
     export(source, &wanted, output, &mut line, out, err)
 }

@@ -231,6 +231,14 @@ impl Source {
         Ok(value)
     }
 
+    fn log_names(&self) -> Result<Vec<String>, Failure> {
+        let stats = match self {
+            Source::Gateway(client) => client.get("stats", SOON).map_err(requested)?,
+            Source::Folder(seen) => return Ok(seen.logs.clone()),
+        };
+        Ok(crate::commands::text::each(&stats["logs"]).filter_map(|log| log["name"].as_str()).map(Into::into).collect())
+    }
+
     fn verify(&self) -> Result<Value, Failure> {
         let seen = match self {
             Source::Gateway(client) => return client.post("verify", LONG).map_err(requested),

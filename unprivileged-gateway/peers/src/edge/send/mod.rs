@@ -1,4 +1,4 @@
-//! The edge's side: one thread and one connection for each destination, one stream for each signal.
+//! The edge's side: one thread and one connection for each destination and shard, one stream for each signal.
 //!
 //! It chooses a core ([`core_selection`]), runs a [`signal_sender`] for each signal, and reconnects with backoff. Certificates are read
 //! for each connection. Limitation: one thread encrypts for all signals of a destination, which is about a gigabyte a second.
@@ -40,13 +40,15 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 const CLOSED: VarInt = VarInt::from_u32(0);
 
-/// The sender of one `send.edge` entry.
+/// The sender of one `send.edge` entry, for one shard.
 struct EdgeSender {
     id: DestinationId,
     to: EdgeDestination,
     host: String,
     port: u16,
     node: NodeId,
+    /// One shard reports for the whole node.
+    sends_reports: bool,
     epoch: Epoch,
     name: String,
     telemetry: Telemetry,
@@ -71,35 +73,39 @@ pub fn start(
         let port = port.parse().map_err(|e| failed(format!("port: {e}")))?;
         tls(to).map_err(|source| SetupError::Tls { destination: id.to_string(), source })?;
         telemetry.edges().sends(id.as_str(), &to.signals);
-        let mut lanes = Vec::new();
-        for signal in &to.signals {
-            let log = store.log(*signal).ok_or_else(|| failed(format!("{signal} has no log")))?;
-            lanes.push(
-                SignalSender::new(&id, log, store, telemetry, stop)
-                    .ok_or_else(|| failed("it was not registered".into()))?,
-            );
+        if let Some(signal) = to.signals.iter().find(|signal| store.log(**signal).is_none()) {
+            return Err(failed(format!("{signal} has no log")));
         }
-        let node = store.folder().node();
-        let mut sender = EdgeSender {
-            host: host.trim_matches(['[', ']']).to_owned(),
-            port,
-            node,
-            epoch: store.folder().epoch(),
-            name: config.node.name.clone(),
-            telemetry: telemetry.clone(),
-            stop: stop.clone(),
-            cores: CoreSelector::new(node),
-            core: None,
-            to: to.clone(),
-            id: id.clone(),
-        };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(|e| failed(format!("no event loop: {e}")))?;
-        let thread = std::thread::Builder::new().name(format!("edge/{name}"));
-        let work = move || runtime.block_on(sender.rounds(&mut lanes));
-        threads.push(thread.spawn(work).map_err(|e| failed(format!("no thread: {e}")))?);
+        for shard in 0..store.shard_count() {
+            let logs = to.signals.iter().filter_map(|signal| store.shards(*signal).get(shard));
+            let lanes: Option<Vec<_>> = logs.map(|log| SignalSender::new(&id, log, store, telemetry, stop)).collect();
+            let mut lanes = lanes.ok_or_else(|| failed("it was not registered".into()))?;
+            if lanes.is_empty() {
+                break;
+            }
+            let node = store.folder().node().of_shard(shard);
+            let mut sender = EdgeSender {
+                host: host.trim_matches(['[', ']']).to_owned(),
+                port,
+                node,
+                sends_reports: shard == 0,
+                epoch: store.folder().epoch(),
+                name: config.node.name.clone(),
+                telemetry: telemetry.clone(),
+                stop: stop.clone(),
+                cores: CoreSelector::new(node),
+                core: None,
+                to: to.clone(),
+                id: id.clone(),
+            };
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .map_err(|e| failed(format!("no event loop: {e}")))?;
+            let thread = std::thread::Builder::new().name(format!("edge/{name}"));
+            let work = move || runtime.block_on(sender.rounds(&mut lanes));
+            threads.push(thread.spawn(work).map_err(|e| failed(format!("no thread: {e}")))?);
+        }
     }
     Ok(threads)
 }
@@ -254,7 +260,7 @@ impl EdgeSender {
         let reports = async {
             tokio::select! {
                 _ = connection.closed() => {}
-                () = send_reports(&self.telemetry, &mut out), if core.takes_reports => {}
+                () = send_reports(&self.telemetry, &mut out), if core.takes_reports && self.sends_reports => {}
             }
         };
         let (ends, (), ()) = tokio::join!(work, go_away, reports);

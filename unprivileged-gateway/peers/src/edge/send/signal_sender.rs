@@ -336,6 +336,7 @@ impl SignalSender {
             bytes: 0,
             items: 0,
             age_s: None,
+            shard: self.ledger.shard,
             last_seq: durable.upto.saturating_sub(1),
         };
         if let Some(step) = in_flight.settle(durable.upto, &mut request) {

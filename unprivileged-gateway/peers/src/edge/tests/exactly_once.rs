@@ -72,3 +72,27 @@ async fn either_end_may_stop_and_start_again() {
     core.end(Vec::new()).await;
     listening.await.expect("it ends well");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_shard_of_an_edge_arrives_once_across_its_restarts() {
+    let mut scenario = TestSetup::new();
+    let (core, address, listening) = scenario.core(0);
+    scenario.shards = 4;
+    for round in 0..3 {
+        let edge = scenario.edge("edge", address);
+        let threads = edge.send();
+        for n in round * 20 + 1..=round * 20 + 20 {
+            for signal in Signal::ALL {
+                edge.offer(signal, n, body(n, 500)).await;
+            }
+        }
+        assert!(edge.store.shards(Signal::Logs).iter().filter(|shard| shard.log.stats().items > 0).count() > 2);
+        if round == 2 {
+            until("all is delivered", || Signal::ALL.iter().all(|of| edge.ledger(*of).waiting.records == 0)).await;
+        }
+        edge.end(threads).await;
+    }
+    Signal::ALL.into_iter().for_each(|signal| core.assert_holds_in_order(signal, 60));
+    core.end(Vec::new()).await;
+    listening.await.expect("it ends well");
+}

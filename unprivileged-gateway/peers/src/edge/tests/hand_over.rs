@@ -9,7 +9,7 @@ use crate::leave::OrphanedLogs;
 use ::cluster::HandOverOutcome;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
-use store::{Ledger, QuarantineItem};
+use store::QuarantineItem;
 use wal::DestinationId;
 
 /// Two backends that take the same signals.
@@ -48,10 +48,11 @@ impl Gateway {
         (address, orphans, tokio::spawn(listener.serve(self.stop.subscribe())))
     }
 
-    fn ledger_of(&self, signal: Signal, id: &str) -> (Arc<Ledger>, wal::Log) {
+    fn ledger_of(&self, signal: Signal, id: &str) -> telemetry::LedgerSnapshot {
         let (kind, name) = id.split_once('/').expect("kind/name");
         let log = self.store.log(signal).expect("it is served");
-        (log.ledger(&DestinationId::new(kind, name)).expect("it is registered"), log.log.clone())
+        let ledger = log.ledger(&DestinationId::new(kind, name)).expect("it is registered");
+        ledger.look(self.store.shards(signal), &Default::default())
     }
 
     /// Node and text of each piece in quarantine, the newest first.
@@ -63,8 +64,7 @@ impl Gateway {
     }
 
     fn waits(&self, signal: Signal, id: &str) -> u64 {
-        let (ledger, log) = self.ledger_of(signal, id);
-        ledger.look(&log, &Default::default()).waiting.records
+        self.ledger_of(signal, id).waiting.records
     }
 }
 
@@ -106,8 +106,7 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     for (signal, id) in [(Signal::Logs, "loki/a"), (Signal::Logs, "loki/b"), (Signal::Traces, "otlp/t")] {
         assert_eq!(leaving_node.waits(signal, id), 0, "{id}");
     }
-    let (ledger, log) = leaving_node.ledger_of(Signal::Logs, "loki/b");
-    assert_eq!(ledger.look(&log, &Default::default()).sent, 10, "what was handed over counts as sent");
+    assert_eq!(leaving_node.ledger_of(Signal::Logs, "loki/b").sent, 10, "what was handed over counts as sent");
     let done: Vec<(u32, Vec<String>)> = successor.frames(Signal::Logs).into_iter().map(|f| (f.items, f.done)).collect();
     let a = || vec!["+loki/a".to_owned()];
     assert_eq!(done, [(1, a()), (2, a()), (3, vec![]), (4, vec![])]);
@@ -139,6 +138,33 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     assert_eq!(successor.quarantined().len(), 3, "none of them twice");
     one.finish(None).await;
     again.end(Vec::new()).await;
+    successor.end(Vec::new()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_shard_is_handed_over_once_also_after_an_interruption() {
+    let mut scenario = TestSetup::new();
+    let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
+    let (address, _, _listening) = successor.listen(&theirs);
+    scenario.shards = 4;
+    let (folder, before) = (scenario.dir.path().join("leaver"), scenario.dir.path().join("before"));
+    for (frames, known) in [(1..=20, 0), (21..=40, (1..=20).sum())] {
+        let (leaver, ours) = scenario.member("leaver", "a key of all members", SENDS);
+        for n in frames {
+            leaver.offer(Signal::Logs, n, body(n, 100)).await;
+        }
+        copy(&folder, &before);
+        let one = SuccessorConnection::connect(address, &ours, &leaver.store, "leaver").await.expect("it connects");
+        assert_eq!(one.apply_known(&leaver.store, HandOverScope::Waiting), Ok(known));
+        assert_eq!(one.transfer(&leaver.store, HandOverScope::Waiting).await, (HandOverOutcome::All, String::new()));
+        assert_eq!(leaver.waits(Signal::Logs, "loki/a"), 0);
+        one.finish(None).await;
+        leaver.end(Vec::new()).await;
+        // As after a kill before the cursors were synced.
+        std::fs::remove_dir_all(&folder).expect("it is ours");
+        std::fs::rename(&before, &folder).expect("it is ours");
+    }
+    successor.assert_holds_in_order(Signal::Logs, 40);
     successor.end(Vec::new()).await;
 }
 

@@ -27,10 +27,15 @@ use wal::Frame;
 /// Nothing here takes this long; a test that waits for it has failed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Frames are offered by this many addresses in turn.
+const SENDERS: u32 = 8;
+
 /// Certificates and folders of one scenario.
 struct TestSetup {
     dir: tempfile::TempDir,
     authority: Authority,
+    /// Of the gateways that are opened from now on.
+    shards: usize,
 }
 
 /// A gateway without listeners and web UI.
@@ -45,7 +50,7 @@ impl TestSetup {
     fn new() -> TestSetup {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let authority = Authority::new(&dir.path().join("tls")).expect("an authority");
-        TestSetup { authority, dir }
+        TestSetup { authority, dir, shards: 1 }
     }
 
     fn pair(&self, name: &str) -> Pair {
@@ -55,7 +60,8 @@ impl TestSetup {
     fn open(&self, name: &str, more: &str) -> Gateway {
         let file = self.dir.path().join(format!("{name}.yaml"));
         let mut text = format!("node: {{ name: {name} }}\n");
-        let _ = writeln!(text, "storage: {{ path: '{}', max: 64MiB }}", self.dir.path().join(name).display());
+        let path = self.dir.path().join(name);
+        let _ = writeln!(text, "storage: {{ path: '{}', max: 64MiB, shards: {} }}", path.display(), self.shards);
         text.push_str(more);
         std::fs::write(&file, text).expect("a temporary folder takes a file");
         let request = Request { files: vec![file], ..Request::default() };
@@ -120,7 +126,11 @@ impl Gateway {
             Signal::Metrics => Kind::Series,
             Signal::Profiles => Kind::Pprof,
         };
-        let intake_meta = IntakeMetadata { received_at: n.into(), ..IntakeMetadata::default() };
+        let intake_meta = IntakeMetadata {
+            received_at: n.into(),
+            peer: format!("10.0.0.{}", n % SENDERS),
+            ..IntakeMetadata::default()
+        };
         let body = vec![body.into()];
         let offered =
             IncomingFrame { signal, kind, items: n, intake_meta, body, source: Source::OtlpGrpc, origin: None };
@@ -140,9 +150,17 @@ impl Gateway {
         }
     }
 
+    /// Asserts that the frames `1..=last` of a gateway with shards are here once, those of each sender in order.
+    fn assert_holds_in_order(&self, signal: Signal, last: u32) {
+        let mut held: Vec<u32> = self.frames(signal).iter().map(|frame| frame.items).collect();
+        let mut sent: Vec<u32> = (1..=last).collect();
+        [&mut held, &mut sent].into_iter().for_each(|frames| frames.sort_by_key(|n| n % SENDERS));
+        assert_eq!(held, sent, "{signal}");
+    }
+
     fn ledger(&self, signal: Signal) -> telemetry::LedgerSnapshot {
         let log = self.store.log(signal).expect("it is served");
-        log.ledgers().values().next().expect("there is one").look(&log.log, &Default::default())
+        log.ledgers().values().next().expect("there is one").look(self.store.shards(signal), &Default::default())
     }
 
     fn last_error(&self, signal: Signal) -> String {

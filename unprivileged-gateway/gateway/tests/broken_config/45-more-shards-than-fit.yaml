@@ -1,0 +1,1 @@
+storage: { max: 64MiB, shards: 8 }
