@@ -25,7 +25,7 @@ from pod_logs import Node, pod_logs
 from reading import calibrate
 from report import OUT, ROOT, machine, markdown
 from scraping import Testbed, scrapers, scraping
-from stage import LZ4, SUT_CORE, Invalid, Stage, systems
+from stage import SUT_CORE, VARIANTS, Invalid, Stage, systems
 
 # performance.md 4.2 item 8: a window is discarded above these.
 DRIFT_MAX = 0.05
@@ -72,7 +72,7 @@ class Bench:
         return None
 
     def present(self, *kinds):
-        return [s for s in self.systems if s.binary and (not kinds or s.kind in kinds and s.name != LZ4)]
+        return [s for s in self.systems if s.binary and (not kinds or s.kind in kinds and s.name not in VARIANTS)]
 
     def run(self):
         lanes = self.settings.lanes

@@ -12,7 +12,7 @@ import hop
 import pod_logs
 import scraping
 from lanes import LOADS
-from stage import LOAD_CORE, LZ4, SUT_CORE
+from stage import LOAD_CORE, SUT_CORE, VARIANTS
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 OUT = ROOT / "target" / "bench"
@@ -67,7 +67,7 @@ def fault_tables(bench):
         lines += ["", f"## Sink stalled for {s.stall} s at 20,000 records/s, n = 100", "",
                   "| system | peak MiB | refused calls | ack p50 / p99 / max ms | acked | lost | twice |", "|---|---|---|---|---|---|---|"]
         for system in bench.systems:
-            if system.kind == "twin" or system.name == LZ4:
+            if system.kind == "twin" or system.name in VARIANTS:
                 continue
             rows = of(bench, "stall", system)
             for r in rows:

@@ -16,7 +16,8 @@ import urllib.request
 from reading import cpu, machine_busy, memory, reset_peak, written
 
 SUT_CORE, LOAD_CORE = 0, 1
-LZ4 = "bulkhead, storage.compress"
+# Gateways with another key of `storage`, by name.
+VARIANTS = {"bulkhead, storage.compress": "compress: true", "bulkhead, commit_window 80ms": "commit_window: 80ms"}
 
 
 class Invalid(Exception):
@@ -101,7 +102,7 @@ def systems(bin_dir):
         return pathlib.Path(path) if path else None
 
     return [System("bulkhead", ours("gateway"), "ours", "synced"),
-            System(LZ4, ours("gateway"), "ours", "synced"),
+            *(System(name, ours("gateway"), "ours", "synced") for name in VARIANTS),
             System("floor twin", ours("floor-twin"), "twin", "synced"),
             System("Alloy", named("BENCH_ALLOY"), "alloy", "in memory"),
             System("otelcol", named("BENCH_OTELCOL"), "otelcol", "in memory"),
@@ -174,7 +175,7 @@ class Stage:
         if self.otlp_out:
             send = f'otlp: {{ sink: {{ endpoint: "http://127.0.0.1:{self.out_http}", protocol: http, compression: {self.otlp_out} }} }}'
         config = self.write("gateway.yaml", f"""\
-storage: {{ path: {self.folder}/data, max: {self.storage_max}{", compress: true" if self.system.name == LZ4 else ""} }}
+storage: {{ path: {self.folder}/data, max: {self.storage_max}, {VARIANTS.get(self.system.name, "")} }}
 http: {{ listen: "127.0.0.1:{self.http}", auth: none }}
 receive: {{ otlp: {{ grpc: "127.0.0.1:{self.grpc}", http: off }} }}
 send: {{ {send} }}

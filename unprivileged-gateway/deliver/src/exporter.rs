@@ -47,9 +47,9 @@ pub(super) enum Sender {
 }
 
 impl Exporter {
-    pub(super) fn loki(out: LokiExporter, encoder: Encoder) -> Exporter {
+    pub(super) fn loki(out: LokiExporter, encoder: Encoder, shards: usize) -> Exporter {
         Exporter {
-            encoding: Encoding::Loki(Box::new(encoder), StreamRates::default()),
+            encoding: Encoding::Loki(Box::new(encoder), StreamRates::new(shards)),
             sender: Sender::Loki(Arc::new(out)),
         }
     }

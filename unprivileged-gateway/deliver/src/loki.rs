@@ -41,6 +41,8 @@ pub(super) struct StreamRates {
     streams: HashMap<u64, StreamRate>,
     /// Bytes a second that this Loki allows a stream, once it has reported the limit.
     limit: Option<f64>,
+    /// Each of them is assumed to send as much of a stream as this one does.
+    other_shards: usize,
 }
 
 struct StreamRate {
@@ -50,6 +52,10 @@ struct StreamRate {
 }
 
 impl StreamRates {
+    pub(super) fn new(shards: usize) -> StreamRates {
+        StreamRates { other_shards: shards.saturating_sub(1), ..StreamRates::default() }
+    }
+
     pub(super) fn limit(&mut self, rate: u64) {
         self.limit = Some(rate as f64);
     }
@@ -68,9 +74,10 @@ impl StreamRates {
             old_since: None,
         });
         let left = (-now.duration_since(known.at).as_secs_f64() / RATE_OVER.as_secs_f64()).exp();
-        (known.bytes, known.at) = (known.bytes * left + stream.raw_bytes as f64, now);
+        let raw_bytes = stream.raw_bytes * (1 + self.other_shards);
+        (known.bytes, known.at) = (known.bytes * left + raw_bytes as f64, now);
         let busy = self.limit.map_or(BUSY_RATE, |limit| BUSY_RATE.min(limit / 2.0));
-        let is_busy = known.bytes >= busy && (self.limit.is_some() || stream.raw_bytes >= ALONE_BYTES);
+        let is_busy = known.bytes >= busy && (self.limit.is_some() || raw_bytes >= ALONE_BYTES);
         let is_old = stream.oldest.saturating_add(OLD.as_nanos() as u64) < now_ns;
         let is_proven = known.old_since.is_some_and(|since| now.duration_since(since) < OLD_PROVEN_FOR);
         if is_old && !is_proven {
@@ -170,5 +177,11 @@ mod tests {
         assert!(!rates.is_alone(stream("old", 900, 2_990), second(1), now_ns), "Loki has just taken older ones");
         rates.limit(10 << 10);
         assert!(rates.is_alone(stream("other", 6 << 10, 1), second(2), now_ns), "over half of the limit");
+    }
+
+    #[test]
+    fn a_stream_is_busy_by_what_all_shards_may_send_of_it() {
+        let stream = Filled { labels: "{}", entries: 1, raw_bytes: 10_000, oldest: 1 };
+        assert_eq!([1, 8].map(|shards| StreamRates::new(shards).is_alone(stream, Instant::now(), 1)), [false, true]);
     }
 }

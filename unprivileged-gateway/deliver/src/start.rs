@@ -124,7 +124,8 @@ pub(super) fn protocol(
     signal: Signal,
 ) -> Result<(Exporter, Duration, usize), SetupError> {
     if let (true, Some(loki)) = (kind == "loki", config.send.loki.get(name)) {
-        let out = Exporter::loki(LokiExporter::new(name, loki)?, encoder(loki, file_lines::labels(config)));
+        let encoder = encoder(loki, file_lines::labels(config));
+        let out = Exporter::loki(LokiExporter::new(name, loki)?, encoder, store.shards(signal).len());
         return Ok((out, loki.limits.stream_patience, loki.limits.line as usize));
     }
     if let (true, Some(pyroscope)) = (kind == "pyroscope", config.send.pyroscope.get(name)) {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 /// A group of this size is worth its sync.
 const LARGE_GROUP_BYTES: usize = 512 << 10;
-const READ_PAUSE_MAX: Duration = Duration::from_millis(5);
+/// A handshake or a body that waits for flow control meets the pause several times.
+const READ_PAUSE_MAX: Duration = Duration::from_millis(25);
 
 /// How the requests of one commit arrived.
 pub(super) struct Arrivals {

@@ -260,7 +260,8 @@ impl LogLocation<'_> {
     /// Opens the configured shards of a signal, and those that the folder holds.
     fn signal(&self, signal: Signal, config: &Config) -> Result<Vec<SignalLog>, StoreError> {
         let wanted = if is_sharded(signal) { self.intake_shards } else { 1 };
-        let exists = |shard: &usize| self.folder.path().join(wal::shard_name(signal.name(), *shard)).is_dir();
+        let folder = |shard| self.folder.path().join(wal::shard_name(signal.name(), shard));
+        let exists = |shard: &usize| is_sharded(signal) && folder(*shard).is_dir();
         let count = (wanted..config::SHARDS_MAX.into()).rfind(exists).map_or(wanted, |last| last + 1);
         self.space.activate(signal.name(), count);
         let mut shards = vec![self.shard(signal, 0, config, &[])?];

@@ -1,8 +1,9 @@
 //! Shares `storage.max` between the WALs.
 //!
 //! Used bytes are what the segments hold on disk. Each served log is guaranteed an eighth of the cap and quarantine a fiftieth; 70, 85, 95 and 100 %
-//! are checked per log against its guarantee plus what is free of the shared part. Shards count as one log. Limitations: uncommitted bytes of *other* logs are not counted, so
-//! the cap may be exceeded by one group; and a log activated later gets its share immediately, though the others may still occupy it.
+//! are checked per log against its guarantee plus what is free of the shared part. Shards count as one log. Limitations: uncommitted bytes of other
+//! logs and shards are not counted, so the cap may be exceeded by one group of each; and a log activated later gets its share immediately, though the
+//! others may still occupy it.
 
 use crate::log::lock;
 use crate::shard::split_shard_name;
