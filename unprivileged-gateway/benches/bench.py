@@ -116,7 +116,7 @@ class Bench:
 
     def compare(self, name):
         _, arguments, otlp_out = LOADS[name]
-        kinds = [] if name == "saturation" else ["ours", "otelcol", *([] if "--compression" in arguments else ["alloy", "rotel"])]
+        kinds = ["ours", "otelcol"] if "--compression" in arguments else []
         for round_ in range(self.settings.rounds):
             for system in self.present(*kinds):
                 if row := self.once(throughput, system, round_, name=name, arguments=[arguments.format(batch=self.settings.batch)], otlp_out=otlp_out):
