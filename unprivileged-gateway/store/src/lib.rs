@@ -377,7 +377,7 @@ fn report(signal: &'static str, name: &str, recovery: &wal::Recovery, telemetry:
     }
 }
 
-/// Samples must reach their backend in order whoever sent them, and profiles are few.
+/// A series must reach its backend in order even if it has several senders, and profiles are few.
 fn is_sharded(signal: Signal) -> bool {
     matches!(signal, Signal::Logs | Signal::Traces)
 }
