@@ -1,66 +1,212 @@
-//! Lists every secret that a configuration holds or names, so that output can be checked for them.
+//! Knows where a configuration holds or names secrets, so that they can be masked in any output.
 //!
-//! A new section with credentials must be entered here; private keys of certificates are not, since nothing ever reads them as text.
+//! A new setting with a credential or a URL must be entered here. Private keys of certificates are not listed, because
+//! nothing reads them as text.
 
 use crate::secret::read_file;
-use crate::{Auth, Basic, Config, OAuth2, Secret, SecretSource, TargetAuth};
+use crate::{Auth, Basic, Common, Config, MASK, OAuth2, Relabel, ScrapeSettings, SecretMask, SecretSource, mask_url};
+use std::path::Path;
+
+/// The prefix of the labels that become the parameters of a target's URL.
+pub const PARAMETER_LABEL_PREFIX: &str = "__param_";
 
 impl Config {
-    /// The current values; unreadable files are skipped.
-    pub fn secrets(&self) -> Vec<Secret> {
-        let mut held = SecretCollector::default();
-        for (_, _, common) in self.send.all() {
-            held.0.extend(common.bearer.clone());
-            held.file(common.bearer_file.as_deref());
-            held.basic(common.basic.as_ref());
-            held.oauth2(common.oauth2.as_ref());
-            common.headers.values().for_each(|value| held.source(value));
-        }
+    /// Returns the current values of all secrets. Unreadable files are skipped.
+    pub fn secret_mask(&self) -> SecretMask {
+        let mut mask = SecretMask::default();
+        self.clone().each_plain_secret(&mut |setting| match setting {
+            PlainSecret::Url(url) => mask.add_url(url),
+            PlainSecret::Parameter(name, value) => mask.add_parameter(name, value),
+        });
+        self.send.all().for_each(|(_, _, common)| mask.add_common(common));
         let listeners = self.receive.otlp.as_ref().map(|otlp| &otlp.auth);
         for auth in [Some(&self.http.auth), listeners].into_iter().flatten() {
             match auth {
-                Auth::Bearer(source) => held.source(source),
-                Auth::Basic(basic) => held.basic(Some(basic)),
+                Auth::Bearer(source) => mask.add_source(source),
+                Auth::Basic(basic) => mask.add_basic(basic),
                 Auth::Unset | Auth::Open | Auth::Mtls => {}
             }
         }
-        let scrape = self.scrape.clone().unwrap_or_default();
-        let requested =
-            scrape.listed.values().map(|job| &job.requested).chain(scrape.files.values().map(|job| &job.requested));
-        for requested in requested {
-            let TargetAuth { bearer, bearer_file, basic } = requested.auth.clone().unwrap_or_default();
-            held.0.extend(bearer);
-            held.file(bearer_file.as_deref());
-            held.basic(basic.as_ref());
-            held.oauth2(requested.oauth2.as_ref());
+        let listed = self.scrape.iter().flat_map(|scrape| scrape.listed.values().map(|job| &job.requested));
+        let files = self.scrape.iter().flat_map(|scrape| scrape.files.values().map(|job| &job.requested));
+        for job in listed.chain(files) {
+            if let Some(auth) = &job.auth {
+                auth.bearer.iter().for_each(|token| mask.add(token.expose()));
+                mask.add_file(auth.bearer_file.as_deref());
+                auth.basic.iter().for_each(|basic| mask.add_basic(basic));
+            }
+            job.oauth2.iter().for_each(|oauth2| mask.add_oauth2(oauth2));
         }
-        held.file(self.fleet.as_ref().and_then(|fleet| fleet.bearer_file.as_deref()));
-        held.file(self.cluster.as_ref().and_then(|cluster| cluster.key_file.as_deref()));
-        held.0
+        mask.add_file(self.fleet.as_ref().and_then(|fleet| fleet.bearer_file.as_deref()));
+        mask.add_file(self.cluster.as_ref().and_then(|cluster| cluster.key_file.as_deref()));
+        mask
+    }
+
+    /// Returns a copy for display. Values of the type `Secret` mask themselves; this masks those that are plain text.
+    pub(super) fn masked(&self) -> Config {
+        let mut masked = self.clone();
+        masked.each_plain_secret(&mut |setting| match setting {
+            PlainSecret::Url(url) => *url = mask_url(url),
+            PlainSecret::Parameter(_, value) => *value = MASK.to_owned(),
+        });
+        masked
+    }
+
+    fn each_plain_secret(&mut self, visit: Visit<'_>) {
+        let send = &mut self.send;
+        let loki = send.loki.values_mut().map(|to| (&mut to.url, &mut to.common));
+        let otlp = send.otlp.values_mut().map(|to| (&mut to.endpoint, &mut to.common));
+        let pyroscope = send.pyroscope.values_mut().map(|to| (&mut to.url, &mut to.common));
+        let remote_write = send.remote_write.values_mut().map(|to| (&mut to.url, &mut to.common));
+        let edge = send.edge.values_mut().map(|to| (&mut to.endpoint, &mut to.common));
+        for (url, common) in loki.chain(otlp).chain(pyroscope).chain(remote_write).chain(edge) {
+            visit(PlainSecret::Url(url));
+            common.oauth2.iter_mut().for_each(|oauth2| visit_oauth2(oauth2, visit));
+        }
+        if let Some(scrape) = &mut self.scrape {
+            for job in scrape.listed.values_mut() {
+                // The targets of an exporter that probes other hosts are URLs.
+                job.targets.iter_mut().for_each(|target| visit(PlainSecret::Url(target)));
+                visit_job(&mut job.requested, visit);
+            }
+            scrape.files.values_mut().for_each(|job| visit_job(&mut job.requested, visit));
+        }
+        self.fleet.iter_mut().for_each(|fleet| visit(PlainSecret::Url(&mut fleet.url)));
+        self.kubernetes.iter_mut().for_each(|kubernetes| visit(PlainSecret::Url(&mut kubernetes.api)));
     }
 }
 
-#[derive(Default)]
-struct SecretCollector(Vec<Secret>);
+/// A setting that is an ordinary string and may hold a secret.
+enum PlainSecret<'a> {
+    Url(&'a mut String),
+    /// The name and the value of a request's parameter.
+    Parameter(&'a str, &'a mut String),
+}
 
-impl SecretCollector {
-    fn source(&mut self, source: &SecretSource) {
-        self.0.extend(source.read());
+type Visit<'a> = &'a mut dyn FnMut(PlainSecret<'_>);
+
+fn visit_oauth2(oauth2: &mut OAuth2, visit: Visit<'_>) {
+    visit(PlainSecret::Url(&mut oauth2.token_url));
+    oauth2.endpoint_params.iter_mut().for_each(|(name, value)| visit(PlainSecret::Parameter(name, value)));
+}
+
+fn visit_job(job: &mut ScrapeSettings, visit: Visit<'_>) {
+    job.proxy.iter_mut().for_each(|proxy| visit(PlainSecret::Url(proxy)));
+    job.oauth2.iter_mut().for_each(|oauth2| visit_oauth2(oauth2, visit));
+    for (name, values) in &mut job.params {
+        values.iter_mut().for_each(|value| visit(PlainSecret::Parameter(name, value)));
+    }
+    for Relabel { target_label, replacement, .. } in &mut job.relabel {
+        let is_group = |text: &str| text.trim_matches(['$', '{', '}']).parse::<u8>().is_ok() && text.starts_with('$');
+        if let Some(name) = target_label.strip_prefix(PARAMETER_LABEL_PREFIX).filter(|_| !is_group(replacement)) {
+            visit(PlainSecret::Parameter(name, replacement));
+        }
+    }
+}
+
+impl SecretMask {
+    /// Returns the current secrets of one destination. It reads the credential files and skips unreadable ones.
+    ///
+    /// A token that was fetched with `oauth2` is not known here; the caller adds it.
+    pub fn of_destination(url: &str, common: &Common) -> SecretMask {
+        let mut mask = SecretMask::default();
+        mask.add_url(url);
+        mask.add_common(common);
+        mask
     }
 
-    fn file(&mut self, path: Option<&std::path::Path>) {
-        self.0.extend(path.and_then(|path| read_file(path).ok()));
+    /// Adds the current value of a credential, unless its file is unreadable.
+    pub fn add_source(&mut self, source: &SecretSource) {
+        source.read().iter().for_each(|secret| self.add(secret.expose()));
     }
 
-    fn basic(&mut self, basic: Option<&Basic>) {
-        if let Some(basic) = basic {
-            self.source(&basic.password);
-            // The encoded form, as it is sent.
-            self.0.extend(basic.header().map(|header| Secret::new(header.expose().trim_start_matches("Basic "))));
+    fn add_common(&mut self, common: &Common) {
+        common.bearer.iter().for_each(|token| self.add(token.expose()));
+        self.add_file(common.bearer_file.as_deref());
+        common.basic.iter().for_each(|basic| self.add_basic(basic));
+        common.oauth2.iter().for_each(|oauth2| self.add_oauth2(oauth2));
+        for (name, source) in &common.headers {
+            source.read().iter().for_each(|value| self.add_header(name, value.expose()));
         }
     }
 
-    fn oauth2(&mut self, oauth2: Option<&OAuth2>) {
-        oauth2.iter().for_each(|oauth2| self.source(&oauth2.client_secret));
+    fn add_file(&mut self, path: Option<&Path>) {
+        path.and_then(|path| read_file(path).ok()).iter().for_each(|secret| self.add(secret.expose()));
+    }
+
+    fn add_basic(&mut self, basic: &Basic) {
+        self.add_source(&basic.password);
+        basic.header().iter().for_each(|header| self.add_header("authorization", header.expose()));
+    }
+
+    fn add_oauth2(&mut self, oauth2: &OAuth2) {
+        self.add_source(&oauth2.client_secret);
+        self.add_url(&oauth2.token_url);
+        oauth2.endpoint_params.iter().for_each(|(name, value)| self.add_parameter(name, value));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::{self, Form, Schema};
+    use serde_json::{Value as Json, json};
+
+    /// A value for the schema in which every URL and every parameter holds `hunter2`.
+    fn filled(shape: &Schema) -> Option<Json> {
+        match shape {
+            Schema::Text(Form::Url | Form::Endpoint) => Some(json!("http://user:hunter2@host/path?token=hunter2")),
+            Schema::Map(inner) => Some(json!({ "name": filled(inner)? })),
+            Schema::Struct { fields, .. } => {
+                let with_urls = fields.iter().filter_map(|(key, field)| Some((key.clone(), filled(&field.shape)?)));
+                let mut object = Json::Object(with_urls.collect());
+                object.as_object().filter(|object| !object.is_empty())?;
+                for (key, value) in [
+                    ("client_id", json!("id")),
+                    ("client_secret", json!("hunter2")),
+                    ("endpoint_params", json!({ "password": "hunter2" })),
+                    ("params", json!({ "t": ["hunter2"] })),
+                    ("relabel", json!([{ "target_label": "__param_t", "replacement": "hunter2" }])),
+                    ("targets", json!(["https://host/?t=hunter2"])),
+                    ("paths", json!([])),
+                    ("tls", json!({})),
+                ] {
+                    if fields.contains_key(key) {
+                        object[key] = value;
+                    }
+                }
+                Some(object)
+            }
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn every_url_of_the_schema_is_masked() {
+        let written = filled(schema::root()).expect("the schema has URLs");
+        let config: Config = serde_json::from_value(written).expect("a configuration");
+        let shown = serde_json::to_string(&config.masked()).expect("JSON");
+        assert!(shown.contains("http://(secret)@host/path?token=(secret)") && !shown.contains("hunter2"), "{shown}");
+    }
+
+    #[test]
+    fn a_destination_knows_all_its_secrets() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, "from-file\n").expect("written");
+        let common: Common = serde_json::from_value(json!({
+            "bearer": "the-bearer",
+            "bearer_file": file.path(),
+            "basic": { "user": "me", "password": "the-password" },
+            "headers": { "X-Anything": "the-header" },
+            "oauth2": {
+                "client_id": "id", "client_secret": "the-client", "token_url": "http://host/?a=the-token-url",
+                "endpoint_params": { "b": "the-parameter" },
+            },
+        }))
+        .expect("settings");
+        let mask = SecretMask::of_destination("http://host/?c=the%2Fquery", &common);
+        let secrets = "from-file the-bearer the-password bWU6dGhlLXBhc3N3b3Jk the-header the-client the-token-url \
+                       the-parameter the%2Fquery the/query";
+        assert_eq!(mask.apply(&format!("HTTP 401 {secrets}")), format!("HTTP 401{}", " (secret)".repeat(10)));
     }
 }

@@ -28,6 +28,7 @@ pub mod restart_only;
 pub mod schema;
 mod scrape;
 pub mod secret;
+mod secret_mask;
 mod section;
 pub mod server;
 mod source;
@@ -35,6 +36,7 @@ mod strict_yaml;
 mod suggest;
 pub mod text_file;
 pub mod unit;
+mod url_mask;
 mod validate;
 mod yaml_tree;
 
@@ -57,6 +59,7 @@ pub use strict_yaml::{SemanticError, StrictYaml};
 pub use suggest::nearest;
 
 pub use environment::{Environment, FakeEnvironment, SystemEnvironment};
+pub use known_secrets::PARAMETER_LABEL_PREFIX;
 pub use oauth2::OAuth2;
 pub use relabel::{Relabel, RelabelAction, read_rules};
 pub use remote_write::{RemoteWrite, RemoteWriteLimits};
@@ -65,9 +68,11 @@ pub use scrape::{
     FileSdJob, SCRAPE_INTERVAL, SCRAPE_TIMEOUT, Scheme, ScrapeLimits, ScrapeSettings, StaticJob, TargetAuth, TargetTls,
 };
 pub use secret::{MASK, SECRET_FILE_BYTES_MAX, Secret, SecretError, SecretSource};
+pub use secret_mask::SecretMask;
 pub use section::read_section;
 pub use server::{Auth, Basic, ServerTls};
 pub use source::{Layer, Place, Source, Sources};
+pub use url_mask::mask_url;
 
 use model::signal::Signal;
 use schemars::JsonSchema;
@@ -138,7 +143,7 @@ impl Config {
     pub fn sent_in_the_clear(&self) -> Vec<String> {
         let off = |to: &&OtlpDestination| to.common.tls == Some(DestinationTls::Off) && !to.endpoint.contains("://");
         let named = self.send.otlp.iter().filter(|(_, to)| off(to));
-        named.map(|(name, to)| format!("send.otlp.{name} ({})", to.endpoint)).collect()
+        named.map(|(name, to)| format!("send.otlp.{name} ({})", mask_url(&to.endpoint))).collect()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Prints the effective configuration with the origin of each value.
 //!
-//! Secrets are masked by their type, so the output cannot be loaded again.
+//! Secrets, parameters and the secret parts of URLs are masked, so the output cannot be loaded again.
 
 use crate::load::Loaded;
 use crate::source::Layer;
@@ -23,12 +23,12 @@ pub struct Explained {
 impl Loaded {
     /// The whole configuration as YAML, defaults included, secrets masked.
     pub fn yaml(&self) -> String {
-        serde_saphyr::to_string(&self.config).unwrap_or_else(|error| format!("# cannot be shown: {error}\n"))
+        serde_saphyr::to_string(&self.config.masked()).unwrap_or_else(|error| format!("# cannot be shown: {error}\n"))
     }
 
     /// The same as JSON.
     pub fn json(&self) -> Json {
-        serde_json::to_value(&self.config).unwrap_or(Json::Null)
+        serde_json::to_value(self.config.masked()).unwrap_or(Json::Null)
     }
 
     /// Every value with its layer, sorted by path.

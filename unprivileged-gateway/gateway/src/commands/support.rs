@@ -4,7 +4,7 @@
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
-use config::{Loaded, MASK, Secret};
+use config::{Loaded, SecretMask};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
@@ -16,8 +16,6 @@ use std::time::Duration;
 
 /// Counting a large log takes a while.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A shorter text is in many words; masking it would spoil the whole and reveal it.
-const SECRET_CHARS_MIN: usize = 4;
 
 /// Name in the archive, path on the admin port, description.
 const PAGES: [(&str, &str, &str); 9] = [
@@ -53,20 +51,20 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
         },
         ArchiveEntry { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
     ];
+    let secrets = secrets(loaded);
+    documents.iter_mut().for_each(|document| document.text = secrets.apply(&document.text));
     let mut silent = None;
     for (name, path, about) in PAGES {
         let text = match send_request(path) {
-            Ok(text) => readable(name, text),
+            Ok(text) => readable(name, &text, &secrets),
             Err(why) => {
-                let text = format!("{path} was not answered: {why}\n");
+                let text = secrets.apply(&format!("{path} was not answered: {why}\n"));
                 silent.get_or_insert(why);
                 text
             }
         };
         documents.push(ArchiveEntry { name, about, text });
     }
-    let secrets = secrets(loaded);
-    documents.iter_mut().for_each(|document| document.text = masked(std::mem::take(&mut document.text), &secrets));
 
     let path = output.map_or_else(|| PathBuf::from(format!("bulkhead-support-{}.tar.gz", stamp())), Path::to_owned);
     if let Err(e) = write(&path, &documents) {
@@ -90,31 +88,34 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
     }
 }
 
-/// JSON with line ends, the log as lines.
-fn readable(name: &str, text: String) -> String {
-    match serde_json::from_str::<Value>(&text) {
-        Ok(value) if name == "log.txt" => value["lines"].as_str().unwrap_or_default().to_owned(),
-        Ok(value) => format!("{value:#}\n"),
-        Err(_) => text,
+/// Masks the secrets in a response, indents JSON, and writes the log as lines.
+fn readable(name: &str, text: &str, secrets: &SecretMask) -> String {
+    match serde_json::from_str::<Value>(text) {
+        Ok(value) if name == "log.txt" => secrets.apply(value["lines"].as_str().unwrap_or_default()),
+        Ok(mut value) => {
+            mask_strings(&mut value, secrets);
+            format!("{value:#}\n")
+        }
+        Err(_) => secrets.apply(text),
     }
 }
 
-fn secrets(loaded: &Loaded) -> Vec<Secret> {
-    let token = std::fs::read_to_string(loaded.config.storage.path.join(admin::TOKEN_FILE));
-    let mut all = loaded.config.secrets();
-    all.extend(token.map(|token| Secret::new(token.trim())));
-    all.retain(|secret| secret.expose().chars().count() >= SECRET_CHARS_MIN);
-    // The longest first: one secret may begin with another.
-    all.sort_by_key(|secret| std::cmp::Reverse(secret.expose().len()));
-    all
+/// Keys and numbers are left alone, so that the document stays valid JSON with its usual fields.
+fn mask_strings(value: &mut Value, secrets: &SecretMask) {
+    match value {
+        Value::String(text) => *text = secrets.apply(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| mask_strings(item, secrets)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| mask_strings(field, secrets)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
 }
 
-fn masked(text: String, secrets: &[Secret]) -> String {
-    secrets.iter().fold(text, |text, secret| {
-        // Inside JSON it is written with escapes.
-        let escaped = Value::from(secret.expose()).to_string();
-        text.replace(secret.expose(), MASK).replace(escaped.trim_matches('"'), MASK)
-    })
+fn secrets(loaded: &Loaded) -> SecretMask {
+    let mut secrets = loaded.config.secret_mask();
+    if let Ok(token) = std::fs::read_to_string(loaded.config.storage.path.join(admin::TOKEN_FILE)) {
+        secrets.add(token.trim());
+    }
+    secrets
 }
 
 fn about() -> String {
@@ -155,8 +156,12 @@ mod tests {
 
     #[test]
     fn a_secret_is_masked_as_it_is_and_as_json_writes_it() {
-        let secrets = [Secret::new("pass\"word\\1"), Secret::new("pass")];
-        let text = format!("a pass\"word\\1 b {} c pass", Value::from("pass\"word\\1"));
-        assert_eq!(masked(text, &secrets), "a (secret) b \"(secret)\" c (secret)");
+        let mut secrets = SecretMask::default();
+        secrets.add("pass\"word\\1");
+        secrets.add("1234");
+        let json = serde_json::json!({ "count": 1234, "text": "a pass\"word\\1 b 1234" }).to_string();
+        let masked: Value = serde_json::from_str(&readable("status.json", &json, &secrets)).expect("JSON");
+        assert_eq!(masked, serde_json::json!({ "count": 1234, "text": "a (secret) b (secret)" }));
+        assert!(readable("metrics.txt", &format!("# {json}"), &secrets).ends_with("\"a (secret) b (secret)\"}"));
     }
 }
