@@ -202,6 +202,7 @@ fn rank(state: DestinationState) -> u8 {
         DestinationState::Ok => 1,
         DestinationState::Removed => 2,
         DestinationState::Retrying => 3,
-        DestinationState::Stopped => 4,
+        DestinationState::Refused => 4,
+        DestinationState::Stopped => 5,
     }
 }

@@ -3,8 +3,12 @@
 //! Invariant: accepted = sent + waiting + quarantined + dropped + damaged in every snapshot, since the cursor and the counts move under one lock
 //! (`telemetry::Destination`) that a snapshot takes too. Counts are not kept across restarts: `accepted` begins with the recovered backlog.
 
+mod announce;
+mod log_schedule;
+
 use crate::SignalLog;
 use crate::reader::cursor_tracker::CursorStep;
+use announce::Announced;
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,15 +16,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use telemetry::{
     BacklogTotals, DestinationState, FinishedRecords, LastError, LedgerSnapshot, RecordsAndBytes, Request, now_ns,
+    unix_ms,
 };
-use telemetry::{Rejection, Suspects};
+use telemetry::{Refusal, Rejection, Suspects};
 use wal::{DestinationId, Log};
 
 /// Rule under which the oldest records of a destination are dropped when more waits than its `at_most`.
 pub const AT_MOST: &str = "at_most";
-
-/// The same reason is logged again after this time, with the records since.
-const ANNOUNCE_EVERY: Duration = Duration::from_secs(60);
+/// Rule under which records are dropped that have waited longer than their destination's `max_age`.
+pub const MAX_AGE: &str = "max_age";
+/// Rule under which a destination with `on_quarantine_full: drop` drops rejected records that do not fit.
+pub const QUARANTINE_FULL: &str = "quarantine_full";
 
 /// Longest text of a backend or a sender that is remembered. Unit: bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
@@ -31,36 +37,22 @@ fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
-/// What has been logged.
-#[derive(Default)]
-struct Announced {
-    /// By reason: when, and how many records there were by then.
-    records: BTreeMap<String, (Instant, u64)>,
-    /// The source of the records that blocked the destination, and when that was logged.
-    suspect: Option<(String, Instant)>,
+/// A setting of a destination that drops the oldest part of its backlog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DropRule {
+    AtMost,
+    MaxAge,
 }
 
-impl Announced {
-    /// Records since the last line about `reason`, if it is time for another.
-    fn due(&mut self, reason: &str, total: u64, now: Instant) -> Option<u64> {
-        let known = self.records.get(reason).copied();
-        let since = total.saturating_sub(known.map_or(0, |(_, before)| before));
-        let is_due = known.is_none_or(|(at, _)| now.saturating_duration_since(at) >= ANNOUNCE_EVERY);
-        (since > 0 && is_due).then(|| {
-            self.records.insert(reason.to_owned(), (now, total));
-            since
-        })
-    }
+impl DropRule {
+    const ALL: [DropRule; 2] = [DropRule::AtMost, DropRule::MaxAge];
 
-    fn suspect(&mut self, now_is: Option<&Suspects>, now: Instant) -> bool {
-        let Some(Suspects { from, .. }) = now_is else { return false };
-        let is_known =
-            |(known, at): &(String, Instant)| known == from && now.saturating_duration_since(*at) < ANNOUNCE_EVERY;
-        let is_new = !self.suspect.as_ref().is_some_and(is_known);
-        if is_new {
-            self.suspect = Some((from.clone(), now));
+    /// The label `rule` under which its drops are counted.
+    pub const fn name(self) -> &'static str {
+        match self {
+            DropRule::AtMost => AT_MOST,
+            DropRule::MaxAge => MAX_AGE,
         }
-        is_new
     }
 }
 
@@ -79,6 +71,12 @@ pub struct Health {
     pub limited: Vec<String>,
     /// Unix milliseconds of the first failure since something was accepted.
     pub failing_since_ms: Option<u64>,
+    /// Unix milliseconds of the last accepted request.
+    pub accepted_at_ms: Option<u64>,
+    /// Set while the destination refuses everything.
+    pub refusal: Option<Refusal>,
+    /// The destination has stopped because rejected records do not fit into the quarantine.
+    pub is_quarantine_full: bool,
 }
 
 /// The ledger of one destination for one signal and shard. The shards share the counters in `account`.
@@ -86,6 +84,7 @@ pub struct Ledger {
     pub id: DestinationId,
     pub signal: Signal,
     pub shard: usize,
+    log: Log,
     /// Cumulative records of the log when counting began, less what was waiting then.
     base: u64,
     /// What `process` had dropped then, by stage.
@@ -94,8 +93,8 @@ pub struct Ledger {
     health: Mutex<Health>,
     announced: Mutex<Announced>,
     set_aside: AtomicBool,
-    /// Records below this number are dropped instead of sent.
-    floor: AtomicU64,
+    /// For each [`DropRule`], records below this number are dropped instead of sent.
+    floors: [AtomicU64; DropRule::ALL.len()],
     /// Records beyond the cursor that are already counted.
     ahead: AtomicU64,
 }
@@ -116,13 +115,14 @@ impl Ledger {
             id,
             signal,
             shard: wal::split_shard_name(log.name()).1,
+            log: log.clone(),
             base,
             processed,
             account,
             health: Mutex::default(),
             announced: Mutex::default(),
             set_aside: AtomicBool::default(),
-            floor: AtomicU64::default(),
+            floors: Default::default(),
             ahead: AtomicU64::default(),
         }
     }
@@ -176,6 +176,13 @@ impl Ledger {
         totals.waiting.oldest_age_s = totals.waiting.oldest_age_s.max(Duration::from_nanos(age).as_secs_f64());
     }
 
+    /// The backlog of this shard.
+    fn backlog(&self) -> RecordsAndBytes {
+        let waiting = self.log.waiting(&self.id);
+        let records = waiting.items.saturating_sub(self.ahead.load(Ordering::Relaxed));
+        RecordsAndBytes { records, bytes: waiting.bytes }
+    }
+
     pub fn account(&self) -> &Arc<telemetry::Destination> {
         &self.account
     }
@@ -187,19 +194,44 @@ impl Ledger {
 
     /// A try failed; the next one comes after `pause`.
     pub fn failed(&self, text: String, pause: Duration) {
+        self.record_failure(DestinationState::Retrying, text, pause);
+    }
+
+    /// Like [`Ledger::failed`], but the destination responds and refuses everything, which usually needs an operator.
+    /// If there was an HTTP response, `text` has the form `HTTP 400 from URL: the backend's text`.
+    pub fn refused(&self, text: String, pause: Duration) {
+        self.record_failure(DestinationState::Refused, text, pause);
+    }
+
+    fn record_failure(&self, state: DestinationState, mut text: String, pause: Duration) {
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         self.account.retried(self.signal);
-        let now_ms = now_ns() / 1_000_000;
+        let is_refusal = state == DestinationState::Refused;
+        self.announce_failure(&text, is_refusal);
+        let now_ms = unix_ms();
         let mut health = self.lock();
-        health.state = DestinationState::Retrying;
+        health.state = state;
         health.failing_since_ms.get_or_insert(now_ms);
+        let since_ms = health.refusal.as_ref().map_or(now_ms, |refusal| refusal.since_ms);
+        health.refusal = is_refusal.then(|| Refusal::new(self.signal, since_ms, text.clone()));
         health.last_error = Some(LastError { at_ms: now_ms, text });
         health.next_try_ms = Some(now_ms + pause.as_millis() as u64);
     }
 
     pub fn succeeded(&self) {
-        let mut health = self.lock();
-        health.state = DestinationState::Ok;
-        (health.next_try_ms, health.failing_since_ms) = (None, None);
+        {
+            let mut health = self.lock();
+            health.state = DestinationState::Ok;
+            (health.next_try_ms, health.failing_since_ms, health.refusal) = (None, None, None);
+            health.accepted_at_ms = Some(unix_ms());
+        }
+        self.announce_success();
+    }
+
+    /// Sets whether the destination has stopped because rejected records do not fit into the quarantine. While it has,
+    /// its state is [`DestinationState::Stopped`], whatever the requests that were under way report.
+    pub fn quarantine_full(&self, is_full: bool) {
+        self.lock().is_quarantine_full = is_full;
     }
 
     /// Nothing to send. A failure stays reported while its records wait.
@@ -213,16 +245,17 @@ impl Ledger {
     /// Nothing waits any more: clears the failure.
     pub fn settled(&self) {
         let mut health = self.lock();
-        if health.state == DestinationState::Retrying {
+        if matches!(health.state, DestinationState::Retrying | DestinationState::Refused) {
             health.state = DestinationState::Idle;
         }
         (health.next_try_ms, health.failing_since_ms) = (None, None);
+        (health.refusal, health.is_quarantine_full) = (None, false);
         (health.suspects, health.limited) = (None, Vec::new());
         self.set_aside.store(false, Ordering::Relaxed);
     }
 
-    /// Records that the destination will never take, whatever becomes of them. To be called once for them. `reason`: the one under which
-    /// they are in quarantine, or the rule under which they count as dropped because the destination itself dropped them.
+    /// Reports records that the destination has rejected. Call it once for them. `reason` is the one under which they
+    /// are in quarantine, and `from` names their source.
     ///
     /// Logged immediately for a new reason, then by [`Ledger::announce`] at most once a minute.
     pub fn rejected(&self, reason: &str, records: u64, text: &str, from: &str) {
@@ -230,39 +263,11 @@ impl Ledger {
             let mut health = self.lock();
             let known = health.rejections.entry(reason.to_owned()).or_default();
             known.records += records;
-            let at_ms = now_ns() / 1_000_000;
+            let at_ms = unix_ms();
             (known.at_ms, known.text, known.from) = (at_ms, cut(text), cut(from));
             health.last_error = Some(LastError { at_ms, text: cut(text) });
         }
-        self.announce(Instant::now());
-    }
-
-    /// Logs what has happened since the last call: rejected records, records dropped because more than `at_most` waited, and the records that block
-    /// the destination. Call it periodically, so that the last ones are logged too.
-    pub fn announce(&self, now: Instant) {
-        let health = self.health();
-        let given_up = self.account.dropped(self.signal, AT_MOST);
-        let mut announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
-        let (destination, signal) = (&self.id, self.signal);
-        for (reason, Rejection { records: total, text, from, .. }) in &health.rejections {
-            if let Some(records) = announced.due(reason, *total, now) {
-                tracing::warn!(%destination, %signal, reason, records, total, from, error = text, "destination rejected records");
-            }
-        }
-        if self.shard == 0
-            && let Some(records) = announced.due(AT_MOST, given_up, now)
-        {
-            tracing::warn!(%destination, %signal, records, total = given_up, "more waits than `at_most` allows, the oldest records are dropped");
-        }
-        let culprit = health.suspects.filter(|suspects| suspects.others_accepted);
-        if announced.suspect(culprit.as_ref(), now)
-            && let Some(Suspects { records, text, from, .. }) = culprit
-        {
-            tracing::warn!(
-                %destination, %signal, records, from, error = text,
-                "destination accepts others and fails on these records; `gateway wal set-aside {destination}` puts them into quarantine"
-            );
-        }
+        self.announce_rejections(&self.health(), Instant::now());
     }
 
     /// Sets the records that the destination currently fails on.
@@ -289,47 +294,31 @@ impl Ledger {
         self.set_aside.swap(false, Ordering::Relaxed)
     }
 
-    /// More waits than the destination may hold (`at_most`): records below `seq` are dropped by its loop, under the rule [`AT_MOST`].
-    pub fn drop_below(&self, seq: u64) {
-        self.floor.fetch_max(seq, Ordering::Relaxed);
+    /// Tells the destination's loop to drop the records below `seq` under `rule`. A floor never moves back.
+    pub fn drop_below(&self, seq: u64, rule: DropRule) {
+        self.floors[rule as usize].fetch_max(seq, Ordering::Relaxed);
     }
 
+    /// Records below this number are dropped by some rule.
     pub fn floor(&self) -> u64 {
-        self.floor.load(Ordering::Relaxed)
+        self.floors.iter().map(|floor| floor.load(Ordering::Relaxed)).max().unwrap_or_default()
+    }
+
+    /// The name of the rule that drops record `seq`, or None if it is to be sent. If both apply, it is `at_most`.
+    pub fn drop_rule(&self, seq: u64) -> Option<&'static str> {
+        let applies = |rule: &DropRule| seq < self.floors[*rule as usize].load(Ordering::Relaxed);
+        DropRule::ALL.into_iter().find(applies).map(DropRule::name)
     }
 
     pub fn health(&self) -> Health {
-        self.lock().clone()
+        let health = self.lock().clone();
+        if health.is_quarantine_full {
+            return Health { state: DestinationState::Stopped, next_try_ms: None, ..health };
+        }
+        health
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Health> {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_reason_is_logged_immediately_and_then_once_a_minute_with_the_records_since() {
-        let (mut announced, start) = (Announced::default(), Instant::now());
-        let at = |seconds| start + Duration::from_secs(seconds);
-        assert_eq!(announced.due("refused", 3, at(0)), Some(3));
-        assert_eq!(announced.due("refused", 9, at(1)), None);
-        assert_eq!(announced.due("too_large", 1, at(1)), Some(1), "another reason");
-        assert_eq!(announced.due("refused", 12, at(61)), Some(9));
-        assert_eq!(announced.due("refused", 12, at(200)), None, "nothing new");
-    }
-
-    #[test]
-    fn a_suspect_is_logged_once_a_minute_and_another_one_immediately() {
-        let (mut announced, start) = (Announced::default(), Instant::now());
-        let of = |from: &str| Suspects { from: from.to_owned(), ..Suspects::default() };
-        assert!(announced.suspect(Some(&of("a")), start));
-        assert!(!announced.suspect(Some(&of("a")), start + Duration::from_secs(59)));
-        assert!(!announced.suspect(None, start));
-        assert!(announced.suspect(Some(&of("b")), start + Duration::from_secs(1)));
-        assert!(announced.suspect(Some(&of("b")), start + Duration::from_secs(61)));
     }
 }

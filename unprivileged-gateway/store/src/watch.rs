@@ -4,7 +4,7 @@
 //! delivery loop drops the others ([`crate::Ledger::drop_below`]) under the rule [`crate::AT_MOST`]. Limitation: a log knows its places at
 //! about every MiB, so up to that much more is given up.
 
-use crate::{Ledger, PUSH_REFUSED_FROM, SignalLog, Store};
+use crate::{DropRule, Ledger, PUSH_REFUSED_FROM, SignalLog, Store};
 use arc_swap::ArcSwap;
 use config::Config;
 use model::signal::Signal;
@@ -69,7 +69,7 @@ fn limit(store: &Store, id: &DestinationId, at_most: u64) {
     for (log, ledger, bytes) in waits {
         let share = (u128::from(at_most) * u128::from(bytes) / u128::from(total)) as u64;
         match log.log.newest(share) {
-            Ok(seq) => ledger.drop_below(seq),
+            Ok(seq) => ledger.drop_below(seq, DropRule::AtMost),
             Err(e) => tracing::error!(destination = %id, error = %e, "`at_most` cannot be kept now; trying again"),
         }
     }

@@ -32,8 +32,8 @@ pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
 pub use snapshot::{
     BacklogTotals, Condition, DestinationState, DestinationStatus, DestinationTotals, LastError, LedgerSnapshot,
-    LogStatus, MemoryStatus, QUARANTINE, Ready, RecordsAndBytes, Rejection, StatusSnapshot, StatusSource, StorageState,
-    StorageStatus, Suspects, THRESHOLDS, Waiting,
+    LogStatus, MemoryStatus, QUARANTINE, Ready, RecordsAndBytes, Refusal, Rejection, StatusSnapshot, StatusSource,
+    StorageState, StorageStatus, Suspects, THRESHOLDS, Waiting,
 };
 
 pub use spans::{Commit, SERVICE as OWN_SERVICE};

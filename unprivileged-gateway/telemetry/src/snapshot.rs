@@ -161,20 +161,23 @@ pub enum DestinationState {
     Ok,
     /// The last request failed; the data waits.
     Retrying,
+    /// The destination responds and refuses every request. It is retried, and the data waits.
+    Refused,
     /// Nothing to send.
     #[default]
     Idle,
-    /// It will not continue without an operator.
+    /// It will not continue without an operator, because the quarantine is full.
     Stopped,
     /// Registered, but no longer in the configuration.
     Removed,
 }
 
 impl DestinationState {
+    /// The field `state` of the API. A refused destination is `retrying` there, and has the field `refusal`.
     pub const fn name(self) -> &'static str {
         match self {
             DestinationState::Ok => "ok",
-            DestinationState::Retrying => "retrying",
+            DestinationState::Retrying | DestinationState::Refused => "retrying",
             DestinationState::Idle => "idle",
             DestinationState::Stopped => "stopped",
             DestinationState::Removed => "removed",
@@ -187,6 +190,27 @@ pub struct LastError {
     /// Unix milliseconds.
     pub at_ms: u64,
     pub text: String,
+}
+
+/// The response with which a destination refuses every request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The signals whose requests are refused. An OTLP destination may accept the others.
+    pub signals: Vec<Signal>,
+    /// Unix milliseconds of the first refusal.
+    pub since_ms: u64,
+    /// The HTTP status, or None if there was none, as after a TLS error.
+    pub status: Option<u16>,
+    /// The status, the requested URL and the backend's text.
+    pub text: String,
+}
+
+impl Refusal {
+    /// Takes the status from a `text` that begins like `HTTP 400`.
+    pub fn new(signal: Signal, since_ms: u64, text: String) -> Refusal {
+        let status = text.strip_prefix("HTTP ").and_then(|rest| rest.get(..3)?.parse().ok());
+        Refusal { signals: vec![signal], since_ms, status, text }
+    }
 }
 
 /// Why a destination is slow or blocked, and what it rejected, over all its signals.

@@ -185,7 +185,7 @@ async fn an_operator_sets_aside_what_fails_and_old_records_go_when_too_many_wait
     }
     until("it fails again", || feeder.destination().health().suspects.is_some()).await;
     let next = feeder.next_seq();
-    feeder.destination().drop_below(next - u64::from(2 * PLAN.targets));
+    feeder.destination().drop_below(next - u64::from(2 * PLAN.targets), store::DropRule::AtMost);
     until("they are dropped", || feeder.ledger().waiting.records == 2 * all).await;
     sink.fault(Fault::default());
     let ledger = feeder.drained().await;

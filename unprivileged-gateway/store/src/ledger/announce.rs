@@ -1,0 +1,163 @@
+//! The lines that a ledger writes to the process log: outages, refusals, rejected and dropped records.
+//!
+//! All of them are warnings, so that a log which shows the beginning of a condition also shows its end.
+//! [`super::log_schedule`] bounds their number.
+
+use super::log_schedule::{OutageLine, Outages, Reminder, Totals};
+use super::{AT_MOST, Health, Ledger, MAX_AGE, QUARANTINE_FULL};
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Instant;
+use telemetry::{ExportProtocol, Rejection, Suspects};
+
+/// The rules that delete undelivered records, each with its message.
+const DROP_MESSAGES: [(&str, &str); 3] = [
+    (AT_MOST, "backlog exceeds `at_most`; dropping the oldest records"),
+    (MAX_AGE, "backlog is older than `max_age`; dropping the oldest records"),
+    (QUARANTINE_FULL, "quarantine is full and `on_quarantine_full` is `drop`; dropping rejected records"),
+];
+
+const OUT_OF_ORDER_HINT: &str = "the receiver needs an out-of-order window that covers the age of these samples \
+    (Prometheus: storage.tsdb.out_of_order_time_window); set it, then run `gateway wal quarantine replay`";
+
+/// What has been logged.
+#[derive(Default)]
+pub(super) struct Announced {
+    outages: Outages,
+    rejected: Totals,
+    dropped: Totals,
+    suspects: Reminder,
+    quarantine_full: Reminder,
+    /// The last line about the quarantine said that it is full.
+    is_quarantine_full: bool,
+}
+
+impl Ledger {
+    /// Logs what is due. Call it periodically.
+    pub fn announce(&self, now: Instant) {
+        let health = self.health();
+        self.announce_rejections(&health, now);
+        self.announce_drops(now);
+        self.announce_quarantine(health.is_quarantine_full, now);
+        let (destination, signal) = (&self.id, self.signal);
+        let suspects = health.suspects.as_ref().filter(|suspects| suspects.others_accepted);
+        if let Some(Suspects { records, text, from, .. }) = suspects
+            && self.announced().suspects.is_due(from, now)
+        {
+            tracing::warn!(
+                %destination, %signal, records, from, error = text,
+                "destination accepts others and fails on these records; `gateway wal set-aside {destination}` puts \
+                 them into quarantine"
+            );
+        }
+        let has_backlog = self.backlog().records > 0;
+        let line = self.announced().outages.due(has_backlog, now);
+        // The lines above already remind of these two conditions, and name their cause.
+        let is_explained = suspects.is_some() || health.is_quarantine_full;
+        if let Some(line) = line.filter(|line| !is_explained || matches!(line, OutageLine::Recovered { .. })) {
+            self.log_outage(line);
+        }
+    }
+
+    pub(super) fn announce_failure(&self, text: &str, is_refusal: bool) {
+        if !self.announced().outages.failed(is_refusal, Instant::now()) {
+            return;
+        }
+        let (destination, signal, shard) = (&self.id, self.signal, self.shard);
+        if is_refusal {
+            tracing::warn!(
+                %destination, %signal, shard, error = text,
+                "destination refuses everything, will retry; check its URL, credentials and TLS settings"
+            );
+        } else {
+            tracing::warn!(%destination, %signal, shard, error = text, "push failed, will retry");
+        }
+    }
+
+    pub(super) fn announce_success(&self) {
+        let line = self.announced().outages.succeeded(Instant::now());
+        if let Some(line) = line {
+            self.log_outage(line);
+        }
+    }
+
+    fn log_outage(&self, line: OutageLine) {
+        let (destination, signal, shard) = (&self.id, self.signal, self.shard);
+        let backlog = self.backlog();
+        let (backlog_records, backlog_bytes) = (backlog.records, backlog.bytes);
+        match line {
+            OutageLine::Recovered { duration } => tracing::warn!(
+                %destination, %signal, shard, duration_s = duration.as_secs(), backlog_records, backlog_bytes,
+                "destination has recovered and accepts requests again"
+            ),
+            OutageLine::Continues { duration, failed, accepted } => {
+                let health = self.health();
+                let (message, error) = match (health.refusal, health.last_error) {
+                    (Some(refusal), _) if accepted == 0 => ("destination still refuses everything", refusal.text),
+                    (_, error) => {
+                        let message =
+                            if accepted == 0 { "destination is still down" } else { "destination fails some requests" };
+                        (message, error.unwrap_or_default().text)
+                    }
+                };
+                tracing::warn!(
+                    %destination, %signal, shard, duration_s = duration.as_secs(), backlog_records, backlog_bytes,
+                    failed_requests = failed, accepted_requests = accepted, error, "{message}"
+                );
+            }
+        }
+    }
+
+    pub(super) fn announce_rejections(&self, health: &Health, now: Instant) {
+        let (destination, signal) = (&self.id, self.signal);
+        let is_remote_write = self.account.info().wire == ExportProtocol::RemoteWrite;
+        for (reason, Rejection { records: total, text, from, .. }) in &health.rejections {
+            let Some(records) = self.announced().rejected.due(reason, *total, now) else { continue };
+            // Without a window, Prometheus calls a sample that is older than its head block "out of bounds".
+            let is_late = reason == "out_of_order" || reason == "out_of_bounds" && !text.contains("future");
+            let hint = (is_remote_write && is_late).then_some(OUT_OF_ORDER_HINT);
+            tracing::warn!(
+                %destination, %signal, reason, records, total, from, error = text, hint, "destination rejected records"
+            );
+        }
+    }
+
+    fn announce_drops(&self, now: Instant) {
+        // The shards share these counters, so only one of them logs.
+        if self.shard != 0 {
+            return;
+        }
+        let (destination, signal) = (&self.id, self.signal);
+        for (rule, message) in DROP_MESSAGES {
+            let total = self.account.dropped(signal, rule);
+            if let Some(records) = self.announced().dropped.due(rule, total, now) {
+                tracing::warn!(%destination, %signal, rule, records, total, "{message}");
+            }
+        }
+    }
+
+    /// A replay makes room bit by bit, so the state may change often. Sampling it here bounds the lines.
+    fn announce_quarantine(&self, is_full: bool, now: Instant) {
+        let mut announced = self.announced();
+        let is_due = if is_full { announced.quarantine_full.is_due("", now) } else { announced.is_quarantine_full };
+        if !is_due {
+            return;
+        }
+        announced.is_quarantine_full = is_full;
+        drop(announced);
+        let (destination, signal, shard) = (&self.id, self.signal, self.shard);
+        let backlog = self.backlog();
+        let message = if is_full {
+            "destination has stopped because the quarantine is full; fix the cause of the rejections, then run \
+             `gateway wal quarantine replay`"
+        } else {
+            "destination no longer waits for room in the quarantine"
+        };
+        tracing::warn!(
+            %destination, %signal, shard, backlog_records = backlog.records, backlog_bytes = backlog.bytes, "{message}"
+        );
+    }
+
+    fn announced(&self) -> MutexGuard<'_, Announced> {
+        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
