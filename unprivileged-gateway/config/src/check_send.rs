@@ -19,6 +19,8 @@ const TENANT_BYTES_MAX: usize = 150;
 /// Shortest and longest `timeout`.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+/// New records wait for up to a second for a fuller batch.
+const MAX_AGE_MIN: std::time::Duration = std::time::Duration::from_secs(2);
 /// Smallest `at_most`: WAL positions are known only about every MiB.
 const AT_MOST_MIN: u64 = 4 << 20;
 /// Headers that a destination writes itself.
@@ -63,9 +65,15 @@ pub(super) fn send(send: &Send, checker: &mut Checker<'_>) {
     renames(checker, "send.edge", send.edge.iter().map(|(name, to)| (name, &to.common)));
 }
 
-/// Checks `at_most` of each destination against `storage.max`.
+/// Checks `max_age` of each destination, and its `at_most` against `storage.max`.
 pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
-    for (kind, name, common) in config.send.all() {
+    for (name, to) in config.send.all() {
+        let (kind, common) = (to.kind(), to.common());
+        if common.max_age.is_some_and(|age| age < MAX_AGE_MIN) {
+            let at = format!("send.{kind}.{name}.max_age");
+            let message = format!("`{at}` is so short that records would be dropped before they are first sent");
+            checker.error(&at, message, "write at least `2s`, or remove the line");
+        }
         let Some(at_most) = common.at_most else { continue };
         let at = format!("send.{kind}.{name}.at_most");
         checker.at_least(&at, at_most, AT_MOST_MIN);

@@ -34,18 +34,6 @@ pub struct Send {
     pub edge: BTreeMap<String, EdgeDestination>,
 }
 
-impl Send {
-    /// Every destination with its kind, its name and what all kinds share.
-    pub fn all(&self) -> impl Iterator<Item = (&'static str, &String, &Common)> {
-        let loki = self.loki.iter().map(|(name, to)| ("loki", name, &to.common));
-        let otlp = self.otlp.iter().map(|(name, to)| ("otlp", name, &to.common));
-        let pyroscope = self.pyroscope.iter().map(|(name, to)| ("pyroscope", name, &to.common));
-        let remote_write = self.remote_write.iter().map(|(name, to)| ("remote_write", name, &to.common));
-        let edge = self.edge.iter().map(|(name, to)| ("edge", name, &to.common));
-        loki.chain(otlp).chain(pyroscope).chain(remote_write).chain(edge)
-    }
-}
-
 /// One Loki.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Loki {
@@ -103,7 +91,7 @@ pub struct LokiLimits {
     pub metadata: u64,
     /// Most structured metadata entries of one log entry; the longest are left out. 0: this Loki stores none.
     pub metadata_entries: u32,
-    /// How long a stream that Loki limits by name is tried on its own before it goes to quarantine.
+    /// How long to retry a stream that is rate-limited, times out or gets 502 to 504 while other streams succeed. It is then quarantined.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub stream_patience: Duration,
@@ -281,6 +269,14 @@ pub struct Common {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::size_if_set")]
     #[schemars(with = "Option<SizeText>")]
     pub at_most: Option<u64>,
+    /// Records that were received longer ago than this are dropped from the backlog and counted. Absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::duration_if_set")]
+    #[schemars(with = "Option<DurationText>")]
+    pub max_age: Option<Duration>,
+    /// What happens to rejected records while the quarantine is full: delivery waits for space, or they are dropped and counted.
+    #[serde(default, skip_serializing_if = "OnQuarantineFull::is_default")]
+    #[schemars(extend("default" = "wait"))]
+    pub on_quarantine_full: OnQuarantineFull,
 }
 
 impl Common {
@@ -311,6 +307,8 @@ impl Default for Common {
             intake: true,
             on_remove: OnRemove::default(),
             at_most: None,
+            max_age: None,
+            on_quarantine_full: OnQuarantineFull::default(),
         }
     }
 }
@@ -341,6 +339,22 @@ pub enum OnRemove {
     #[default]
     Keep,
     Discard,
+}
+
+/// What happens to records that a backend rejects while the quarantine is full.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum OnQuarantineFull {
+    #[default]
+    Wait,
+    Drop,
+}
+
+impl OnQuarantineFull {
+    fn is_default(&self) -> bool {
+        *self == OnQuarantineFull::Wait
+    }
 }
 
 /// TLS towards a backend: off, or on with these files.

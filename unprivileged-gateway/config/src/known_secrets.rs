@@ -18,7 +18,7 @@ impl Config {
             PlainSecret::Url(url) => mask.add_url(url),
             PlainSecret::Parameter(name, value) => mask.add_parameter(name, value),
         });
-        self.send.all().for_each(|(_, _, common)| mask.add_common(common));
+        self.send.all().for_each(|(_, to)| mask.add_common(to.common()));
         let listeners = self.receive.otlp.as_ref().map(|otlp| &otlp.auth);
         for auth in [Some(&self.http.auth), listeners].into_iter().flatten() {
             match auth {

@@ -10,6 +10,7 @@ mod check_scrape;
 mod check_send;
 mod cluster;
 pub mod destination;
+mod destination_kind;
 mod edge;
 mod environment;
 mod expand;
@@ -42,9 +43,10 @@ mod yaml_tree;
 
 pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKind, Transport};
 pub use destination::{
-    ClientTls, Common, Compression, DestinationTls, From, Line, Loki, LokiLimits, OnRemove, OtlpDestination,
-    OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, Send, served_signals,
+    ClientTls, Common, Compression, DestinationTls, From, Line, Loki, LokiLimits, OnQuarantineFull, OnRemove,
+    OtlpDestination, OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, Send, served_signals,
 };
+pub use destination_kind::{DestinationKind, DestinationRef};
 pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeReceiver};
 pub use finding::{Finding, Findings, Severity};
 pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors};

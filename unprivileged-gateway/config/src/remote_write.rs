@@ -44,7 +44,7 @@ pub struct RemoteWriteLimits {
     pub samples: u32,
     /// Maximum number of concurrent requests; how many there are follows from how fast they are answered.
     pub requests: u32,
-    /// How long a single series is tried that gets no answer, or one as if the receiver were not available, while others are accepted.
+    /// How long to retry a series that keeps timing out or getting 429 or 502 to 504 while other series succeed. It is then quarantined.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub patience: Duration,

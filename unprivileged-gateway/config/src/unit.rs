@@ -78,6 +78,18 @@ pub mod size_if_set {
     }
 }
 
+/// `#[serde(with = "unit::duration_if_set")]` on an `Option<Duration>`.
+pub mod duration_if_set {
+    use serde::{Deserializer, Serialize, Serializer};
+    use std::time::Duration;
+    pub fn serialize<S: Serializer>(duration: &Option<Duration>, s: S) -> Result<S::Ok, S::Error> {
+        duration.map(model::quantity::print_duration).serialize(s)
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Duration>, D::Error> {
+        super::duration::deserialize(d).map(Some)
+    }
+}
+
 /// `#[serde(with = "unit::duration")]` on a `Duration`.
 pub mod duration {
     use serde::de::Error;

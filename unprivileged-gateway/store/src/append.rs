@@ -220,7 +220,8 @@ impl Intake for Store {
     }
 
     fn serves_ingest(&self) -> bool {
-        let takes = |id: &wal::DestinationId| matches!(id.kind(), "pyroscope" | "edge");
+        use config::DestinationKind::{self, Edge, Pyroscope};
+        let takes = |id: &wal::DestinationId| matches!(DestinationKind::from_name(id.kind()), Some(Pyroscope | Edge));
         self.log_for(Signal::Profiles).is_ok_and(|log| log.ledgers().keys().any(takes))
     }
 

@@ -1,7 +1,6 @@
 //! Derives from the configuration the destinations of each signal and the labels of their ledgers.
 
-use config::destination::{push_url, url_of};
-use config::{Common, Config, Protocol};
+use config::{Common, Config, DestinationKind, DestinationRef, Protocol, mask_url};
 use model::signal::Signal;
 use telemetry::{DestinationInfo, ExportProtocol};
 use wal::{Destination, DestinationId, From, OnRemove};
@@ -32,15 +31,8 @@ pub(super) fn draining(config: &Config, signal: Signal) -> Vec<DestinationId> {
 }
 
 fn each(config: &Config, signal: Signal) -> impl Iterator<Item = (&'static str, &String, &Common)> {
-    let loki = config.send.loki.iter().filter(move |_| signal == Signal::Logs).map(|(n, d)| ("loki", n, &d.common));
-    let otlp = config.send.otlp.iter().filter(move |(_, d)| d.signals.contains(&signal));
-    let profiles = config.send.pyroscope.iter().filter(move |_| signal == Signal::Profiles);
-    let series = config.send.remote_write.iter().filter(move |_| signal == Signal::Metrics);
-    let edges = config.send.edge.iter().filter(move |(_, d)| d.signals.contains(&signal));
-    loki.chain(otlp.map(|(n, d)| ("otlp", n, &d.common)))
-        .chain(profiles.map(|(n, d)| ("pyroscope", n, &d.common)))
-        .chain(series.map(|(n, d)| ("remote_write", n, &d.common)))
-        .chain(edges.map(|(n, d)| ("edge", n, &d.common)))
+    let all = config.send.all().filter(move |(_, to)| to.signals().contains(&signal));
+    all.map(|(name, to)| (to.kind().name(), name, to.common()))
 }
 
 fn destination(kind: &str, name: &str, common: &Common) -> Destination {
@@ -63,64 +55,20 @@ fn destination(kind: &str, name: &str, common: &Common) -> Destination {
 pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> DestinationInfo {
     let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
     let orphan = DestinationInfo::orphan(kind, name, vec![signal]);
-    if let (true, Some(loki)) = (kind == "loki", config.send.loki.get(name)) {
-        return DestinationInfo {
-            wire: ExportProtocol::LokiPush,
-            url: masked(&loki.url),
-            host: host(&loki.url),
-            tenant: loki.tenant.clone().unwrap_or_default(),
-            ..orphan
-        };
-    }
-    if let (true, Some(pyroscope)) = (kind == "pyroscope", config.send.pyroscope.get(name)) {
-        return DestinationInfo {
-            wire: ExportProtocol::PyroscopePush,
-            url: masked(&push_url(pyroscope)),
-            host: host(&pyroscope.url),
-            tenant: pyroscope.tenant.clone().unwrap_or_default(),
-            ..orphan
-        };
-    }
-    if let (true, Some(to)) = (kind == "remote_write", config.send.remote_write.get(name)) {
-        return DestinationInfo {
-            wire: ExportProtocol::RemoteWrite,
-            url: masked(&to.url),
-            host: host(&to.url),
-            tenant: to.tenant.clone().unwrap_or_default(),
-            ..orphan
-        };
-    }
-    if let (true, Some(edge)) = (kind == "edge", config.send.edge.get(name)) {
-        return DestinationInfo {
-            wire: ExportProtocol::Edge,
-            signals: edge.signals.clone(),
-            url: format!("quic://{}", edge.endpoint),
-            host: edge.endpoint.clone(),
-            ..orphan
-        };
-    }
-    match (kind, config.send.otlp.get(name)) {
-        ("otlp", Some(otlp)) if otlp.signals.contains(&signal) => DestinationInfo {
-            wire: match otlp.protocol {
-                Protocol::Grpc => ExportProtocol::OtlpGrpc,
-                Protocol::Http => ExportProtocol::OtlpHttp,
-            },
-            signals: otlp.signals.clone(),
-            url: masked(&url_of(otlp)),
-            host: host(&url_of(otlp)),
-            ..orphan
-        },
-        (kind, _) if kind == VIEW.0 => DestinationInfo { signals: Signal::ALL.to_vec(), ..orphan },
-        _ => orphan,
-    }
-}
-
-/// A URL without credentials.
-fn masked(url: &str) -> String {
-    match (url.split_once("://"), url.rfind('@')) {
-        (Some((scheme, _)), Some(at)) => format!("{scheme}://(secret)@{}", &url[at + 1..]),
-        _ => url.to_owned(),
-    }
+    let Some(to) = config.send.find(id.as_str()) else {
+        return if kind == VIEW.0 { DestinationInfo { signals: Signal::ALL.to_vec(), ..orphan } } else { orphan };
+    };
+    let wire = match to {
+        DestinationRef::Loki(_) => ExportProtocol::LokiPush,
+        DestinationRef::Otlp(_) if !to.signals().contains(&signal) => return orphan,
+        DestinationRef::Otlp(otlp) if otlp.protocol == Protocol::Grpc => ExportProtocol::OtlpGrpc,
+        DestinationRef::Otlp(_) => ExportProtocol::OtlpHttp,
+        DestinationRef::Pyroscope(_) => ExportProtocol::PyroscopePush,
+        DestinationRef::RemoteWrite(_) => ExportProtocol::RemoteWrite,
+        DestinationRef::Edge(_) => ExportProtocol::Edge,
+    };
+    let (url, tenant) = (mask_url(&to.url()), to.tenant().unwrap_or_default().to_owned());
+    DestinationInfo { wire, signals: to.signals().to_vec(), host: host(&url), url, tenant, ..orphan }
 }
 
 /// `host:port` of a URL.
@@ -131,16 +79,14 @@ fn host(url: &str) -> String {
 }
 
 /// Kind of these destinations: `send.edge.NAME`.
-pub const KIND: &str = "edge";
+pub const KIND: &str = DestinationKind::Edge.name();
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn credentials_in_a_url_are_not_shown() {
-        assert_eq!(masked("http://user:hunter2@loki:3100/push"), "http://(secret)@loki:3100/push");
-        assert_eq!(masked("http://loki:3100/push"), "http://loki:3100/push");
+    fn the_host_of_a_url_has_no_credentials() {
         assert_eq!(host("http://user:hunter2@loki:3100/push"), "loki:3100");
     }
 }

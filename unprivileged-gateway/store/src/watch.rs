@@ -47,9 +47,9 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
 }
 
 fn look(store: &Store, config: &Config, now: Instant) {
-    for (kind, name, common) in config.send.all() {
-        if let Some(at_most) = common.at_most {
-            limit(store, &DestinationId::new(kind, name), at_most);
+    for (name, to) in config.send.all() {
+        if let Some(at_most) = to.common().at_most {
+            limit(store, &DestinationId::new(to.kind().name(), name), at_most);
         }
     }
     for log in store.logs() {

@@ -3,7 +3,7 @@
 //! Each gets only its slice of the configuration and is restarted when that differs, so it cannot depend on a setting that the
 //! comparison omits. A new setting must be added in [`Component::slice`], or the component sees its default.
 
-use config::{Config, DestinationTls, Logs, Profiles, Scrape};
+use config::{Config, DestinationKind, DestinationTls, Logs, Profiles, Scrape};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +14,7 @@ use store::destinations_of;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Component {
     /// A destination by kind and name, with all its signals.
-    Send(&'static str, String),
+    Send(DestinationKind, String),
     Journal,
     /// The client of the probe socket.
     Probe,
@@ -56,7 +56,7 @@ impl Component {
     pub(super) fn enabled_in(config: &Config) -> BTreeSet<Component> {
         let takes = |signal| !destinations_of(config, signal).is_empty();
         let mut parts: BTreeSet<Component> =
-            config.send.all().map(|(kind, name, _)| Component::Send(kind, name.clone())).collect();
+            config.send.all().map(|(name, to)| Component::Send(to.kind(), name.clone())).collect();
         parts.insert(Component::Kubernetes);
         let mut add = |part, wanted: bool| {
             if wanted {
@@ -93,11 +93,11 @@ impl Component {
             Component::Send(kind, name) => {
                 let (from, to) = (&all.send, &mut own.send);
                 match *kind {
-                    "loki" => to.loki = only(&from.loki, name),
-                    "otlp" => to.otlp = only(&from.otlp, name),
-                    "pyroscope" => to.pyroscope = only(&from.pyroscope, name),
-                    "remote_write" => to.remote_write = only(&from.remote_write, name),
-                    _ => to.edge = only(&from.edge, name),
+                    DestinationKind::Loki => to.loki = only(&from.loki, name),
+                    DestinationKind::Otlp => to.otlp = only(&from.otlp, name),
+                    DestinationKind::Pyroscope => to.pyroscope = only(&from.pyroscope, name),
+                    DestinationKind::RemoteWrite => to.remote_write = only(&from.remote_write, name),
+                    DestinationKind::Edge => to.edge = only(&from.edge, name),
                 }
                 let lines = !to.loki.is_empty() || to.otlp.values().any(|to| to.signals.contains(&Signal::Logs));
                 own.logs = files().filter(|_| lines);
@@ -141,5 +141,5 @@ pub(super) fn certificates(slice: &Config) -> Vec<PathBuf> {
             [&tls.ca_file, &tls.cert_file, &tls.key_file].into_iter().flatten().cloned().collect()
         }
     };
-    slice.send.all().filter_map(|(_, _, common)| common.tls.as_ref()).flat_map(files).collect()
+    slice.send.all().filter_map(|(_, to)| to.common().tls.as_ref()).flat_map(files).collect()
 }

@@ -231,7 +231,7 @@ impl Supervisor {
             stopped,
         };
         match part {
-            Component::Send(store::destination_config::KIND, _) => {
+            Component::Send(config::DestinationKind::Edge, _) => {
                 threads.extend(edge::send::start(slice, store, telemetry, stopped).map_err(reported)?)
             }
             Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(reported)?),

@@ -1,0 +1,127 @@
+//! The kinds of destinations, and a reference to the settings of a destination of any kind.
+//!
+//! A kind is a string only in the WAL and in JSON. Everywhere else it is one of these enums, so the compiler finds each
+//! place that a new backend has to handle.
+
+use crate::destination::{push_url, url_of};
+use crate::{Common, EdgeDestination, Loki, OtlpDestination, Pyroscope, RemoteWrite, Send};
+use model::signal::Signal;
+use std::fmt;
+
+/// The protocol of a destination, which is its key below `send`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DestinationKind {
+    Loki,
+    Otlp,
+    Pyroscope,
+    RemoteWrite,
+    Edge,
+}
+
+impl DestinationKind {
+    const ALL: [DestinationKind; 5] = [Self::Loki, Self::Otlp, Self::Pyroscope, Self::RemoteWrite, Self::Edge];
+
+    /// The key below `send`, which is also the first part of a destination's id in the WAL.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Loki => "loki",
+            Self::Otlp => "otlp",
+            Self::Pyroscope => "pyroscope",
+            Self::RemoteWrite => "remote_write",
+            Self::Edge => "edge",
+        }
+    }
+
+    /// Returns `None` for readers of the WAL that are not configured below `send`, such as the local view.
+    pub fn from_name(name: &str) -> Option<DestinationKind> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+}
+
+impl fmt::Display for DestinationKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// The settings of one destination.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum DestinationRef<'a> {
+    Loki(&'a Loki),
+    Otlp(&'a OtlpDestination),
+    Pyroscope(&'a Pyroscope),
+    RemoteWrite(&'a RemoteWrite),
+    Edge(&'a EdgeDestination),
+}
+
+impl<'a> DestinationRef<'a> {
+    pub fn kind(self) -> DestinationKind {
+        match self {
+            Self::Loki(_) => DestinationKind::Loki,
+            Self::Otlp(_) => DestinationKind::Otlp,
+            Self::Pyroscope(_) => DestinationKind::Pyroscope,
+            Self::RemoteWrite(_) => DestinationKind::RemoteWrite,
+            Self::Edge(_) => DestinationKind::Edge,
+        }
+    }
+
+    pub fn common(self) -> &'a Common {
+        match self {
+            Self::Loki(to) => &to.common,
+            Self::Otlp(to) => &to.common,
+            Self::Pyroscope(to) => &to.common,
+            Self::RemoteWrite(to) => &to.common,
+            Self::Edge(to) => &to.common,
+        }
+    }
+
+    /// The signals that the destination receives.
+    pub fn signals(self) -> &'a [Signal] {
+        match self {
+            Self::Loki(_) => &[Signal::Logs],
+            Self::Otlp(to) => &to.signals,
+            Self::Pyroscope(_) => &[Signal::Profiles],
+            Self::RemoteWrite(_) => &[Signal::Metrics],
+            Self::Edge(to) => &to.signals,
+        }
+    }
+
+    /// The destination's address with a scheme. It may contain credentials.
+    pub fn url(self) -> String {
+        match self {
+            Self::Loki(to) => to.url.clone(),
+            Self::Otlp(to) => url_of(to),
+            Self::Pyroscope(to) => push_url(to),
+            Self::RemoteWrite(to) => to.url.clone(),
+            Self::Edge(to) => format!("quic://{}", to.endpoint),
+        }
+    }
+
+    /// The value of the header `X-Scope-OrgID`, if the destination has the key `tenant`.
+    pub fn tenant(self) -> Option<&'a str> {
+        match self {
+            Self::Loki(to) => to.tenant.as_deref(),
+            Self::Pyroscope(to) => to.tenant.as_deref(),
+            Self::RemoteWrite(to) => to.tenant.as_deref(),
+            Self::Otlp(_) | Self::Edge(_) => None,
+        }
+    }
+}
+
+impl Send {
+    /// Every destination with its name.
+    pub fn all(&self) -> impl Iterator<Item = (&String, DestinationRef<'_>)> {
+        let Send { loki, otlp, pyroscope, remote_write, edge } = self;
+        (loki.iter().map(|(name, to)| (name, DestinationRef::Loki(to))))
+            .chain(otlp.iter().map(|(name, to)| (name, DestinationRef::Otlp(to))))
+            .chain(pyroscope.iter().map(|(name, to)| (name, DestinationRef::Pyroscope(to))))
+            .chain(remote_write.iter().map(|(name, to)| (name, DestinationRef::RemoteWrite(to))))
+            .chain(edge.iter().map(|(name, to)| (name, DestinationRef::Edge(to))))
+    }
+
+    /// Finds a destination by its id in the WAL, `KIND/NAME`.
+    pub fn find(&self, id: &str) -> Option<DestinationRef<'_>> {
+        let (kind, name) = id.split_once('/')?;
+        self.all().find(|(known, to)| *known == name && to.kind().name() == kind).map(|(_, to)| to)
+    }
+}
