@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use telemetry::source::Source;
 use telemetry::{
-    Condition, DestinationStatus, DestinationTotals, LastError, LogStatus, Rejection, StatusSnapshot, Suspects,
-    THRESHOLDS, Telemetry, memory_bytes, unix_ms,
+    Condition, DestinationStatus, DestinationTotals, LastError, LogStatus, Refusal, Rejection, StatusSnapshot,
+    Suspects, THRESHOLDS, Telemetry, memory_bytes, unix_ms,
 };
 use view::View;
 
@@ -135,6 +135,8 @@ struct DestinationRow<'a> {
     suspects: Option<&'a Suspects>,
     limited: &'a [String],
     given_up: u64,
+    refusal: Option<Value>,
+    quarantine_full: bool,
 }
 
 fn destination(status: &DestinationStatus, now_ms: u64) -> DestinationRow<'_> {
@@ -153,7 +155,14 @@ fn destination(status: &DestinationStatus, now_ms: u64) -> DestinationRow<'_> {
         suspects: status.condition.suspects.as_ref(),
         limited: &status.condition.limited,
         given_up: given_up(status),
+        refusal: status.condition.refusal.as_ref().map(refusal),
+        quarantine_full: status.condition.is_quarantine_full,
     }
+}
+
+fn refusal(Refusal { signals, since_ms, status, text }: &Refusal) -> Value {
+    let signals: Vec<&str> = signals.iter().map(|signal| signal.name()).collect();
+    json!({ "signals": signals, "since_ms": since_ms, "status": status, "text": text })
 }
 
 fn rejections(condition: &Condition) -> Vec<Value> {

@@ -4,19 +4,20 @@
 //! the same sentence. A backend's error text is cut; escaping it is left to the client.
 
 use model::signal::Signal;
-use store::{AT_MOST, VIEW};
-use telemetry::{Condition, DestinationState, DestinationStatus, LedgerSnapshot, Suspects};
+use store::{AT_MOST, MAX_AGE, QUARANTINE_FULL, VIEW};
+use telemetry::{Condition, DestinationState, DestinationStatus, Refusal, Rejection, Suspects, is_recent};
 
 /// A shorter wait is normal. Unit: seconds.
 const BEHIND_S: f64 = 10.0;
-/// Rule of samples that are dropped without a copy in quarantine because their series was rejected a moment before.
-const REJECTED_AGAIN: &str = "rejected_again";
-/// Longest part of a backend's answer. Unit: bytes.
-const TEXT_BYTES_MAX: usize = 160;
+/// How long the line names the source of rejected records.
+const REJECTION_SHOWN_MS: u64 = 60_000;
+/// Longest part of a backend's answer, which begins with the status and the requested URL.
+const TEXT_BYTES_MAX: usize = 320;
 
 /// `now_ms`: Unix milliseconds.
 pub(super) fn summary(status: &DestinationStatus, now_ms: u64) -> String {
     let mut parts = vec![state(status, now_ms)];
+    parts.extend(rejection(status, now_ms));
     let gone = given_up(status);
     if gone > 0 {
         parts.push(format!("{} dropped permanently", counted(gone, "record")));
@@ -24,20 +25,36 @@ pub(super) fn summary(status: &DestinationStatus, now_ms: u64) -> String {
     parts.join("; ")
 }
 
-/// Records that the destination should have got and that are no longer stored: it dropped them itself, or more waited than `at_most`.
+/// Records that the destination should have got and that one of its settings has deleted.
 pub(super) fn given_up(status: &DestinationStatus) -> u64 {
-    let is_given_up =
-        |rule: &String| rule == AT_MOST || rule == REJECTED_AGAIN || status.condition.rejections.contains_key(rule);
     let rules = status.ledgers.iter().flat_map(|ledger| &ledger.dropped);
+    let is_given_up = |rule: &str| [AT_MOST, MAX_AGE, QUARANTINE_FULL].contains(&rule);
     rules.filter(|(rule, _)| is_given_up(rule)).map(|(_, records)| records).sum()
 }
 
+fn newest_rejection(condition: &Condition) -> Option<&Rejection> {
+    condition.rejections.values().max_by_key(|rejection| rejection.at_ms)
+}
+
+/// Names the source of the newest rejected records, unless the state already names a source or a refusal.
+fn rejection(status: &DestinationStatus, now_ms: u64) -> Option<String> {
+    let Condition { suspects, refusal, is_quarantine_full, .. } = &status.condition;
+    let Rejection { at_ms, text, from, .. } = newest_rejection(&status.condition)?;
+    let is_explained = refusal.is_some() || suspects.as_ref().is_some_and(|suspects| suspects.others_accepted);
+    let is_shown = *is_quarantine_full || !is_explained && now_ms.saturating_sub(*at_ms) < REJECTION_SHOWN_MS;
+    is_shown.then(|| format!("rejected records{}: {}", whose(from), cut(text)))
+}
+
+fn whose(from: &str) -> String {
+    if from.is_empty() { String::new() } else { format!(" of {}", cut(from)) }
+}
+
 fn state(status: &DestinationStatus, now_ms: u64) -> String {
-    let sum = |of: &dyn Fn(&LedgerSnapshot) -> u64| status.ledgers.iter().map(of).sum::<u64>();
-    let waiting = sum(&|ledger| ledger.waiting.records);
-    let oldest_s = status.ledgers.iter().map(|ledger| ledger.waiting.oldest_age_s).fold(0.0, f64::max);
-    let Condition { suspects, limited, failing_since_ms, .. } = &status.condition;
+    let totals = status.totals();
+    let (waiting, oldest_s) = (totals.waiting.records, totals.waiting.oldest_age_s);
+    let Condition { suspects, limited, failing_since_ms, accepted_at_ms, refusal, .. } = &status.condition;
     let last_error = status.last_error.as_ref().map_or("no answer", |error| &error.text);
+    let time_since = |since_ms: u64| age(now_ms.saturating_sub(since_ms) as f64 / 1000.0);
     if status.state == DestinationState::Removed {
         return match waiting {
             0 => "not configured any more, nothing waits".to_owned(),
@@ -48,21 +65,31 @@ fn state(status: &DestinationStatus, now_ms: u64) -> String {
         };
     }
     if waiting == 0 {
-        let is_new = sum(&|ledger| ledger.sent) == 0 && status.info.kind != VIEW.0;
+        let has_finished_any = totals.sent + totals.quarantined + totals.dropped + totals.damaged > 0;
+        let is_new = !has_finished_any && status.condition.rejections.is_empty() && status.info.kind != VIEW.0;
         return if is_new { "nothing to send yet" } else { "nothing waits" }.to_owned();
     }
+    if status.condition.is_quarantine_full {
+        return "stopped because the quarantine is full".to_owned();
+    }
+    if let Some(Refusal { signals, since_ms, text, .. }) = refusal {
+        // A signal without a backlog sends no requests, so only its past shows that it is accepted.
+        let accepts_others = status.ledgers.iter().any(|ledger| !signals.contains(&ledger.signal) && ledger.sent > 0);
+        let names: Vec<&str> = signals.iter().map(|signal| signal.name()).collect();
+        let what = if accepts_others { format!("all {}", names.join(" and ")) } else { "everything".to_owned() };
+        return format!("refuses {what} for {}: {}", time_since(*since_ms), cut(text));
+    }
     if let Some(Suspects { records, from, text, others_accepted: true, .. }) = suspects {
-        let whose = if from.is_empty() { String::new() } else { format!(" of {}", cut(from)) };
-        return format!("waits for {}{whose}: {}, others get through", counted(*records, "record"), cut(text));
+        return format!("waits for {}{}: {}, others get through", counted(*records, "record"), whose(from), cut(text));
     }
     let pace = pace(status);
     if let Some(since) = failing_since_ms.filter(|_| status.state == DestinationState::Retrying && limited.is_empty()) {
-        let since = age(now_ms.saturating_sub(since) as f64 / 1000.0);
-        return match status.condition.pace.filter(|pace| pace.records_per_s > 0.0) {
-            // It took others within the last seconds.
-            Some(_) => format!("{pace}; tries again: {}", cut(last_error)),
-            None => format!("down for {since}: {}", cut(last_error)),
-        };
+        // Records are rejected only by a backend that works.
+        let worked_at_ms = (*accepted_at_ms).max(newest_rejection(&status.condition).map(|newest| newest.at_ms));
+        if worked_at_ms.is_some_and(|at_ms| is_recent(at_ms, now_ms)) {
+            return format!("{pace}; tries again: {}", cut(last_error));
+        }
+        return format!("down for {}: {}", time_since(since), cut(last_error));
     }
     let limited = match &limited[..] {
         [] => String::new(),
@@ -138,7 +165,7 @@ fn cut(text: &str) -> String {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use telemetry::{DestinationInfo, ExportProtocol, LastError, Pace, Rejection, Waiting};
+    use telemetry::{DestinationInfo, ExportProtocol, LastError, LedgerSnapshot, Pace, RecordsAndBytes, Waiting};
 
     const NOW_MS: u64 = 10_000_000;
 
@@ -183,6 +210,7 @@ mod tests {
         };
         assert_eq!(backlog(|_| {}), 42.0);
         assert_eq!(backlog(|backend| backend.state = DestinationState::Retrying), 0.0);
+        assert_eq!(backlog(|backend| backend.state = DestinationState::Refused), 0.0);
         assert_eq!(backlog(|backend| backend.condition.limited.push("{}".into())), 0.0);
     }
 
@@ -228,6 +256,55 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_is_named_with_its_whole_cause_and_with_its_signals_if_others_are_accepted() {
+        let text = format!("HTTP 400 from http://{}/push: No required SSL certificate was sent", "a".repeat(150));
+        let refused = |s: &mut DestinationStatus| {
+            s.state = DestinationState::Refused;
+            s.condition.refusal = Some(Refusal::new(Signal::Logs, NOW_MS - 200_000, text.clone()));
+        };
+        assert_eq!(of(refused), format!("refuses everything for 3 min: {text}"));
+        assert_eq!(
+            of(|s| {
+                refused(s);
+                s.ledgers.push(LedgerSnapshot { sent: 1, ..LedgerSnapshot::new(Signal::Traces) });
+            }),
+            format!("refuses all logs for 3 min: {text}")
+        );
+    }
+
+    #[test]
+    fn a_program_whose_records_are_rejected_is_named_and_the_destination_is_neither_down_nor_new() {
+        let rejected = |s: &mut DestinationStatus, ago_ms: u64| {
+            let (text, from) = ("HTTP 500".to_owned(), "shop/cart".to_owned());
+            s.condition.rejections.insert("x".into(), Rejection { records: 1, at_ms: NOW_MS - ago_ms, text, from });
+            s.ledgers[0].quarantined.insert("x".into(), RecordsAndBytes { records: 1, bytes: 9 });
+            s.ledgers[0].sent = 0;
+            s.state = DestinationState::Retrying;
+            s.condition.failing_since_ms = Some(NOW_MS - 30_000);
+            s.condition.pace = Some(Pace { records_per_s: 0.0, p99_ms: 2.0 });
+        };
+        assert_eq!(
+            of(|s| rejected(s, 1_000)),
+            "takes 0 lines/s, p99 2 ms; tries again: connection refused; rejected records of shop/cart: HTTP 500"
+        );
+        assert_eq!(of(|s| rejected(s, 90_000)), "down for 30 s: connection refused");
+        assert_eq!(
+            of(|s| {
+                rejected(s, 1_000);
+                s.ledgers[0].waiting = Waiting::default();
+            }),
+            "nothing waits; rejected records of shop/cart: HTTP 500"
+        );
+        assert_eq!(
+            of(|s| {
+                rejected(s, 90_000);
+                (s.state, s.condition.is_quarantine_full) = (DestinationState::Stopped, true);
+            }),
+            "stopped because the quarantine is full; rejected records of shop/cart: HTTP 500"
+        );
+    }
+
+    #[test]
     fn nothing_waits_is_reported_whatever_failed_before_and_lost_records_are_not_hidden() {
         let idle = |s: &mut DestinationStatus| {
             s.ledgers[0].waiting = Waiting::default();
@@ -237,8 +314,9 @@ mod tests {
         assert_eq!(
             of(|s| {
                 idle(s);
-                s.ledgers[0].dropped = [("blocked".to_owned(), 1_200), ("intake_off".to_owned(), 5)].into();
-                s.condition.rejections.insert("blocked".to_owned(), Rejection::default());
+                s.ledgers[0].dropped = [(MAX_AGE, 1_000), (QUARANTINE_FULL, 200), ("intake_off", 5)]
+                    .map(|(rule, records)| (rule.to_owned(), records))
+                    .into();
             }),
             "nothing waits; 1,200 records dropped permanently"
         );

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
 use store::budget::{Budget, BudgetShare};
-use store::{Health, Store, VIEW};
+use store::{Health, Ledger, Store, VIEW};
 use telemetry::{
     Condition, DestinationState, DestinationStatus, LogStatus, MemoryStatus, Processed, Ready, StatusSnapshot,
-    StatusSource, StorageState, StorageStatus, Suspects,
+    StatusSource, StorageState, StorageStatus, Suspects, is_recent, unix_ms,
 };
 use wal::QUARANTINE;
 
@@ -160,10 +160,12 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
             if row.ledgers.last().is_some_and(|look| look.waiting.records == 0) {
                 ledger.settled();
             }
-            let health = ledger.health();
-            let state = if *configured { health.state } else { DestinationState::Removed };
-            if rank(state) > rank(row.state) {
-                row.state = state;
+            let mut health = health_among_shards(ledger, store);
+            if !*configured {
+                (health.state, health.refusal, health.is_quarantine_full) = (DestinationState::Removed, None, false);
+            }
+            if rank(health.state) > rank(row.state) {
+                row.state = health.state;
                 row.next_try_ms = health.next_try_ms;
             }
             if health.last_error.as_ref().map(|e| e.at_ms) > row.last_error.as_ref().map(|e| e.at_ms) {
@@ -175,6 +177,23 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
     let mut rows: Vec<DestinationStatus> = rows.into_values().collect();
     rows.sort_by_key(|r| (r.info.kind == VIEW.0, r.info.label()));
     rows
+}
+
+/// The health of one shard. A shard knows only its own requests, and may hold the records of a single program, so its
+/// refusal counts as an ordinary failure while the destination accepts other records of the signal.
+fn health_among_shards(ledger: &Ledger, store: &Store) -> Health {
+    let mut health = ledger.health();
+    let Some(refusal) = &health.refusal else { return health };
+    let has_culprit = health.suspects.as_ref().is_some_and(|suspects| suspects.others_accepted);
+    let shards = store.shards(ledger.signal).iter().filter_map(|shard| shard.ledger(&ledger.id));
+    let accepted_at_ms = shards.filter_map(|shard| shard.health().accepted_at_ms).max();
+    if accepted_at_ms.is_some_and(|at_ms| is_recent(at_ms, unix_ms()) && (has_culprit || at_ms > refusal.since_ms)) {
+        health.refusal = None;
+        if health.state == DestinationState::Refused {
+            health.state = DestinationState::Retrying;
+        }
+    }
+    health
 }
 
 /// Adds what is known of one signal and shard.
@@ -192,6 +211,18 @@ fn condition(all: &mut Condition, one: Health) {
     if one.suspects.as_ref().map(weight) > all.suspects.as_ref().map(weight) {
         all.suspects = one.suspects;
     }
+    match (&mut all.refusal, one.refusal) {
+        (Some(known), Some(refusal)) => {
+            known.since_ms = known.since_ms.min(refusal.since_ms);
+            // The shards of a signal follow each other.
+            known.signals.extend(refusal.signals);
+            known.signals.dedup();
+        }
+        (known @ None, refusal) => *known = refusal,
+        (Some(_), None) => {}
+    }
+    all.is_quarantine_full |= one.is_quarantine_full;
+    all.accepted_at_ms = all.accepted_at_ms.max(one.accepted_at_ms);
     all.limited.extend(one.limited);
     all.failing_since_ms = all.failing_since_ms.into_iter().chain(one.failing_since_ms).min();
 }
@@ -204,5 +235,53 @@ fn rank(state: DestinationState) -> u8 {
         DestinationState::Retrying => 3,
         DestinationState::Refused => 4,
         DestinationState::Stopped => 5,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::{FakeEnvironment, Request, load};
+    use model::envelope::{IntakeMetadata, Kind};
+    use std::time::Duration;
+    use store::intake::{IncomingFrame, Intake};
+    use telemetry::Telemetry;
+    use telemetry::source::Source;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_refusal_in_one_shard_is_reported_only_while_no_other_shard_is_accepted() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("c.yaml");
+        let text = format!(
+            "storage: {{ path: '{}/s', shards: 2 }}\nsend: {{ loki: {{ logs: {{ url: 'http://127.0.0.1:1' }} }} }}\n",
+            dir.path().display()
+        );
+        std::fs::write(&file, text).expect("written");
+        let request = Request { files: vec![file], ..Request::default() };
+        let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
+        let (intake_meta, body) = (IntakeMetadata::default(), vec![vec![7_u8; 100].into()]);
+        let (signal, kind, source) = (Signal::Logs, Kind::OtlpLogs, Source::OtlpHttp);
+        let frame = IncomingFrame { signal, kind, items: 1, intake_meta, body, source, origin: None };
+        store.accept(frame).await.expect("there is space");
+        let ledger = |shard: usize| {
+            store.shards(signal)[shard].ledger(&wal::DestinationId::new("loki", "logs")).expect("registered")
+        };
+        let shown = || {
+            let row = destinations(&store, &Processed::new()).remove(0);
+            (row.state, row.condition.refusal.and_then(|refusal| refusal.status), row.condition.is_quarantine_full)
+        };
+
+        ledger(0).refused("HTTP 403 from http://127.0.0.1:1: forbidden".to_owned(), Duration::ZERO);
+        assert_eq!(shown(), (DestinationState::Refused, Some(403), false));
+        assert_eq!(shown().0.name(), "retrying", "consumers of the API know no other word for it");
+        // The times have a resolution of one millisecond.
+        while ledger(1).health().accepted_at_ms <= ledger(0).health().failing_since_ms {
+            ledger(1).succeeded();
+        }
+        assert_eq!(shown(), (DestinationState::Retrying, None, false));
+        ledger(0).quarantine_full(true);
+        assert_eq!(shown(), (DestinationState::Stopped, None, true));
+        store.close();
     }
 }

@@ -115,24 +115,29 @@ struct Account {
     retries: u64,
 }
 
-/// The requests that the pace is computed from: those of the last seconds, up to a maximum number.
-const RECENT_S: u64 = 10;
-const RECENT_MAX: usize = 1024;
+/// The pace is computed from the events of the last seconds, up to a maximum number.
+pub(super) const RECENT_S: u64 = 10;
+const RECENT_MAX: usize = 2048;
 
 /// How fast a destination takes records, over the last ten seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Pace {
-    /// Accepted records a second.
+    /// Records per second that count as sent. A status of 2xx alone does not show that.
     pub records_per_s: f64,
     /// Of all requests, failed ones included.
     pub p99_ms: f64,
 }
 
-/// One request: when it ended, how long it took, and the records in it if they were accepted.
-struct Recent {
-    at: Instant,
-    seconds: f64,
-    items: u64,
+/// An event that the pace is computed from.
+#[derive(Clone, Copy)]
+enum Recent {
+    /// A request has ended, whatever the outcome.
+    Request {
+        seconds: f64,
+    },
+    Sent {
+        records: u64,
+    },
 }
 
 /// Histograms of one destination; all clones share their numbers.
@@ -152,7 +157,7 @@ pub struct Destination {
     pub(super) sizes: RequestSizes,
     /// Remote-write counters, by data type.
     pub remote: RemoteStorage,
-    recent: Mutex<VecDeque<Recent>>,
+    recent: Mutex<VecDeque<(Instant, Recent)>>,
     spans: std::sync::Arc<crate::spans::Spans>,
 }
 
@@ -213,6 +218,9 @@ impl Destination {
     /// unregistered signal it runs `advance` and counts nothing.
     pub fn record_finished<T>(&self, signal: Signal, settled: &FinishedRecords<'_>, advance: impl FnOnce() -> T) -> T {
         let Some(account) = self.accounts.get(&signal) else { return advance() };
+        if settled.sent > 0 {
+            self.remember(Recent::Sent { records: settled.sent });
+        }
         let mut account = lock(account);
         account.sent += settled.sent;
         account.sent_bytes += settled.sent_bytes;
@@ -253,30 +261,39 @@ impl Destination {
         if let Some(age_s) = request.age_s {
             self.sizes.age_s.observe(age_s);
         }
-        let is_accepted = matches!(request.status, 0 | 200..=299);
-        let items = if is_accepted { request.items } else { 0 };
+        self.remember(Recent::Request { seconds: request.seconds });
+        self.spans.push(&self.info, &request, crate::now_ns());
+    }
+
+    fn remember(&self, event: Recent) {
         let mut recent = lock(&self.recent);
         if recent.len() == RECENT_MAX {
             recent.pop_front();
         }
-        recent.push_back(Recent { at: Instant::now(), seconds: request.seconds, items });
-        drop(recent);
-        self.spans.push(&self.info, &request, crate::now_ns());
+        recent.push_back((Instant::now(), event));
     }
 
     /// How fast it takes records at `now`. None: no recent requests.
     pub fn pace(&self, now: Instant) -> Option<Pace> {
-        let recent = lock(&self.recent);
-        let last: Vec<&Recent> =
-            recent.iter().filter(|one| now.saturating_duration_since(one.at) < Duration::from_secs(RECENT_S)).collect();
-        let first = last.first()?;
         // A lone request in a second is not faster than one a second.
-        let span = (now.saturating_duration_since(first.at).as_secs_f64() + first.seconds).max(1.0);
-        let mut times: Vec<f64> = last.iter().map(|one| one.seconds).collect();
+        let (mut span_s, mut sent, mut times) = (1.0_f64, 0, Vec::new());
+        for (at, event) in lock(&self.recent).iter() {
+            let age = now.saturating_duration_since(*at);
+            match *event {
+                _ if age >= Duration::from_secs(RECENT_S) => {}
+                Recent::Request { seconds } => {
+                    span_s = span_s.max(age.as_secs_f64() + seconds);
+                    times.push(seconds);
+                }
+                Recent::Sent { records } => {
+                    span_s = span_s.max(age.as_secs_f64());
+                    sent += records;
+                }
+            }
+        }
         times.sort_by(f64::total_cmp);
-        let p99 = times[(times.len() * 99).div_ceil(100).max(1) - 1];
-        let items: u64 = last.iter().map(|one| one.items).sum();
-        Some(Pace { records_per_s: items as f64 / span, p99_ms: p99 * 1000.0 })
+        let p99 = times.get((times.len() * 99).div_ceil(100).checked_sub(1)?)?;
+        Some(Pace { records_per_s: sent as f64 / span_s, p99_ms: p99 * 1000.0 })
     }
 
     /// The ledger of `signal` now; `held` queries the log and runs under the same lock as [`Destination::record_finished`].

@@ -15,6 +15,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     let mut families = records_in(telemetry, snapshot);
     families.extend(records_out(snapshot));
     families.extend(waiting(snapshot));
+    families.extend(blocked(snapshot));
     families.extend(logs(telemetry, snapshot));
     families.extend(memory(snapshot));
     families.push(host(telemetry));
@@ -52,7 +53,16 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
             dropped.count(vec![("signal", text(signal)), ("rule", rule)], count);
         }
     }
-    vec![accepted, refused, dropped]
+    let mut processed = Family::counter(
+        "bulkhead_process_dropped_records",
+        "The part of `bulkhead_dropped_records_total` that a stage of `process` dropped on purpose.",
+    );
+    for (signal, stages) in &snapshot.processed {
+        for (stage, count) in stages {
+            processed.count(vec![("signal", text(signal)), ("rule", stage.clone())], *count);
+        }
+    }
+    vec![accepted, refused, dropped, processed]
 }
 
 /// The two labels of every series of a destination's ledger.
@@ -80,7 +90,7 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
     );
     let mut rejected = Family::counter(
         "bulkhead_destination_rejected_records",
-        "Records that the destination rejected, those that it dropped itself included; what it did not drop is in quarantine.",
+        "Records that the destination rejected. They are in quarantine, unless `on_quarantine_full: drop` applied.",
     );
     let mut retries = Family::counter("bulkhead_retries", "Requests to the destination that were sent again.");
     let mut cut =
@@ -143,6 +153,35 @@ fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
     );
     backlog.real(vec![], snapshot.backlog_seconds());
     vec![records, bytes, oldest, backlog, suspects, limited, unconfigured]
+}
+
+/// The states that last until an operator acts.
+///
+/// `/metrics` needs no credentials, so the labels have neither the backend's text, which may quote records, nor the
+/// URL's query. The status is a value, so that an alert keeps its identity when the status changes.
+fn blocked(snapshot: &StatusSnapshot) -> [Family; 3] {
+    let mut refused = Family::gauge(
+        "bulkhead_destination_refused",
+        "1 while the destination responds and refuses every request of a signal; the records wait.",
+    );
+    let mut status = Family::gauge(
+        "bulkhead_destination_refusal_status",
+        "HTTP status with which the destination refuses everything; 0 if it does not, or gave no HTTP status.",
+    );
+    let mut stopped = Family::gauge(
+        "bulkhead_destination_quarantine_full",
+        "1 while the destination is stopped because rejected records do not fit into the quarantine.",
+    );
+    for destination in snapshot.backends() {
+        let name = || ("destination", destination.info.label());
+        let refusal = destination.condition.refusal.as_ref();
+        refused.count(vec![name()], refusal.is_some().into());
+        let code = refusal.and_then(|refusal| refusal.status).unwrap_or_default();
+        let url = destination.info.url.split(['?', '#']).next().unwrap_or_default();
+        status.count(vec![name(), ("url", text(url))], code.into());
+        stopped.count(vec![name()], destination.condition.is_quarantine_full.into());
+    }
+    [refused, status, stopped]
 }
 
 fn host(telemetry: &Telemetry) -> Family {

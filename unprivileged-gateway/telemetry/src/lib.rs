@@ -33,7 +33,7 @@ pub use scrape::{Scrapes, Summary};
 pub use snapshot::{
     BacklogTotals, Condition, DestinationState, DestinationStatus, DestinationTotals, LastError, LedgerSnapshot,
     LogStatus, MemoryStatus, QUARANTINE, Ready, RecordsAndBytes, Refusal, Rejection, StatusSnapshot, StatusSource,
-    StorageState, StorageStatus, Suspects, THRESHOLDS, Waiting,
+    StorageState, StorageStatus, Suspects, THRESHOLDS, Waiting, is_recent,
 };
 
 pub use spans::{Commit, SERVICE as OWN_SERVICE};

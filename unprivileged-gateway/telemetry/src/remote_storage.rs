@@ -215,10 +215,7 @@ pub(super) fn families(
     let mut all = Vec::new();
     for (at, names) in NAMES.into_iter().enumerate() {
         let mut sent = Family::counter(names.sent, "Taken by the receiver.");
-        let mut failed = Family::counter(
-            names.failed,
-            "Rejected permanently; of samples one a series in ten minutes is in quarantine.",
-        );
+        let mut failed = Family::counter(names.failed, "Rejected by the receiver; samples are kept in quarantine.");
         let mut retried = Family::counter(names.retried, "Sent again because the receiver was not ready.");
         for (d, _, labels) in &ours {
             let read = |kinds: &Kinds| kinds.0[at].load(Relaxed);

@@ -1,6 +1,6 @@
 //! One consistent snapshot of the WALs and destinations, from which metrics, status and the web UI are printed.
 
-use crate::destination::{DestinationInfo, Pace};
+use crate::destination::{DestinationInfo, Pace, RECENT_S};
 use crate::kubernetes::KubernetesSnapshot;
 use model::signal::Signal;
 use serde::Serialize;
@@ -213,6 +213,11 @@ impl Refusal {
     }
 }
 
+/// Whether a response at `at_ms` still shows what its destination does at `now_ms`. The period is that of [`Pace`].
+pub fn is_recent(at_ms: u64, now_ms: u64) -> bool {
+    now_ms.saturating_sub(at_ms) < RECENT_S * 1_000
+}
+
 /// Why a destination is slow or blocked, and what it rejected, over all its signals.
 #[derive(Clone, Debug, Default)]
 pub struct Condition {
@@ -224,6 +229,12 @@ pub struct Condition {
     pub limited: Vec<String>,
     /// Unix milliseconds of the first failure since it accepted something.
     pub failing_since_ms: Option<u64>,
+    /// Unix milliseconds of the last accepted request.
+    pub accepted_at_ms: Option<u64>,
+    /// Set while it refuses every request of some signal.
+    pub refusal: Option<Refusal>,
+    /// It has stopped because rejected records do not fit into the quarantine.
+    pub is_quarantine_full: bool,
     /// None: no recent requests.
     pub pace: Option<Pace>,
 }

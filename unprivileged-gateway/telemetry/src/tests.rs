@@ -143,7 +143,8 @@ fn busy() -> (Telemetry, StatusSnapshot) {
         ..KubernetesSnapshot::default()
     };
     let cluster = Some(crate::cluster::ClusterSnapshot::fake());
-    (telemetry, StatusSnapshot { logs, destinations, kubernetes, cluster, ..StatusSnapshot::default() })
+    let processed = [(Signal::Logs, [("debug-lines".to_owned(), 4)].into())].into();
+    (telemetry, StatusSnapshot { logs, destinations, kubernetes, cluster, processed, ..StatusSnapshot::default() })
 }
 
 fn text_of(telemetry: &Telemetry, snapshot: &StatusSnapshot, format: Format) -> String {
@@ -375,6 +376,25 @@ fn percentiles_come_from_the_last_commits() {
     assert_eq!((times.count, times.p50_ms.round(), times.p99_ms.round()), (100, 50.0, 99.0));
 }
 
+#[test]
+fn a_refusal_a_full_quarantine_and_intended_drops_have_series_of_their_own() {
+    let (telemetry, mut snapshot) = busy();
+    snapshot.destinations[0].condition.refusal = Some(Refusal::new(Signal::Logs, 0, "HTTP 404 from x: private".into()));
+    snapshot.destinations[1].condition.refusal = Some(Refusal::new(Signal::Logs, 0, "invalid certificate".into()));
+    snapshot.destinations[0].info = Arc::new(DestinationInfo { url: "http://x/push?a=private".into(), ..loki("logs") });
+    snapshot.destinations[2].condition.is_quarantine_full = true;
+    let text = text_of(&telemetry, &snapshot, Format::Classic);
+    let of = |name| ["loki/logs", "otlp/tempo", "pyroscope/profiles"].map(|to| value(&text, name, &[to]));
+    assert_eq!(of("bulkhead_destination_refused"), [1.0, 1.0, 0.0]);
+    assert_eq!(of("bulkhead_destination_refusal_status"), [404.0, 0.0, 0.0]);
+    assert_eq!(of("bulkhead_destination_quarantine_full"), [0.0, 0.0, 1.0]);
+    assert!(text.contains("url=\"http://x/push\"") && !text.contains("private"));
+    // The alert DataDropped compares these two series, so their labels must be equal.
+    let labels = ["{signal=\"logs\",rule=\"debug-lines\"}"];
+    assert_eq!(value(&text, "bulkhead_dropped_records_total", &labels), 4.0);
+    assert_eq!(value(&text, "bulkhead_process_dropped_records_total", &labels), 4.0);
+}
+
 /// `docs/metrics.md` has one row a family: name, type, labels, meaning. It equals the output of a live registry.
 #[test]
 fn docs_metrics_md_lists_exactly_what_is_exported() {
@@ -430,7 +450,7 @@ fn promtool_accepts_the_classic_text() {
 }
 
 #[test]
-fn the_pace_is_that_of_the_last_seconds_and_counts_what_was_accepted() {
+fn the_pace_is_that_of_the_last_seconds_and_counts_only_what_was_sent() {
     let destination = Telemetry::new().register(loki("logs"));
     assert_eq!(destination.pace(Instant::now()), None);
     let mut request = Request {
@@ -444,6 +464,9 @@ fn the_pace_is_that_of_the_last_seconds_and_counts_what_was_accepted() {
         last_seq: 0,
     };
     (0..50).for_each(|_| destination.request(request));
+    let rate = destination.pace(Instant::now()).map(|pace| pace.records_per_s);
+    assert_eq!(rate, Some(0.0), "a response with status 204 may still say that nothing was written");
+    destination.record_finished(Signal::Logs, &FinishedRecords { sent: 50_000, ..FinishedRecords::default() }, || ());
     (request.status, request.seconds) = (500, 0.4);
     destination.request(request);
     let pace = destination.pace(Instant::now()).expect("a request was recorded");

@@ -20,7 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const WORDS_CHARS: usize = 120;
 
 /// Widest sentence about a destination. Unit: characters.
-const SUMMARY_CHARS: usize = 240;
+const SUMMARY_CHARS: usize = 480;
+/// Maximum length of a refusal's text, which is wrapped below the table.
+const REFUSAL_CHARS: usize = 640;
 
 /// How often, and how many times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +137,7 @@ impl StatusDelta<'_> {
         self.signals(&mut out)?;
         writeln!(out)?;
         self.destinations(&mut out)?;
-        self.troubles(&mut out)?;
+        self.troubles(width, &mut out)?;
         let text = String::from_utf8_lossy(&out);
         let cut = |line: &str| line.chars().take(width).chain(['\n']).collect::<String>();
         Ok(text.lines().map(cut).collect())
@@ -184,7 +186,11 @@ impl StatusDelta<'_> {
                 let ago = number(&self.now["now_ms"]).saturating_sub(number(&error["at_ms"])) / 1000;
                 vec![
                     format!("{}/{}", words(&to["kind"], 32), words(&to["name"], 64)),
-                    words(&to["state"], 16),
+                    if to["state"] == "retrying" && to["refusal"].is_object() {
+                        "refused".to_owned()
+                    } else {
+                        words(&to["state"], 16)
+                    },
                     per_second(self.rate(sent)),
                     number(&waiting["records"]).to_string(),
                     size(&waiting["bytes"]),
@@ -211,8 +217,9 @@ impl StatusDelta<'_> {
         table(&heads, &rows, out)
     }
 
-    /// What destinations rejected or fail on, and what can be done about it. Nothing where there is nothing.
-    fn troubles(&self, out: &mut Vec<u8>) -> io::Result<()> {
+    /// What destinations refuse, rejected or fail on, and what can be done about it. The lines are wrapped at `width`,
+    /// because the cause is at their end.
+    fn troubles(&self, width: usize, out: &mut Vec<u8>) -> io::Result<()> {
         let mut lines = Vec::new();
         for to in each(&self.now["destinations"]) {
             let name = format!("{}/{}", words(&to["kind"], 32), words(&to["name"], 64));
@@ -220,6 +227,16 @@ impl StatusDelta<'_> {
                 from if from.is_empty() => from,
                 from => format!(" of {from}"),
             };
+            if to["refusal"].is_object() {
+                lines.push(format!("{name} refuses: {}", words(&to["refusal"]["text"], REFUSAL_CHARS)));
+                lines.push("Its records wait. Check its URL, credentials and TLS settings.".to_owned());
+            }
+            if to["quarantine_full"] == true {
+                lines.push(format!(
+                    "{name} has stopped because the quarantine is full; fix the cause of the rejections, then run: \
+                     gateway wal quarantine replay"
+                ));
+            }
             if to["suspects"]["others_accepted"] == true {
                 lines.push(format!(
                     "{name} fails on records{}; to put them into quarantine: gateway wal set-aside {name}",
@@ -239,7 +256,12 @@ impl StatusDelta<'_> {
             }
         }
         if !lines.is_empty() {
-            writeln!(out, "\n{}", lines.join("\n"))?;
+            writeln!(out)?;
+        }
+        for line in lines {
+            for part in line.chars().collect::<Vec<char>>().chunks(width.max(1)) {
+                writeln!(out, "{}", String::from_iter(part))?;
+            }
         }
         Ok(())
     }
@@ -313,6 +335,19 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
         ] {
             assert!(document.contains(line), "{document}");
         }
+    }
+
+    #[test]
+    fn a_refusal_and_a_full_quarantine_are_shown_in_full_on_a_narrow_terminal() {
+        let text = "HTTP 400 from http://loki.example:3100/loki/api/v1/push: plain HTTP request was sent to HTTPS port";
+        let mut now = status(102_000, 10_000, 3000, 11);
+        let shown = |now: &Value| StatusDelta { before: None, now }.document(80).expect("memory takes every line");
+        now["destinations"][0]["refusal"] = json!({ "text": text });
+        let document = shown(&now);
+        assert!(document.contains("loki/logs    refused"), "{document}");
+        assert!(document.replace('\n', "").contains(text), "{document}");
+        now["destinations"][0]["quarantine_full"] = true.into();
+        assert!(shown(&now).replace('\n', "").contains("gateway wal quarantine replay"));
     }
 
     #[test]
