@@ -1,7 +1,7 @@
 // Invented data for tests of the page, one scenario a name. A seed gives the same records every time; only the clock moves on.
 // Never shipped: the gateway embeds dist/ alone.
 
-export const SCENARIOS = ['well', 'first', 'down', 'full', 'off', 'locked', 'gap', 'noprobe', 'unexpected', 'hostile', 'huge', 'refused', 'stuck', 'dropped'];
+export const SCENARIOS = ['well', 'first', 'down', 'full', 'off', 'locked', 'gap', 'noprobe', 'unexpected', 'hostile', 'huge', 'refused', 'stuck', 'dropped', 'misconfigured', 'stopped'];
 
 const GIB = 2 ** 30;
 const SERVICES = ['storefront', 'catalog-api', 'checkout', 'payment', 'orders-db'];
@@ -40,7 +40,7 @@ export class Scenario {
     this.started = now - 900_000;
     this.sample = 9; // log lines a second
     const piece = { at_ms: this.started + 60_000, destination: 'loki/logs', signal: 'logs', node: 'n1', seq: 7, format: 'otlp', bytes: 900, records: 1 };
-    this.pieces = this.name !== 'refused' ? [] : [
+    this.pieces = !['refused', 'stopped'].includes(this.name) ? [] : [
       { ...piece, id: 2, reason: 'line_too_long', text: 'a line of 300000 bytes; limits.line is 262144', labels: '{service_name="catalog-api"}' },
       { ...piece, id: 1, reason: 'refused', text: 'HTTP 400: entry too far behind, <b>text</b> stays text', labels: '{job="syslog", hostname="n1"}', records: 40 },
     ];
@@ -64,6 +64,11 @@ export class Scenario {
     return { destinations: [{ destination: 'loki/logs', sent, records: sent, refused: stays.length, left: 0, why: stays[0]?.text ?? null }] };
   }
 
+  /** Loki's backlog grows. */
+  get isHeld() {
+    return ['down', 'full', 'misconfigured', 'stopped'].includes(this.name);
+  }
+
   get silent() {
     return this.name === 'first';
   }
@@ -74,7 +79,7 @@ export class Scenario {
 
   status(now) {
     const s = this.seconds(now);
-    const down = this.name === 'down' || this.name === 'full';
+    const down = this.isHeld;
     const many = (rate) => Math.floor(s * rate);
     const logs = many(19_024) + many(9_216);
     const spans = many(4_507);
@@ -91,10 +96,24 @@ export class Scenario {
     const told = {
       summary: stuck ? `waits for 1 record of shop/cart: ${suspects.text}, others get through` : down ? 'down for 9 min: 503 from 127.0.0.1:3100: too many unhealthy instances in the ring' : 'takes 28,200 lines/s, p99 12 ms',
       suspects: stuck ? suspects : null,
-      rejections: this.name === 'refused' || this.name === 'dropped' ? rejections : [],
+      rejections: ['refused', 'dropped', 'stopped'].includes(this.name) ? rejections : [],
       limited: [],
       given_up: this.name === 'dropped' ? 40 : 0,
     };
+    const text = 'HTTP 400 from http://127.0.0.1:3100/loki/api/v1/push: 400 The plain HTTP request was sent to <b>HTTPS</b> port';
+    const blocked = {
+      misconfigured: {
+        summary: `refuses everything for 6 min: ${text}`,
+        refusal: { signals: ['logs'], since_ms: this.started + 540_000, status: 400, text },
+        last_error: { at_ms: now - 4_000, text },
+      },
+      stopped: {
+        summary: `stopped because the quarantine is full; rejected records of ${rejections[0].from}: ${rejections[0].text}`,
+        state: 'stopped',
+        quarantine_full: true,
+        next_try_ms: null,
+      },
+    }[this.name];
     const refused = this.name === 'full' ? many(41) : 0;
     const signal = (accepted, no, fill) => ({ served: true, accepted, refused: { full: no }, dropped: {}, bytes: fill * 7 * GIB, segments: 23, guarantee_bytes: GIB, capacity_bytes: 7 * GIB, fill });
     const destinations = [];
@@ -105,6 +124,7 @@ export class Scenario {
         ...base, ...told, kind: 'loki', name: 'logs', signals: ['logs'], url: 'http://127.0.0.1:3100/loki/api/v1/push', state: down || stuck ? 'retrying' : 'ok', accepted: logs, sent: logs - heldLogs - quarantined - off,
         waiting: { records: heldLogs, bytes: heldBytes, oldest_age_s: down ? sinceDown : 0.05 }, quarantined, sent_bytes: (logs - heldLogs) * 90, retries: down ? 14 : 0,
         last_error: down ? { at_ms: now - 4_000, text: '503 from 127.0.0.1:3100: too many unhealthy instances in the ring' } : null, next_try_ms: down ? now + 6_000 : null,
+        ...blocked,
       });
       destinations.push({ ...base, kind: 'otlp', name: 'tempo', signals: ['traces'], url: '127.0.0.1:14317', state: 'ok', accepted: spans, sent: spans - 229, waiting: { records: 229, bytes: 68_700, oldest_age_s: 0.051 }, quarantined: 0, sent_bytes: spans * 150 });
     }
@@ -137,7 +157,7 @@ export class Scenario {
   history(now, window_s) {
     const step_s = Math.max(1, Math.round(window_s / 900));
     const n = Math.floor(window_s / step_s);
-    const down = this.name === 'down' || this.name === 'full';
+    const down = this.isHeld;
     const held = this.status(now).destinations[0]?.waiting.bytes ?? 0;
     const flat = (v, k) => Array.from({ length: n }, (_, i) => (this.silent ? 0 : Math.round(v * (0.94 + 0.12 * noise(i * 7 + k)))));
     const since = (i) => (n - i) * step_s;

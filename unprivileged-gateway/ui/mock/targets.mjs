@@ -7,6 +7,7 @@ const ERRORS = ['timed out after 10s: connected, but no answer began', 'no conne
 export class Targets {
   constructor(name) {
     this.hostile = name === 'hostile';
+    this.blackbox = name === 'misconfigured';
     const count = name === 'first' ? 0 : (COUNT[name] ?? 12);
     this.all = Array.from({ length: count }, (_, i) => this.target(i));
   }
@@ -19,7 +20,8 @@ export class Targets {
       discoveredLabels: { __address__: `10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100`, __meta_kubernetes_pod_name: pod, __scheme__: 'http' },
       labels: { instance: `10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100`, job: i % 4 ? 'api' : 'node', pod },
       scrapePool: job,
-      scrapeUrl: `http://10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100/metrics`,
+      key: String(i),
+      scrapeUrl: this.blackbox ? 'http://blackbox:9115/probe?target=(secret)' : `http://10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100/metrics`,
       globalUrl: '',
       lastError: down ? (this.hostile ? MARKUP : ERRORS[i % 3]) : '',
       lastScrape: '2026-12-01T10:00:00.5Z',

@@ -42,7 +42,7 @@ export const acceptedOf = (status: Status) => Object.values(status.signals).redu
 
 /** Seconds until the log is full if it continues like this; Infinity if it does not grow. */
 export function secondsToFull(status: Status, pace: Pace): number {
-  const isHeld = (signal: string) => status.destinations.some((d) => !isView(d) && (d.state === 'retrying' || catchingUp(d)) && d.signals.some((s) => s === signal));
+  const isHeld = (signal: string) => status.destinations.some((d) => !isView(d) && (isStalled(d) || catchingUp(d)) && d.signals.some((s) => s === signal));
   const held = Object.entries(pace.inflow_bps).filter(([signal]) => isHeld(signal));
   const inflow = held.reduce((sum, [, rate = 0]) => sum + rate, 0);
   if (fullest(status) >= REFUSED_FROM) return 0;
@@ -78,7 +78,7 @@ export function isUnderPressure(status: Status, pace: Pace): boolean {
 
 export function destinationState(d: DestinationStatus, underPressure: boolean): State {
   if (failsOnSome(d)) return 'wait';
-  if (d.state === 'retrying') return underPressure ? 'risk' : 'wait';
+  if (isStalled(d)) return underPressure ? 'risk' : 'wait';
   if (d.state === 'stopped' || d.state === 'removed') return d.waiting.records > 0 ? 'wait' : 'off';
   if (catchingUp(d) || d.given_up || d.rejections?.length) return 'wait';
   return d.state === 'idle' && d.sent === 0 ? 'off' : 'ok'; // idle between two batches is as good as it gets
@@ -95,19 +95,41 @@ export function titleOf(d: DestinationStatus): string {
 export const catchingUp = (d: DestinationStatus) => d.waiting.records > 0 && (d.waiting.oldest_age_s ?? 0) > CATCHING_UP_S;
 
 /** The destination accepts some records and fails on others. */
-export const failsOnSome = (d: DestinationStatus) => d.state !== 'removed' && d.suspects?.others_accepted === true;
+export const failsOnSome = (d: DestinationStatus) =>
+  d.state !== 'removed' && !needsOperator(d) && d.suspects?.others_accepted === true;
+
+/** The destination will not continue by itself. */
+const needsOperator = (d: DestinationStatus): boolean => Boolean(d.refusal || d.quarantine_full);
+
+/** The destination's backlog grows because its requests fail or it has stopped. */
+export const isStalled = (d: DestinationStatus): boolean => d.state === 'retrying' || d.quarantine_full === true;
 
 /** The destination accepts nothing. */
-const isDown = (d: DestinationStatus) => d.state === 'retrying' && !failsOnSome(d) && !d.limited?.length;
+const isDown = (d: DestinationStatus) => d.state === 'retrying' && !needsOperator(d) && !failsOnSome(d) && !d.limited?.length;
 
 /** Every accepted record was delivered, or waits and can be. */
 export const isWhole = (status: Status) => !status.quarantine?.records && !status.destinations.some((d) => d.given_up);
 
 export function assessHealth(status: Status, pace: Pace): Health {
-  const [first, ...others] = [refusing(status, pace) ?? damaged(status) ?? held(status, pace) ?? blocked(status) ?? late(status), lost(status) ?? rejected(status), outdated(status)].filter((one) => one !== null);
+  const causes = status.destinations.filter(needsOperator).map((d) => operatorNeeded(d, status, pace));
+  const urgent = refusing(status, pace) ?? damaged(status) ?? held(status, pace) ?? blocked(status);
+  const [first, ...others] = [
+    urgent ?? (causes.length ? null : late(status)),
+    ...causes,
+    lost(status),
+    rejected(status),
+    outdated(status),
+  ].filter((one) => one !== null);
   if (!first) return well(status);
   // An outage must not hide rejected records or a refused configuration.
-  return others.reduce((all, one) => ({ ...all, state: one.state === 'risk' ? 'risk' : all.state, word: `${all.word}; ${one.word}`, detail: `${one.lead} ${one.detail} ${all.detail}` }), first);
+  const add = (all: Health, one: Health): Health => ({
+    ...all,
+    state: one.state === 'risk' ? 'risk' : all.state,
+    word: `${all.word}; ${one.word}`,
+    // A detail may end in a backend's text, which has no full stop.
+    detail: `${all.detail.trim().replace(/\.?$/, '.')} ${one.lead} ${one.detail}`,
+  });
+  return others.reduce(add, first);
 }
 
 function refusing(status: Status, pace: Pace): Health | null {
@@ -123,6 +145,21 @@ function refusing(status: Status, pace: Pace): Health | null {
     return risk('Refusing new data', 'New data is refused.', `The log is at ${share}; senders are refused and keep what they have. ${isWhole(status) ? 'Nothing accepted has been lost. ' : ''}${remedy}`);
   }
   return null;
+}
+
+/** A destination that refuses everything, or that has stopped because the quarantine is full. */
+function operatorNeeded(d: DestinationStatus, status: Status, pace: Pace): Health {
+  const [state, title] = [destinationState(d, isUnderPressure(status, pace)), titleOf(d)];
+  const room = secondsToFull(status, pace);
+  const wait = `Its records wait on disk${room > 0 && room < Infinity ? `, with room for ${format.dur(room)} more` : ''}.`;
+  if (d.quarantine_full || !d.refusal) {
+    const detail = `${wait} Fix the cause of the rejections, then send the quarantined records again.`;
+    return { state, word: `${title} stopped`, lead: `${title} has stopped because the quarantine is full.`, detail };
+  }
+  const { signals, text } = d.refusal;
+  const what = signals.length < d.signals.length ? `all ${list(signals)}` : 'everything';
+  const detail = `${wait} Check its URL, credentials and TLS settings. Response: ${short(text)}`;
+  return { state, word: `${title} refuses ${what}`, lead: `${title} refuses ${what}.`, detail };
 }
 
 function damaged(status: Status): Health | null {
@@ -171,12 +208,10 @@ function lost(status: Status): Health | null {
   const without = status.destinations.filter((d) => d.given_up);
   if (!without.length) return null;
   const records = without.reduce((sum, d) => sum + (d.given_up ?? 0), 0);
-  const newest = newestOf(without);
-  const why = newest ? `${quoted(newest)} ` : '';
-  return risk('Records dropped', `${counted(records, 'record')} did not reach ${list(without.map(titleOf))}.`, `Dropped since the start: by the destination itself, or because more waited than at_most allows. ${why}`.trim());
+  return risk('Records dropped', `${counted(records, 'record')} did not reach ${list(without.map(titleOf))}.`, 'They were dropped since the start by at_most, max_age or on_quarantine_full: drop.');
 }
 
-/** One record that a destination cannot take holds up what is behind it. */
+/** A destination fails on some records and accepts others. */
 function blocked(status: Status): Health | null {
   const [first] = status.destinations.filter(failsOnSome);
   if (!first?.suspects) return null;
@@ -201,7 +236,7 @@ function newestOf(destinations: DestinationStatus[]): Rejection | undefined {
 
 const quoted = ({ text, from }: Rejection) => `The last one${from ? `, of ${format.shown(from)}` : ''}: ${short(text)}`;
 
-const SHORT_CHARS = 160;
+const SHORT_CHARS = 320;
 function short(text: string): string {
   const line = format.shown(text.split('\n', 1).join(''));
   return line.length > SHORT_CHARS ? `${line.slice(0, SHORT_CHARS)}\u2026` : line;

@@ -21,6 +21,13 @@ test('a click on one of ten thousand shows its details', () =>
     await page.locator(id('target-details')).getByText('10.0.0.9:9100').first().waitFor();
   }));
 
+test('targets whose URLs are equal once masked are told apart by their instance', () =>
+  on('misconfigured', 'targets', {}, async (page) => {
+    await page.locator(`${id('target-row')}[data-at="9"]`).click();
+    await page.locator(id('target-details')).getByText('10.0.0.9:9100 via http://blackbox').waitFor();
+    assert.equal(await page.locator(`${id('target-row')}[aria-selected=true]`).count(), 1);
+  }));
+
 test('why a target is down is in its row and in its details; a filter finds it by the reason', () =>
   on('well', 'targets', {}, async (page) => {
     await page.getByRole('button', { name: 'Down', exact: true }).click();

@@ -141,7 +141,7 @@ test('a destination that fails on a record names it, and sets it aside once that
   }));
 
 test('refused records are shown on a phone, with all of it within the width', async () => {
-  for (const name of ['refused', 'stuck', 'dropped']) {
+  for (const name of ['refused', 'stuck', 'dropped', 'misconfigured', 'stopped']) {
     await on(name, 'overview', { width: 360 }, async (page) => {
       await page.locator(id('banner')).waitFor();
       if (name === 'refused') await page.locator(id('quarantined')).first().waitFor();

@@ -50,6 +50,18 @@ export interface DestinationStatus {
   limited?: string[];
   /** Records that it should have got and that are no longer stored. */
   given_up?: number;
+  /** Set while it responds and refuses every request; `state` is `retrying` then. */
+  refusal?: Refusal | null;
+  /** It has stopped because rejected records do not fit into the quarantine. */
+  quarantine_full?: boolean;
+}
+
+export interface Refusal {
+  signals: SignalName[];
+  since_ms: number;
+  status: number | null;
+  /** The status, the requested URL and the backend's text. */
+  text: string;
 }
 
 export interface Rejection {

@@ -4,7 +4,7 @@ import type { DestinationStatus, SignalName, Status } from '../api/types';
 import { h, text, setAttributes } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
-import { isView, nameOf, titleOf } from '../health';
+import { isStalled, isView, nameOf, titleOf } from '../health';
 import type { Part } from './page';
 import { SIGNALS } from './pipeline';
 
@@ -13,7 +13,7 @@ export const unexplained = (d: DestinationStatus) => d.accepted - (d.sent + d.wa
 
 type Cell = { text: string; style: string };
 const count = (n: number | null, style = ''): Cell => ({ text: n === null ? '' : format.int(n), style: n ? style : 'z' });
-const isHeld = (d: DestinationStatus) => d.state === 'retrying' || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
+const isHeld = (d: DestinationStatus) => isStalled(d) || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
 const balance = (off: number): Cell => (off ? { text: `off by ${format.int(off)}`, style: 'bad' } : { text: 'yes', style: 'z' });
 
 const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | null) => Cell }[] = [

@@ -4,7 +4,7 @@ import type { PageContext } from '../app';
 import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { setMark, stateMark, type State } from '../dom/parts';
-import { catchingUp, destinationState, isView, nameOf, isUnderPressure, titleOf } from '../health';
+import { catchingUp, destinationState, isStalled, isView, nameOf, isUnderPressure, titleOf } from '../health';
 import { paceOf } from '../fill_rate';
 import type { Part } from './page';
 import { pipes, type Pipe } from './flow_animation';
@@ -180,7 +180,7 @@ function figures(d: DestinationStatus, now_ms: number): string {
   if (d.state === 'removed') return '';
   if (!d.summary) return d.state === 'retrying' && d.last_error ? d.last_error.text : '';
   const all: string[] = [];
-  if (d.state === 'retrying' || catchingUp(d)) all.push(`${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`);
+  if (isStalled(d) || catchingUp(d)) all.push(`${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`);
   else if (d.sent > 0) all.push(`${format.num(d.sent)} sent`);
   if (d.state === 'retrying' && d.next_try_ms !== null) all.push(`next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`);
   if (d.quarantined > 0) all.push(`${format.int(d.quarantined)} rejected since the start`);
@@ -202,7 +202,7 @@ function destinationPipe(context: PageContext, d: DestinationStatus, signal: Sig
     valve() {
       const status = app.status();
       const now = find(status, d);
-      if (now.state === 'retrying' && status) return destinationState(now, isUnderPressure(status, paceOf(status, app.history))) === 'risk' ? 'shut-risk' : 'shut-wait';
+      if (isStalled(now) && status) return destinationState(now, isUnderPressure(status, paceOf(status, app.history))) === 'risk' ? 'shut-risk' : 'shut-wait';
       return now.state === 'stopped' || now.state === 'removed' ? 'shut-wait' : 'open';
     },
   };

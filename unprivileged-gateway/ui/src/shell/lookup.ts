@@ -2,6 +2,7 @@
 import type { PageName } from '../app';
 import { getJson } from '../api/client';
 import type { ProcessesAnswer, SeriesAnswer, ServicesAnswer, TargetsAnswer } from '../api/types';
+import { addressOf } from '../targets/list';
 import type { Entry } from './palette';
 import { routeOf } from './router';
 
@@ -17,7 +18,7 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
     getJson<SeriesAnswer>('series', { q: text, limit: EACH_MAX }).then((a) => a.names.map(({ name }) => entry('Metric', name, '', 'metrics', { name, q: name }))),
     getJson<ProcessesAnswer>('processes').then((a) => matching(a.groups.flatMap((g) => g.processes.map((p) => entry('Process', p.service || p.script || p.comm, `${p.comm} ${p.pid}`, 'profiles', { service: g.service, pid: String(p.pid) }))))),
   ];
-  const targets = getJson<TargetsAnswer>('targets', { state: 'active', search: text, limit: EACH_MAX }).then((a) => a.data.activeTargets.map((t) => entry('Target', t.scrapeUrl, t.health, 'targets', { q: t.labels['instance'] ?? text, job: t.scrapePool })));
+  const targets = getJson<TargetsAnswer>('targets', { state: 'active', search: text, limit: EACH_MAX }).then((a) => a.data.activeTargets.map((t) => entry('Target', addressOf(t), t.health, 'targets', { q: t.labels['instance'] ?? text, job: t.scrapePool })));
   const answers = await Promise.allSettled([...(hasView ? inView() : []), targets]);
   return answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []));
 }

@@ -14,7 +14,11 @@ const BEYOND = 10;
 
 const STATES: Record<Target['health'], State> = { up: 'ok', down: 'risk', unknown: 'off' };
 
-export const keyOf = (t: Target) => `${t.scrapePool} ${t.scrapeUrl}`;
+export const keyOf = (t: Target) => `${t.scrapePool} ${t.key}`;
+
+/** The targets of a blackbox job differ only in a masked query value, so their instance tells them apart. */
+export const addressOf = (t: Target): string =>
+  t.scrapeUrl.includes('(secret)') && t.labels['instance'] ? `${t.labels['instance']} via ${t.scrapeUrl}` : t.scrapeUrl;
 
 export class TargetList {
   private readonly space = h('div.space');
@@ -108,7 +112,7 @@ export class TargetList {
         style: { top: `${at * ROW_PX}px` },
       },
       stateMark(STATES[t.health]),
-      h('span.mono', null, h('span.vh', null, `${t.health} `), t.scrapeUrl.replace(/^http:\/\//, '')),
+      h('span.mono', null, h('span.vh', null, `${t.health} `), addressOf(t).replace(/^http:\/\//, '')),
       h('span.dim', null, t.labels['job'] ?? t.scrapePool),
       t.lastError ? h('span.risk', null, format.shown(t.lastError)) : h('span.r', null, t.health === 'up' ? format.dur(t.lastScrapeDuration) : 'not scraped yet'),
     );
