@@ -38,7 +38,7 @@ images:
     pullPolicy: IfNotPresent
 
 # -- Backends of both workloads, as `send` in the gateway's configuration. An entry of the same kind and name below `gateway.config.send`
-# or `collector.config.send` takes its place there.
+# or `collector.config.send` takes its place there. A receiver of `remote_write` needs an out-of-order window.
 # @schema { $ref: "#/definitions/Send" }
 send: {}
 

@@ -44,6 +44,9 @@ tests:
       - { series: 'prometheus_remote_storage_queue_highest_timestamp_seconds{instance="a", job="gw", remote_name="m", url="u"}', values: "10000x60" }
       - { series: 'prometheus_remote_storage_queue_highest_sent_timestamp_seconds{instance="a", job="gw", remote_name="m", url="u"}', values: "9000x60" }
       - { series: 'bulkhead_destination_suspect_records{instance="a", job="gw", destination="loki/logs"}', values: "1x60" }
+      - { series: 'bulkhead_destination_refused{instance="a", job="gw", destination="loki/logs"}', values: "1x60" }
+      - { series: 'bulkhead_destination_refusal_status{instance="a", job="gw", destination="loki/logs", url="http://loki/push"}', values: "400x60" }
+      - { series: 'bulkhead_destination_quarantine_full{instance="a", job="gw", destination="loki/logs"}', values: "1x60" }
       - { series: 'bulkhead_quarantined_records_total{instance="a", job="gw", signal="logs", destination="loki/logs", reason="refused"}', values: "0x29 1x30" }
       - { series: 'bulkhead_waiting_records{instance="a", job="gw", signal="logs", destination="loki/old"}', values: "5x60" }
       - { series: 'bulkhead_destination_configured{instance="a", job="gw", destination="loki/old"}', values: "0x60" }
@@ -57,7 +60,7 @@ tests:
       - { series: 'bulkhead_probe_log_bytes_total{instance="a", job="gw", state="durable"}', values: "0x60" }
     promql_expr_test:
       # check.py compares this number with the rules.
-      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 35 } ] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 37 } ] }
 
   - name: none does while all is well
     interval: 1m
@@ -91,6 +94,11 @@ tests:
       # By the operator's choice, and what an OTLP backend cannot take.
       - { series: 'bulkhead_destination_dropped_records_total{instance="a", job="gw", signal="logs", destination="loki/logs", rule="intake_off"}', values: "0+9x60" }
       - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="metrics", rule="scrape_full"}', values: "3x60" }
+      - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="logs", rule="intake_off"}', values: "0+9x60" }
+      - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="metrics", rule="write_relabel"}', values: "0+9x60" }
+      - { series: 'bulkhead_destination_refused{instance="a", job="gw", destination="loki/logs"}', values: "0x60" }
+      - { series: 'bulkhead_destination_refusal_status{instance="a", job="gw", destination="loki/logs", url="http://loki/push"}', values: "0x60" }
+      - { series: 'bulkhead_destination_quarantine_full{instance="a", job="gw", destination="loki/logs"}', values: "0x60" }
       # The local view holds the last minutes on purpose.
       - { series: 'bulkhead_oldest_waiting_seconds{instance="a", job="gw", signal="logs", destination="view/local"}', values: "900x60" }
       - { series: 'bulkhead_oldest_waiting_seconds{instance="a", job="gw", signal="logs", destination="loki/logs"}', values: "1x60" }
@@ -109,3 +117,47 @@ tests:
       - { series: 'bulkhead_probe_log_bytes_total{instance="a", job="gw", state="durable"}', values: "99000000x60" }
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS)', eval_time: 32m, exp_samples: [] }
+
+  - name: DataDropped ignores the stages of process, and sees a rule's first drop
+    interval: 1m
+    input_series:
+      - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="logs", rule="debug-lines"}', values: "0+50x60" }
+      - { series: 'bulkhead_destination_dropped_records_total{instance="a", job="gw", destination="loki/logs", signal="logs", rule="debug-lines"}', values: "0+50x60" }
+      - { series: 'bulkhead_process_dropped_records_total{instance="a", job="gw", signal="logs", rule="debug-lines"}', values: "0+50x60" }
+      # The series begins with its only drop.
+      - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="logs", rule="discarded"}', values: "_x20 700x40" }
+      # A stage with the name of a rule does not hide that rule's drops.
+      - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="logs", rule="max_age"}', values: "0+1x19 120+1x40" }
+      - { series: 'bulkhead_process_dropped_records_total{instance="a", job="gw", signal="logs", rule="max_age"}', values: "0+1x60" }
+    promql_expr_test:
+      - expr: 'sum by (rule) (ALERTS{alertname="DataDropped", alertstate="firing"})'
+        eval_time: 15m
+        exp_samples: []
+      - expr: 'sum by (rule) (ALERTS{alertname="DataDropped", alertstate="firing"})'
+        eval_time: 25m
+        exp_samples: [ { labels: '{rule="discarded"}', value: 1 }, { labels: '{rule="max_age"}', value: 1 } ]
+      - expr: 'ALERTS{alertname="DataDropped", rule="discarded"}'
+        eval_time: 35m
+        exp_samples: []
+
+  - name: DestinationRefusesEverything names the URL and the status, also while the status changes
+    interval: 1m
+    input_series:
+      - { series: 'bulkhead_destination_refused{instance="a", job="gw", destination="loki/logs"}', values: "1 1 1 0" }
+      - { series: 'bulkhead_destination_refusal_status{instance="a", job="gw", destination="loki/logs", url="http://loki/push"}', values: "403 404 400 0" }
+      # A TLS error has no status.
+      - { series: 'bulkhead_destination_refused{instance="a", job="gw", destination="otlp/t"}', values: "1 1 1 0" }
+      - { series: 'bulkhead_destination_refusal_status{instance="a", job="gw", destination="otlp/t", url="https://t"}', values: "0x3" }
+    alert_rule_test:
+      - alertname: DestinationRefusesEverything
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, job: gw, destination: loki/logs, url: "http://loki/push" }
+            exp_annotations:
+              summary: loki/logs (http://loki/push) refuses every request of a with HTTP 400. Records wait; `gateway top` shows the backend's text.
+              runbook: docs/runbook/DestinationRefusesEverything.md
+          - exp_labels: { severity: warning, instance: a, job: gw, destination: otlp/t, url: "https://t" }
+            exp_annotations:
+              summary: otlp/t (https://t) refuses every request of a. Records wait; `gateway top` shows the backend's text.
+              runbook: docs/runbook/DestinationRefusesEverything.md
+      - { alertname: DestinationRefusesEverything, eval_time: 3m, exp_alerts: [] }

@@ -10,6 +10,10 @@ The page:
 
 Who belongs to the cluster, over the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
+
+The receiver of remote_write needs an out-of-order window that is longer than its longest outage. Without one, it rejects
+part of the backlog after scaling or a restart, and those samples go to quarantine. In Prometheus' configuration:
+    storage: { tsdb: { out_of_order_time_window: 1h } }
 ---
 # templates/check.yaml
 apiVersion: v1

@@ -182,12 +182,19 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has damaged records of the {{ $labels.signal }} log that were acknowledged."
           runbook: docs/runbook/WalCorrupted.md
+      # A rule's series appears with its first drop, which increase() does not see; the `or` finds it. Each
+      # `unless` after it excludes what is dropped on purpose. A stage of `process` may have the name of another rule, so a series
+      # is excluded only if the stage accounts for all of it.
       - alert: DataDropped
         expr: >-
           sum by (cluster, namespace, job, instance, signal, rule) (
-            increase(bulkhead_destination_dropped_records_total{rule!~"intake_off|series_not_otlp"}[10m])
-            or increase(bulkhead_dropped_records_total[10m])
-          ) > 0
+            (
+              increase(bulkhead_dropped_records_total[10m]) > 0
+              or (bulkhead_dropped_records_total > 0 unless last_over_time(bulkhead_dropped_records_total[1h] offset 10m))
+            )
+            unless bulkhead_dropped_records_total == bulkhead_process_dropped_records_total
+            unless bulkhead_dropped_records_total{rule=~"intake_off|series_not_otlp|write_relabel|native_histograms_off|not_newer"}
+          )
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has dropped {{ $value | humanize }} records of {{ $labels.signal }} ({{ $labels.rule }}): they are lost."
@@ -217,12 +224,21 @@ groups:
         annotations:
           summary: "{{ $labels.remote_name }} is {{ $value | humanizeDuration }} behind the newest sample of {{ $labels.instance }}."
           runbook: docs/runbook/RemoteWriteBehind.md
+      - alert: DestinationRefusesEverything
+        expr: bulkhead_destination_refusal_status and ignoring (url) bulkhead_destination_refused == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.destination }} ({{ $labels.url }}) refuses every request of {{ $labels.instance }}
+            {{- if gt $value 0.0 }} with HTTP {{ $value }}{{ end }}. Records wait; `gateway top` shows the backend's text.
+          runbook: docs/runbook/DestinationRefusesEverything.md
       - alert: DestinationFailsOnRecords
         expr: bulkhead_destination_suspect_records > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.destination }} of {{ $labels.instance }} accepts others and fails on {{ $value | humanize }} records: they hold up what is behind them."
+          summary: "{{ $labels.destination }} of {{ $labels.instance }} accepts others and fails on {{ $value | humanize }} records."
           runbook: docs/runbook/DestinationFailsOnRecords.md
       - alert: RecordsQuarantined
         expr: sum without (reason) (increase(bulkhead_quarantined_records_total[10m])) > 0
@@ -235,8 +251,15 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The quarantine of {{ $labels.instance }} is {{ $value | humanizePercentage }} full: soon the oldest are dropped."
+          summary: "The quarantine of {{ $labels.instance }} is {{ $value | humanizePercentage }} full: when it is full, destinations that reject records stop."
           runbook: docs/runbook/QuarantineNearlyFull.md
+      - alert: QuarantineFull
+        expr: bulkhead_destination_quarantine_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has stopped sending to {{ $labels.destination }} because its quarantine is full."
+          runbook: docs/runbook/QuarantineFull.md
       - alert: DestinationForgotten
         expr: >-
           bulkhead_waiting_records > 0
