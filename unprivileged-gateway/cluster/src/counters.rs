@@ -80,7 +80,10 @@ impl fmt::Display for Refused {
             Refused::Replay => "it was received before",
             Refused::Foreign => "its sender has not joined this cluster",
             Refused::Malformed => "authentic but invalid; do all members run the same version?",
-            Refused::Full => "the cluster is full; raise `cluster.members_max` on every member",
+            Refused::Full => {
+                let max = crate::Settings::default().members_max;
+                return write!(f, "a cluster has at most {max} members; give further gateways another `cluster.name`");
+            }
             Refused::Rate => "too many newcomers at a time; it will try again",
             Refused::Left => "this node has left the cluster",
         })

@@ -2,7 +2,7 @@
 //!
 //! Where a new setting would be unsafe with a kept one, it is kept too ([`retain_fixed`]).
 
-use crate::Config;
+use crate::{Config, Storage};
 
 /// The new configuration with the old restart-only settings, and the keys that wait for a restart.
 pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
@@ -14,12 +14,15 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
         !same
     };
     hold("node.name", old.node == new.node);
-    hold("storage.path", old.storage.path == new.storage.path);
-    hold("storage.max", old.storage.max == new.storage.max);
-    hold("storage.commit_window", old.storage.commit_window == new.storage.commit_window);
-    hold("storage.compress", old.storage.compress == new.storage.compress);
-    hold("storage.shards", old.storage.shards == new.storage.shards);
-    hold("storage.retain", old.storage.retain == new.storage.retain);
+    // The pattern names every field, so that a new one does not compile until it is listed.
+    let Storage { path, max, commit_window, compress, shards, retain, ephemeral } = &old.storage;
+    hold("storage.path", *path == new.storage.path);
+    hold("storage.max", *max == new.storage.max);
+    hold("storage.commit_window", *commit_window == new.storage.commit_window);
+    hold("storage.compress", *compress == new.storage.compress);
+    hold("storage.shards", *shards == new.storage.shards);
+    hold("storage.retain", *retain == new.storage.retain);
+    hold("storage.ephemeral", *ephemeral == new.storage.ephemeral);
     let budget = hold("memory.budget", old.memory == new.memory);
     // Another address or certificate with the old credentials, or the other way round, would admit the wrong users or none.
     let listener = (&old.http.listen, &old.http.tls) == (&new.http.listen, &new.http.tls);
@@ -58,6 +61,14 @@ mod tests {
         assert_eq!((new.storage.max, &new.http.hosts), (old.storage.max, &requested.http.hosts));
         assert_eq!(new.send, requested.send);
         assert_eq!(retain_fixed(&new, new.clone()), (new, Vec::new()));
+    }
+
+    #[test]
+    fn a_change_of_storage_ephemeral_is_listed() {
+        let old = Config::default();
+        let mut requested = old.clone();
+        requested.storage.ephemeral = true;
+        assert_eq!(retain_fixed(&old, requested), (old, vec!["storage.ephemeral"]));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Files that are derived (`docs/config.schema.json`, the tables of `docs/configuration.md`) are compared with what the types generate; run with
 //! `BULKHEAD_REGENERATE=1` after a change and read the difference.
 
+mod messages;
 mod reference;
 
 use config::{Config, FakeEnvironment, Layer, Loaded, Override, OverrideValue, Request, load};
