@@ -158,6 +158,10 @@ impl Worker {
             self.commit(last);
             self.shared.rounds.send_modify(|n| *n += 1);
             if stopping && self.log.pending().frames == 0 {
+                if !self.log.is_writable() {
+                    // This saves the cursors if it can, so that the next start does not repeat what was delivered.
+                    Reopen::default().attempt(self.log.name(), &self.log);
+                }
                 return;
             }
         }
@@ -178,7 +182,7 @@ impl Worker {
     }
 
     fn commit(&self, started: Instant) {
-        let had_frames = self.log.pending().frames > 0;
+        let (had_frames, was_writable) = (self.log.pending().frames > 0, self.log.is_writable());
         match self.log.commit(now_ns()) {
             Ok(synced) if had_frames => {
                 let seconds = started.elapsed().as_secs_f64();
@@ -186,6 +190,8 @@ impl Worker {
                 self.trace(seconds, Some(&synced));
             }
             Ok(_) => self.log.release_memory(),
+            // The attempts to reopen the log report why it stays closed.
+            Err(_) if !was_writable => {}
             Err(e) => {
                 self.trace(started.elapsed().as_secs_f64(), None);
                 tracing::error!(log = self.log.name(), error = %e, "commit failed; senders keep what was not acknowledged")

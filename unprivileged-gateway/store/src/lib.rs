@@ -49,6 +49,9 @@ use std::time::Duration;
 use telemetry::{Processed, Telemetry, now_ns};
 use wal::{DestinationId, Folder, FolderError, Log, LogOptions, Space};
 
+/// Rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
+pub const DISCARDED: &str = "discarded";
+
 /// Recent commits kept in memory for readers that keep up, per log. Unit: bytes.
 const TAIL_BYTES: usize = 4 << 20;
 /// How long a start waits for a process that is just ending to release the folder.
@@ -109,7 +112,8 @@ pub struct Store(Arc<Inner>);
 impl Store {
     /// Opens the folder, recovers every served log, registers the destinations and starts the commit threads.
     ///
-    /// Nothing is accepted before this start's registrations are synced.
+    /// Nothing is acknowledged before this start's registrations are synced. A WAL on a full disk opens with its
+    /// intake closed.
     pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
         let path: &Path = &config.storage.path;
         let shown = path.display().to_string();
@@ -135,7 +139,7 @@ impl Store {
         let all = open.map(|l| l.log.clone()).chain([quarantine.log().clone()]).collect();
         let indexer_thread = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
         let stages = ArcSwapOption::empty();
-        Ok(Store(Arc::new(Inner {
+        let store = Store(Arc::new(Inner {
             folder,
             space,
             logs,
@@ -145,11 +149,13 @@ impl Store {
             path: shown,
             telemetry,
             stages,
-        })))
+        }));
+        watch::limit_backlogs(&store, config);
+        Ok(store)
     }
 
-    /// Makes the registered destinations those of `config`, synced before it returns; a newly served signal gets its log. The delivery loop of a
-    /// removed, renamed or replaced destination must have ended before.
+    /// Makes the registered destinations those of `config`, synced before it returns unless the disk refuses; a newly
+    /// served signal gets its log. The delivery loop of a removed, renamed or replaced destination must have ended.
     pub fn reconfigure(&self, config: &Config) -> Result<(), StoreError> {
         let Inner { folder, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
         for (signal, place) in logs {
@@ -164,6 +170,7 @@ impl Store {
                 None => {}
             }
         }
+        watch::limit_backlogs(self, config);
         Ok(())
     }
 
@@ -282,7 +289,7 @@ impl LogLocation<'_> {
         absent: &[DestinationId],
     ) -> Result<SignalLog, StoreError> {
         let log = self.open(signal.name(), shard, retain(config, signal))?;
-        log.adopt(absent, now_ns()).map_err(|source| StoreError::Register { log: log.name().into(), source })?;
+        log.inherit(absent, now_ns());
         let committer =
             Committer::start(signal.name(), log.clone(), config.storage.commit_window, self.telemetry.clone())
                 .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
@@ -303,13 +310,15 @@ impl SignalLog {
         self.ledgers.load().get(id).cloned()
     }
 
-    /// Nothing is accepted for a new destination before its registration is synced.
+    /// Nothing is acknowledged for a new destination before its registration is synced.
     fn register(&self, config: &Config, telemetry: &Telemetry) -> Result<(), StoreError> {
         let (signal, wanted) = (self.signal, destinations_of(config, self.signal));
         let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
-        self.log
+        let registration = self
+            .log
             .register(&wanted, now_ns())
             .map_err(|source| StoreError::Register { log: self.log.name().into(), source })?;
+        self.report_registration(&registration, telemetry);
         let known = self.ledgers();
         // A ledger continues unless its destination was replaced, or was removed and added again.
         let goes_on = |d: &wal::DestinationStats| {
@@ -331,6 +340,23 @@ impl SignalLog {
         let is_forwarded = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
         self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
         Ok(())
+    }
+
+    fn report_registration(&self, registration: &wal::Registration, telemetry: &Telemetry) {
+        let log = self.log.name();
+        // The local view only displays records, so nothing is lost when it is switched off.
+        for (destination, backlog) in registration.discarded.iter().filter(|(id, _)| id.kind() != VIEW.0) {
+            let (records, bytes) = (backlog.items, backlog.bytes);
+            tracing::warn!(
+                %destination, log, records, bytes,
+                "destination removed with `on_remove: discard`; its backlog was deleted"
+            );
+            telemetry.dropped(self.signal, DISCARDED, records);
+        }
+        if let Some(failed) = &registration.unsaved {
+            let why = &failed.why;
+            tracing::warn!(log, why, "destinations are in effect, and will be saved once the disk accepts writes");
+        }
     }
 }
 

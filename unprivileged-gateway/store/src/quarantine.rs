@@ -118,6 +118,11 @@ impl QuarantineItem {
         &self.header.labels
     }
 
+    /// Whether [`QuarantineLog::keep_all`] has synced it.
+    pub fn is_kept(&self) -> bool {
+        self.is_kept.0.load(Relaxed)
+    }
+
     /// Bytes of the refused piece.
     pub fn bytes(&self) -> u64 {
         self.payload.len() as u64
@@ -216,7 +221,7 @@ impl QuarantineLog {
     ///
     /// Errors: as [`QuarantineLog::store`]. Some may be kept by then; call again with the same items, and only the others are appended.
     pub async fn keep_all(&self, items: &[QuarantineItem]) -> Result<(), Refusal> {
-        let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept.0.load(Relaxed)).collect();
+        let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept()).collect();
         let mut rest = rest.into_iter().peekable();
         while rest.peek().is_some() {
             let (mut appended, mut bytes, mut failed) = (Vec::new(), 0, None);

@@ -1,17 +1,18 @@
-//! Once a second, off the data path: keeps each destination within its `at_most`, logs what destinations rejected, counts quarantine.
+//! Runs once a second, off the data path: limits the destinations' backlogs, logs their state and counts quarantine.
 //!
-//! The limit holds for all signals of a destination together. Above it each signal keeps its share of what waits, newest records first; the
-//! delivery loop drops the others ([`crate::Ledger::drop_below`]) under the rule [`crate::AT_MOST`]. Limitation: a log knows its places at
-//! about every MiB, so up to that much more is given up.
+//! `at_most` holds for all signals and shards of a destination together, and the oldest records of them all are dropped
+//! first. `max_age` counts from the time at which this gateway received a record. This module only sets the floors
+//! ([`Ledger::drop_below`]); each delivery loop drops and counts the records.
 
-use crate::{DropRule, Ledger, PUSH_REFUSED_FROM, SignalLog, Store};
+use crate::{DropRule, Ledger, PUSH_REFUSED_FROM, Store};
 use arc_swap::ArcSwap;
 use config::Config;
 use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use telemetry::now_ns;
 use tokio::sync::watch::Receiver;
-use wal::DestinationId;
+use wal::{DestinationId, Log};
 
 const EVERY: Duration = Duration::from_secs(1);
 
@@ -47,82 +48,161 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
 }
 
 fn look(store: &Store, config: &Config, now: Instant) {
-    for (name, to) in config.send.all() {
-        if let Some(at_most) = to.common().at_most {
-            limit(store, &DestinationId::new(to.kind().name(), name), at_most);
-        }
-    }
+    limit_backlogs(store, config);
     for log in store.logs() {
         log.ledgers().values().for_each(|ledger| ledger.announce(now));
     }
     store.quarantine().count_some();
 }
 
-/// Signals the loops of a destination to drop the oldest records if more than `at_most` bytes wait for it.
-fn limit(store: &Store, id: &DestinationId, at_most: u64) {
-    let waits: Vec<(&SignalLog, Arc<Ledger>, u64)> =
-        store.logs().filter_map(|log| Some((log, log.ledger(id)?, log.log.waiting(id).bytes))).collect();
-    let total: u64 = waits.iter().map(|(.., bytes)| bytes).sum();
-    if total <= at_most {
-        return;
-    }
-    for (log, ledger, bytes) in waits {
-        let share = (u128::from(at_most) * u128::from(bytes) / u128::from(total)) as u64;
-        match log.log.newest(share) {
-            Ok(seq) => ledger.drop_below(seq, DropRule::AtMost),
-            Err(e) => tracing::error!(destination = %id, error = %e, "`at_most` cannot be kept now; trying again"),
+/// Sets the floors of all destinations. The store also calls it before a delivery loop can start with a new ledger.
+pub(super) fn limit_backlogs(store: &Store, config: &Config) {
+    for (name, to) in config.send.all() {
+        let id = DestinationId::new(to.kind().name(), name);
+        if let Some(max_age) = to.common().max_age {
+            limit_age(store, &id, max_age);
+        }
+        if let Some(at_most) = to.common().at_most {
+            limit_size(store, &id, at_most);
         }
     }
+}
+
+/// Sets a destination's floors to the first record of each WAL that is not older than `max_age`.
+fn limit_age(store: &Store, id: &DestinationId, max_age: Duration) {
+    let since = now_ns().saturating_sub(u64::try_from(max_age.as_nanos()).unwrap_or(u64::MAX));
+    for (log, ledger) in ledgers_of(store, id) {
+        let start = backlog_start(log, &ledger);
+        match log.first_since(start, since) {
+            Ok(seq) if seq > start => ledger.drop_below(seq, DropRule::MaxAge),
+            Ok(_) => {}
+            Err(error) => tracing::error!(destination = %id, %error, "`max_age` cannot be applied; retrying"),
+        }
+    }
+}
+
+/// Sets a destination's floors so that at most `at_most` bytes wait for it.
+fn limit_size(store: &Store, id: &DestinationId, at_most: u64) {
+    let ledgers: Vec<(&Log, Arc<Ledger>)> = ledgers_of(store, id).collect();
+    if ledgers.iter().map(|(log, _)| log.waiting(id).bytes).sum::<u64>() <= at_most {
+        return;
+    }
+    let backlogs: Vec<(&Log, u64)> = ledgers.iter().map(|(log, ledger)| (*log, backlog_start(log, ledger))).collect();
+    match wal::keep_newest(&backlogs, at_most) {
+        Ok(floors) => {
+            for (((_, ledger), (_, start)), seq) in ledgers.iter().zip(backlogs).zip(floors) {
+                // A floor that drops nothing new would claim the records that `max_age` drops.
+                if seq > start {
+                    ledger.drop_below(seq, DropRule::AtMost);
+                }
+            }
+        }
+        Err(error) => tracing::error!(destination = %id, %error, "`at_most` cannot be applied; retrying"),
+    }
+}
+
+fn ledgers_of<'a>(store: &'a Store, id: &DestinationId) -> impl Iterator<Item = (&'a Log, Arc<Ledger>)> {
+    store.logs().filter_map(move |shard| Some((&shard.log, shard.ledger(id)?)))
+}
+
+/// The first record that is neither finished nor due to be dropped.
+fn backlog_start(log: &Log, ledger: &Ledger) -> u64 {
+    log.cursor(&ledger.id).map_or(u64::MAX, |cursor| cursor.seq.max(ledger.floor()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::DISCARDED;
     use crate::intake::{IncomingFrame, Intake};
     use config::{FakeEnvironment, Request, load};
     use model::envelope::{IntakeMetadata, Kind};
+    use std::path::Path;
+    use telemetry::Telemetry;
     use telemetry::source::Source;
-    use telemetry::{Telemetry, now_ns};
 
-    async fn offer(store: &Store, signal: Signal, kind: Kind) {
-        let intake_meta = IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() };
-        let body = vec![vec![7_u8; 100 << 10].into()];
+    const MINUTE_NS: u64 = 60_000_000_000;
+
+    /// A configuration with the destinations `otlp/unlimited` and, if it has `settings`, `otlp/limited`.
+    fn configured(dir: &Path, settings: Option<&str>) -> Config {
+        let (file, endpoint) = (dir.join("c.yaml"), "endpoint: 'http://127.0.0.1:1'");
+        let limited = settings.map(|settings| format!(", limited: {{ {endpoint}, {settings} }}")).unwrap_or_default();
+        let storage = format!("storage: {{ path: '{}/s', max: 1GiB }}", dir.display());
+        let text = format!("{storage}\nsend: {{ otlp: {{ unlimited: {{ {endpoint} }}{limited} }} }}\n");
+        std::fs::write(&file, text).expect("written");
+        let request = Request { files: vec![file], ..Request::default() };
+        load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config
+    }
+
+    async fn offer(store: &Store, signal: Signal, bytes: usize, minutes_ago: u64) {
+        let kind = if signal == Signal::Logs { Kind::OtlpLogs } else { Kind::OtlpTraces };
+        let received_at = now_ns() - minutes_ago * MINUTE_NS;
+        let intake_meta = IntakeMetadata { received_at, ..IntakeMetadata::default() };
+        let body = vec![vec![7_u8; bytes].into()];
         let offered =
             IncomingFrame { signal, kind, items: 1, intake_meta, body, source: Source::OtlpHttp, origin: None };
         store.accept(offered).await.expect("there is space");
     }
 
+    fn ledger(store: &Store, name: &str, signal: Signal) -> Arc<Ledger> {
+        store.log(signal).and_then(|log| log.ledger(&DestinationId::new("otlp", name))).expect("registered")
+    }
+
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_oldest_records_beyond_at_most_are_given_up_of_each_signal() {
+    async fn at_most_drops_the_oldest_records_of_a_busy_and_a_quiet_signal_alike() {
         let dir = tempfile::tempdir().expect("a folder");
-        let file = dir.path().join("c.yaml");
-        let text = format!(
-            "storage: {{ path: '{}/s', max: 1GiB }}\nsend: {{ otlp: {{ old: {{ endpoint: 'http://127.0.0.1:1', at_most: 6MiB }}, \
-             fine: {{ endpoint: 'http://127.0.0.1:1' }} }} }}\n",
-            dir.path().display()
-        );
-        std::fs::write(&file, text).expect("written");
-        let request = Request { files: vec![file], ..Request::default() };
-        let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let config = configured(dir.path(), Some("at_most: 6MiB"));
         let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
-        let floor = |name: &str, signal| {
-            let log = store.log(signal).expect("served");
-            log.ledger(&DestinationId::new("otlp", name)).expect("registered").floor()
-        };
-        for _ in 0..50 {
-            offer(&store, Signal::Logs, Kind::OtlpLogs).await;
+        let floors = |name| [Signal::Logs, Signal::Traces].map(|signal| ledger(&store, name, signal).floor());
+        for (rounds, expected) in [(50, [0, 0]), (30, [20, 19])] {
+            for _ in 0..rounds {
+                offer(&store, Signal::Logs, 100 << 10, 0).await;
+                offer(&store, Signal::Traces, 10, 0).await;
+            }
+            look(&store, &config, Instant::now());
+            // 6 MiB hold 61 of the large frames, and the small ones between and before them.
+            assert_eq!(floors("limited"), expected);
         }
-        look(&store, &config, Instant::now());
-        assert_eq!(floor("old", Signal::Logs), 0, "5 MiB wait");
-        for _ in 0..30 {
-            offer(&store, Signal::Logs, Kind::OtlpLogs).await;
-            offer(&store, Signal::Traces, Kind::OtlpTraces).await;
+        assert_eq!(floors("unlimited"), [0, 0]);
+        store.close();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn max_age_is_in_place_after_a_start_and_a_reload_and_spares_younger_records() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let config = configured(dir.path(), Some("max_age: 20m"));
+        let first = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
+        for minutes_ago in [60, 21, 19, 30, 0] {
+            offer(&first, Signal::Logs, 10, minutes_ago).await;
         }
-        look(&store, &config, Instant::now());
-        // 8 MiB of logs and 3 MiB of traces wait; 6 of 11 parts stay of each, less up to a MiB.
-        let (logs, traces) = (floor("old", Signal::Logs), floor("old", Signal::Traces));
-        assert!((37..=49).contains(&logs) && (14..=26).contains(&traces), "{logs} {traces}");
-        assert_eq!(floor("fine", Signal::Logs), 0);
+        look(&first, &config, Instant::now());
+        assert_eq!(ledger(&first, "limited", Signal::Logs).floor(), 3);
+        first.close();
+        drop(first);
+
+        let store = Store::open(&config, Telemetry::new()).expect("the store opens again");
+        let rules = |name| [1, 2, 3, 4, 5].map(|seq| ledger(&store, name, Signal::Logs).drop_rule(seq));
+        let expired = Some("max_age");
+        assert_eq!((rules("limited"), rules("unlimited")), ([expired, expired, None, None, None], [None; 5]));
+        store.reconfigure(&configured(dir.path(), Some("max_age: 10m"))).expect("the disk works");
+        assert_eq!(rules("limited"), [expired, expired, expired, expired, None]);
+        store.close();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backlog_that_on_remove_discards_is_counted_once() {
+        let (dir, telemetry) = (tempfile::tempdir().expect("a folder"), Telemetry::new());
+        let mut config = configured(dir.path(), Some("on_remove: discard"));
+        config.local_view = Some(config::LocalView::default());
+        let store = Store::open(&config, telemetry.clone()).expect("a fresh store opens");
+        for signal in [Signal::Logs, Signal::Logs, Signal::Traces] {
+            offer(&store, signal, 10, 0).await;
+        }
+        for _ in 0..2 {
+            store.reconfigure(&configured(dir.path(), None)).expect("the disk works");
+            let dropped = [Signal::Logs, Signal::Traces].map(|s| telemetry.dropped_by_rule(s, &Default::default()));
+            assert_eq!(dropped, [2, 1].map(|records| [(DISCARDED.to_owned(), records)].into()));
+        }
         store.close();
     }
 }

@@ -1,5 +1,5 @@
 //! Scenario: the storage fills up.
-//! Guarantee: senders are refused immediately, and nothing refused is stored.
+//! Guarantee: senders are refused immediately, nothing refused is stored, and the gateway still starts and delivers.
 
 use crate::alone;
 use e2e::gateway::Setup;
@@ -121,5 +121,53 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     wait_for("ready again once there is space", Duration::from_secs(30), || gateway.ready().then_some(()));
     let again = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
     again.assert_complete_and_once(&sink);
+    drop(gateway);
+}
+
+/// Takes every free block of the file system, as another program would.
+fn fill(file: &Path) {
+    use std::io::Write;
+    let mut file = fs::File::options().create(true).append(true).open(file).expect("an empty file needs no block");
+    for size in [1 << 20, 512] {
+        while file.write_all(&vec![0; size]).is_ok() {}
+        let _ = file.sync_all();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later() {
+    let _guard = alone().await;
+    let sink = sink().await;
+    let mut setup = Setup::default().loki("logs", sink.loki, "");
+    let disk = match SmallDisk::make(setup.scratch.path(), 96) {
+        Ok(disk) => disk,
+        Err(why) => return skip("a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later", &why),
+    };
+    (setup.storage, setup.storage_max) = (disk.at.join("wal"), "256MiB".into());
+    sink.fault(Fault { stall: true, ..Fault::default() });
+    let gateway = setup.start();
+    let sent = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
+    gateway.kill();
+    for log in fs::read_dir(&setup.storage).expect("the storage folder").flatten() {
+        let _ = fs::remove_file(log.path().join("reserve"));
+    }
+    fs::remove_dir_all(setup.storage.join("index")).expect("the index is disposable");
+    let other = disk.at.join("other");
+    fill(&other);
+
+    // The second destination needs a registration, and a folder for its traces.
+    let setup = setup.otlp("new", sink.otlp_grpc, "signals: [traces], protocol: grpc");
+    sink.fault(Fault::default());
+    let mut gateway = setup.spawn(&setup.command());
+    let v = sent.verdict(&sink);
+    assert!(gateway.alive(), "{}", fs::read_to_string(setup.stderr_path()).unwrap_or_default());
+    assert_eq!((v.acked, v.lost), (2_000, 0), "{v:?}");
+    assert!(!gateway.ready(), "the intake is closed");
+
+    fs::remove_file(other).expect("the file is ours");
+    gateway.wait_ready(Duration::from_secs(30));
+    let again = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
+    again.assert_complete_and_once(&sink);
+    assert!(gateway.destination("loki", "logs").adds_up());
     drop(gateway);
 }

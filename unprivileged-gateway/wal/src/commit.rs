@@ -85,12 +85,14 @@ pub(crate) struct Committer {
     pub(crate) removal_pending: bool,
     /// Segments whose snapshot is synced, ascending.
     pub(crate) with_snapshot: Vec<u64>,
-    /// This start's registrations are synced: deletion may begin.
+    /// This start's destinations are registered: deletion may begin.
     pub(crate) ready: bool,
     /// Unknown destinations start at the oldest frame.
     pub(crate) oldest_for_all: bool,
     /// Two failures in a row: nothing is written until `reopen`.
     pub(crate) dead: Option<String>,
+    /// Where the synced frames ended when the log failed. The refused ones after it may come back with `reopen`.
+    pub(crate) failed_at: Option<Cursor>,
     /// A later version's segment: nothing is ever written or deleted.
     pub(crate) frozen: bool,
     /// A delivered segment could not be removed: rolling would free nothing.
@@ -135,11 +137,13 @@ impl Inner {
 
     /// Commits the group; deletes no segment.
     pub(crate) fn commit_locked(&self, c: &mut Committer, now: u64) -> Result<Synced, CommitFailed> {
-        if let Some(why) = &c.dead {
-            return Err(CommitFailed { log: self.name.clone(), why: why.clone() });
-        }
+        self.check_writable(c)?;
         let roll = self.roll_due(c, now);
         self.write_group(c, now, roll)
+    }
+
+    pub(crate) fn check_writable(&self, c: &Committer) -> Result<(), CommitFailed> {
+        c.dead.clone().map_or(Ok(()), |why| Err(CommitFailed { log: self.name.clone(), why }))
     }
 
     fn roll_due(&self, c: &Committer, now: u64) -> bool {
@@ -251,6 +255,10 @@ impl Inner {
         if c.dir_dirty {
             self.disk.sync_dir()?;
             (c.dir_dirty, c.removal_pending) = (false, false);
+        }
+        // A removed file still accepts writes and syncs, but neither a reader nor the next start would find them.
+        if matches!(self.disk.contains(&segment::name(c.place.segment)), Ok(false)) {
+            return Err(io::Error::other("another program has removed the segment's file"));
         }
         Ok(())
     }
@@ -367,8 +375,14 @@ impl Inner {
     pub(crate) fn close(&self, c: &mut Committer, why: String, dead: bool) {
         tracing::error!(log = self.name, why, "intake is closed");
         let mut intake = lock(&self.intake);
+        let mut registry = lock(&self.registry);
         let mut shown = lock(&self.shown);
         let (from, next) = (shown.totals.next_seq, intake.totals.next_seq);
+        if dead {
+            // A destination that was registered behind frames that are now refused would miscount its backlog.
+            let end = *c.failed_at.insert(Cursor::at(shown.totals));
+            registry.by_uid.values_mut().filter(|d| d.cursor.seq > from).for_each(|d| d.cursor = end);
+        }
         if from < next && dead {
             shown.refused.push((from, next));
             if shown.refused.len() > REFUSED_MAX {

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two later snapshots are on the disk.
 //! Under pressure a delivered active segment is rolled so that it can be deleted, and `retain` and evictable destinations are ignored. A full disk's
-//! reserve is released for cursors and deletions; the intake reopens once it is reallocated.
+//! reserve is released for cursors and deletions; the intake reopens once it is reallocated. If even that is not enough,
+//! [`crate::full_disk`] takes over.
 //! Limitation: one destination that never advances retains everything from its cursor on; the status names it.
 
 use crate::commit::{Committer, RESERVE};
@@ -24,29 +25,38 @@ impl Inner {
         }
         let mut any = false;
         while let Some(n) = self.deletable(c, now) {
-            // One unsynced removal at a time: a power cut may then bring back the newest deleted segment, but never an older one with a hole after
-            // it.
-            if c.removal_pending && self.disk.sync_dir().is_err() {
+            if !self.remove_segment(c, n) {
                 break;
             }
-            c.removal_pending = true;
-            if let Err(error) = self.disk.remove(&segment::name(n))
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                tracing::warn!(log = self.name, segment = segment::name(n), %error, "a delivered segment cannot be deleted");
-                lock(&self.shown).count("undeletable");
-                c.delete_failed = true;
-                break;
-            }
-            let mut shown = lock(&self.shown);
-            shown.segments.retain(|s| s.n != n);
-            shown.deleted += 1;
-            let bytes = shown.bytes();
-            self.space.set_used(&self.name, bytes);
-            c.with_snapshot.retain(|k| *k != n);
-            (c.delete_failed, any) = (false, true);
+            any = true;
         }
         any
+    }
+
+    /// Removes the oldest segment from the disk and the table. Returns false if the disk refuses.
+    pub(crate) fn remove_segment(&self, c: &mut Committer, n: u64) -> bool {
+        // With one unsynced removal at a time, a power cut may bring back the newest deleted segment, but never an
+        // older one with a hole after it.
+        if c.removal_pending && self.disk.sync_dir().is_err() {
+            return false;
+        }
+        c.removal_pending = true;
+        if let Err(error) = self.disk.remove(&segment::name(n))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(log = self.name, segment = segment::name(n), %error, "a delivered segment cannot be deleted");
+            lock(&self.shown).count("undeletable");
+            c.delete_failed = true;
+            return false;
+        }
+        let mut shown = lock(&self.shown);
+        shown.segments.retain(|s| s.n != n);
+        shown.deleted += 1;
+        let bytes = shown.bytes();
+        self.space.set_used(&self.name, bytes);
+        c.with_snapshot.retain(|k| *k != n);
+        c.delete_failed = false;
+        true
     }
 
     /// The oldest segment, if two later snapshots are synced and every registered destination's *synced* cursor has
@@ -83,7 +93,7 @@ impl Inner {
                 self.delete(c, now);
             }
         }
-        self.out_of_space.store(false, Release);
+        self.out_of_space.store(c.reserve_used, Release);
         if c.reserve_used && c.dead.is_none() && self.take_reserve(c) {
             lock(&self.intake).closed = None;
             lock(&self.shown).closed = None;
@@ -110,11 +120,13 @@ impl Inner {
             let _ = self.disk.remove(RESERVE);
         }
         c.reserve_used = taken.is_err();
+        self.out_of_space.store(c.reserve_used, Release);
         taken.is_ok()
     }
 
     pub(crate) fn release_reserve(&self, c: &mut Committer) {
         c.reserve_used = true;
+        self.out_of_space.store(true, Release);
         let _ = self.disk.remove(RESERVE);
     }
 }

@@ -1,6 +1,6 @@
 //! Registers, renames and removes destinations.
 //!
-//! Everything here is synced before it returns, and written twice. `from: now|oldest` is applied at the first entry and never again; if
+//! Every change is written twice, and synced before or together with the next frame. `from: now|oldest` is applied at the first entry and never again; if
 //! any of the state was unreadable, an unknown destination starts at the oldest frame, because it may not be unknown at all. A
 //! destination is never removed for being idle.
 
@@ -18,64 +18,87 @@ pub struct DroppedBacklog {
     pub bytes: u64,
 }
 
+/// The result of [`Log::register`].
+#[derive(Debug)]
+pub struct Registration {
+    /// The destinations that were removed because of `on_remove: discard`, with their backlogs.
+    pub discarded: Vec<(DestinationId, DroppedBacklog)>,
+    /// Why the disk did not accept the registration. It then applies in memory, and the intake is closed. The first
+    /// commit after [`Log::reopen`] writes it.
+    pub unsaved: Option<CommitFailed>,
+}
+
 impl Log {
-    /// Makes the list match the configuration, synced before it returns. Destinations that are no longer named stay registered, unless their last
-    /// registration had `on_remove: discard`. Nothing is deleted before the first call.
-    pub fn register(&self, wanted: &[Destination], now: u64) -> Result<(), CommitFailed> {
+    /// Makes the list match the configuration and syncs it. Destinations that are no longer named stay registered,
+    /// unless their last registration had `on_remove: discard`. Nothing is deleted before the first call.
+    ///
+    /// Fails only for a log that a later version has written.
+    pub fn register(&self, wanted: &[Destination], now: u64) -> Result<Registration, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
         let mut c = lock(&inner.committer);
-        if c.dead.is_none() {
-            inner.register_destination(&mut c, wanted, now);
-            // A registration at "now" must not skip appended frames: both are written in one group.
+        if c.frozen {
+            inner.check_writable(&c)?;
         }
-        let written = inner.commit_locked(&mut c, now);
-        if written.is_ok() {
-            c.ready = true;
-        }
-        written.map(|_| ())
+        // A registration at "now" must not skip appended frames: both are written in one group.
+        let discarded = inner.register_destination(&mut c, wanted, now);
+        let unsaved = inner.commit_locked(&mut c, now).err();
+        c.ready = true;
+        Ok(Registration { discarded, unsaved })
     }
 
-    /// Registers the destinations of another node whose frames are about to arrive, synced before it returns. Registered ones are unchanged; the
+    /// Adds destinations that are not configured here; the next commit writes them. Registered ones are unchanged. The
     /// others are kept like one that has left the configuration, until they are configured or an operator forgets them.
-    pub fn adopt(&self, ids: &[DestinationId], now: u64) -> Result<(), CommitFailed> {
-        let unknown = |id: &&DestinationId| lock(&self.0.registry).find(id).is_none();
-        let Some(_) = ids.iter().find(unknown) else { return Ok(()) };
-        let _guard = AbortOnPanic;
+    pub fn inherit(&self, ids: &[DestinationId], now: u64) {
         let inner = &*self.0;
         let mut c = lock(&inner.committer);
-        if let Some(why) = &c.dead {
-            return Err(CommitFailed { log: inner.name.clone(), why: why.clone() });
-        }
-        for id in ids.iter().filter(unknown) {
+        for id in ids.iter().filter(|id| self.cursor(id).is_none()) {
             let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
-            inner.add(
-                &mut c,
-                &Destination { kind: kind.into(), name: name.into(), ..Destination::default() },
-                now,
-                false,
-            );
+            let destination = Destination { kind: kind.into(), name: name.into(), ..Destination::default() };
+            inner.add(&mut c, &destination, now, false);
         }
-        inner.commit_locked(&mut c, now).map(|_| ())
     }
 
-    /// Removes a destination and drops its backlog. Does nothing for an unknown one.
+    /// Inherits the destinations of another node whose frames are about to arrive, synced before it returns.
+    pub fn adopt(&self, ids: &[DestinationId], now: u64) -> Result<(), CommitFailed> {
+        if ids.iter().all(|id| self.cursor(id).is_some()) {
+            return Ok(());
+        }
+        let _guard = AbortOnPanic;
+        let inner = &*self.0;
+        inner.check_writable(&lock(&inner.committer))?;
+        self.inherit(ids, now);
+        inner.commit_locked(&mut lock(&inner.committer), now).map(|_| ())
+    }
+
+    /// Removes a destination and drops its backlog, synced before it returns. Does nothing for an unknown one. After an
+    /// error the destination is still registered.
     pub fn forget(&self, d: &DestinationId, now: u64) -> Result<DroppedBacklog, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
         let mut c = lock(&inner.committer);
-        if let Some(why) = &c.dead {
-            return Err(CommitFailed { log: inner.name.clone(), why: why.clone() });
-        }
+        inner.check_writable(&c)?;
         let uid = lock(&inner.registry).find(d).map(|r| r.uid);
         let Some(uid) = uid else { return Ok(DroppedBacklog::default()) };
+        let queued = c.state_records.len();
         let forgotten = inner.delete_destination(&mut c, uid);
-        inner.commit_locked(&mut c, now).map(|_| forgotten)
+        inner.commit_locked(&mut c, now).map(|_| forgotten).inspect_err(|_| {
+            c.state_records.truncate(queued);
+            let mut registry = lock(&inner.registry);
+            let restored = registry.leaving.pop();
+            registry.by_uid.extend(restored.map(|r| (r.uid, r)));
+        })
     }
 }
 
 impl Inner {
-    fn register_destination(&self, c: &mut Committer, wanted: &[Destination], now: u64) {
+    /// Returns the discarded destinations.
+    fn register_destination(
+        &self,
+        c: &mut Committer,
+        wanted: &[Destination],
+        now: u64,
+    ) -> Vec<(DestinationId, DroppedBacklog)> {
         let ids: Vec<DestinationId> = wanted.iter().map(Destination::id).collect();
         for d in wanted {
             let known = lock(&self.registry).find(&d.id()).map(|r| (r.uid, r.on_remove));
@@ -95,16 +118,14 @@ impl Inner {
         for r in lock(&self.registry).by_uid.values_mut() {
             r.configured = ids.contains(&r.id());
             if !r.configured && r.on_remove == OnRemove::Discard {
-                gone.push(r.uid);
+                gone.push((r.id(), r.uid));
             }
         }
-        for uid in gone {
-            self.delete_destination(c, uid);
-        }
+        gone.into_iter().map(|(id, uid)| (id, self.delete_destination(c, uid))).collect()
     }
 
     fn add(&self, c: &mut Committer, d: &Destination, now: u64, configured: bool) {
-        let cursor = if d.from == From::Oldest || c.oldest_for_all { self.oldest() } else { self.newest() };
+        let cursor = if d.from == From::Oldest || c.oldest_for_all { self.oldest(c) } else { self.newest(c) };
         let new = RegisteredDestination {
             uid: (c.nonce)(),
             kind: d.kind.clone(),
@@ -136,21 +157,19 @@ impl Inner {
         DroppedBacklog { items: waiting.items, bytes: waiting.bytes }
     }
 
-    fn oldest(&self) -> Cursor {
+    fn oldest(&self, c: &Committer) -> Cursor {
         let shown = lock(&self.shown);
-        let newest = shown.totals;
-        shown
-            .segments
-            .iter()
-            .find(|s| s.upper > s.first_seq)
-            .map_or(Cursor { seq: newest.next_seq, items: newest.items, bytes: newest.bytes, sent_upto: 0 }, |s| {
-                Cursor { seq: s.first_seq, items: s.items_before, bytes: s.bytes_before, sent_upto: 0 }
-            })
+        let oldest = shown.segments.iter().find(|s| s.upper > s.first_seq);
+        oldest.map_or(c.failed_at.unwrap_or(Cursor::at(shown.totals)), |s| Cursor {
+            seq: s.first_seq,
+            items: s.items_before,
+            bytes: s.bytes_before,
+            sent_upto: 0,
+        })
     }
 
-    fn newest(&self) -> Cursor {
-        let t = lock(&self.intake).totals;
-        Cursor { seq: t.next_seq, items: t.items, bytes: t.bytes, sent_upto: 0 }
+    fn newest(&self, c: &Committer) -> Cursor {
+        c.failed_at.unwrap_or_else(|| Cursor::at(lock(&self.intake).totals))
     }
 }
 

@@ -17,6 +17,10 @@ pub trait Disk: Send + Sync + 'static {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// An existing file, for reading and writing.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
+    /// Whether a file of this name exists.
+    fn contains(&self, name: &str) -> io::Result<bool> {
+        Ok(self.list()?.iter().any(|known| known == name))
+    }
     /// Atomic replacement, durable after [`Disk::sync_dir`].
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file, durable after [`Disk::sync_dir`].
@@ -71,7 +75,11 @@ impl RealDisk {
 impl Disk for RealDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(&self.path)? {
+        let entries = match std::fs::read_dir(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(names),
+            entries => entries?,
+        };
+        for entry in entries {
             let entry = entry?;
             if entry.file_type()?.is_file()
                 && let Ok(name) = entry.file_name().into_string()
@@ -83,6 +91,8 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        // The folder is missing if the disk was full at the start, or if it was removed since.
+        RealDisk::open(&self.path)?;
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(self.path.join(name))?;
         Ok(Arc::new(RealFile { file }))
     }
@@ -92,6 +102,10 @@ impl Disk for RealDisk {
         // A folder that was mounted read-only can still be read and sent from.
         let file = OpenOptions::new().read(true).write(true).open(&path).or_else(|_| File::open(&path))?;
         Ok(Arc::new(RealFile { file }))
+    }
+
+    fn contains(&self, name: &str) -> io::Result<bool> {
+        self.path.join(name).try_exists()
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -1,9 +1,12 @@
 //! The storage folder and its lock.
 //!
 //! `lock` is held by `flock` and names its holder's pid, `identity` is a random 128-bit node id drawn once, `epoch`
-//! counts starts. Identity and epoch are replaced atomically and synced before anything is accepted. Limitation:
-//! `flock` does not reach across machines, so a folder on a shared file system must have one user only.
+//! counts starts. Identity and epoch are replaced atomically and synced before anything is accepted. On a full disk
+//! only the identity is required: the pid and the count of starts are then left out.
+//!
+//! Limitation: `flock` does not reach across machines, so a folder on a shared file system must have one user only.
 
+use crate::commit::is_full;
 use crate::disk::RealDisk;
 use crate::origin::NodeId;
 use crate::record::Epoch;
@@ -11,7 +14,8 @@ use crate::wire::{Put, Take};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// Why a folder cannot be used. Nothing was changed in it.
@@ -34,6 +38,14 @@ pub enum FolderError {
         /// The system's error.
         source: io::Error,
     },
+    /// A new folder cannot be created for lack of space.
+    #[error("storage folder {} cannot be created: {source}: free some space, or choose another storage.path", path.display())]
+    Full {
+        /// The folder or the file in it.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
     /// The file system does not survive a reboot.
     #[error("storage folder {} is on {fs}, which does not survive a reboot: use a persistent disk, or allow volatile storage", path.display())]
     Volatile {
@@ -50,6 +62,18 @@ pub enum FolderError {
         /// What is wrong.
         what: &'static str,
     },
+}
+
+impl FolderError {
+    fn of_write(path: &Path, source: io::Error) -> FolderError {
+        let path = path.into();
+        if is_full(&source) { FolderError::Full { path, source } } else { FolderError::Unwritable { path, source } }
+    }
+}
+
+/// Ignores the failure of a write that a start on a full disk can do without.
+fn unless_full(written: io::Result<()>) -> io::Result<()> {
+    written.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
 }
 
 /// How a folder may be opened.
@@ -83,7 +107,7 @@ impl Folder {
         options: FolderOptions,
         random: &mut dyn FnMut() -> u64,
     ) -> Result<Folder, FolderError> {
-        let unwritable = |source| FolderError::Unwritable { path: path.into(), source };
+        let unwritable = |source| FolderError::of_write(path, source);
         RealDisk::open(path).map_err(unwritable)?;
         if let Some(fs) = volatile(path).filter(|_| !options.allow_volatile) {
             return Err(FolderError::Volatile { path: path.into(), fs });
@@ -106,7 +130,7 @@ impl Folder {
         let mut b = [0; 16];
         b[..8].copy_from_slice(&epoch.counter.to_le_bytes());
         b[8..].copy_from_slice(&epoch.random.to_le_bytes());
-        store(path, "epoch", EPOCH_MAGIC, b).map_err(unwritable)?;
+        unless_full(store(path, "epoch", EPOCH_MAGIC, b)).map_err(unwritable)?;
         Ok(Folder { path: path.into(), node, epoch, _lock: lock })
     }
 
@@ -122,22 +146,25 @@ impl Folder {
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
-    /// The sub-folder of one log.
+    /// The sub-folder of one log. On a full disk a new one is created later, with its first file.
     pub fn disk(&self, log: &str) -> io::Result<RealDisk> {
-        RealDisk::open(&self.path.join(log))
+        let path = self.path.join(log);
+        unless_full(RealDisk::open(&path).map(drop)).map(|()| RealDisk { path })
     }
 }
 
 fn take_lock(path: &Path) -> Result<Flock<File>, FolderError> {
     let file = path.join("lock");
-    let unwritable = |source| FolderError::Unwritable { path: file.clone(), source };
+    let unwritable = |source| FolderError::of_write(&file, source);
     let handle =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&file).map_err(unwritable)?;
     match Flock::lock(handle, FlockArg::LockExclusiveNonblock) {
-        Ok(mut lock) => {
+        Ok(lock) => {
             let pid = format!("{}\n", std::process::id());
-            let written = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| lock.write_all(pid.as_bytes()));
-            written.map_err(unwritable)?;
+            // Overwriting needs no new block. If it fails all the same, the previous holder's pid must not stay.
+            let written = lock.write_all_at(pid.as_bytes(), 0);
+            let length = if written.is_ok() { pid.len() as u64 } else { 0 };
+            unless_full(lock.set_len(length).and(written)).map_err(unwritable)?;
             Ok(lock)
         }
         Err((mut handle, nix::errno::Errno::EWOULDBLOCK)) => {

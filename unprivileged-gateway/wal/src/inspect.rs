@@ -280,6 +280,8 @@ pub struct LogView {
     disk: Arc<dyn Disk>,
     spans: Vec<SegmentRange>,
     registered: Vec<RegisteredDestination>,
+    /// The log, if this process holds it; its cursors move and its segments are deleted during an inspection.
+    live: Option<Log>,
     /// Shortens a walk that begins inside a segment; an offset is used only if the record is found there.
     index: Option<Arc<Index>>,
     read: AtomicU64,
@@ -325,6 +327,7 @@ impl LogView {
             disk,
             spans,
             registered: state.destinations.into_values().collect(),
+            live: None,
             index: None,
             read: AtomicU64::default(),
         })
@@ -357,6 +360,7 @@ impl LogView {
             disk: inner.disk.clone(),
             spans,
             registered,
+            live: Some(log.clone()),
             index: lock(&inner.index).clone(),
             read: AtomicU64::default(),
         })

@@ -9,7 +9,8 @@
 //! | syncing and acknowledging | `commit` ([`Synced`]) |
 //! | destinations, cursors, reading | `destinations`, `state`, `reader`, `visible` |
 //! | recovery | `recover`, `open` |
-//! | disk space | `space`, `delete` |
+//! | disk space | `space`, `delete`, `full_disk` |
+//! | limits of a backlog's size and age | `cutoff` ([`keep_newest`]) |
 //! | several WALs of one signal | `shard` ([`MergedReader`]) |
 //! | read-only inspection | [`inspect`] |
 //! | offset lookup | [`Index`] |
@@ -17,16 +18,17 @@
 #![forbid(unsafe_code)]
 
 mod commit;
+mod cutoff;
 mod delete;
 mod destinations;
 mod disk;
 mod folder;
+mod full_disk;
 mod group;
 mod hand_over;
 mod index;
 pub mod inspect;
 mod log;
-mod newest;
 mod open;
 mod origin;
 mod reader;
@@ -45,7 +47,8 @@ mod visible;
 mod wire;
 
 pub use commit::{CommitFailed, Synced};
-pub use destinations::DroppedBacklog;
+pub use cutoff::keep_newest;
+pub use destinations::{DroppedBacklog, Registration};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use folder::{Folder, FolderError, FolderOptions};
 pub use hand_over::{

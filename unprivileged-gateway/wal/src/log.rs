@@ -10,7 +10,7 @@ use crate::origin::{NodeId, Origin, ReceivedRange, Stream, Watermark, Watermarks
 use crate::record::{self, Codec, Epoch, Header, PAYLOAD_BYTES_MAX, kind};
 use crate::recover::Recovery;
 use crate::space::Space;
-use crate::state::{Cursor, DestinationId, RegisteredDestination};
+use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination};
 use crate::stats::{Stats, Waiting};
 use crate::visible::VisibleState;
 use bytes::BytesMut;
@@ -66,7 +66,7 @@ impl LogOptions {
             nonce,
             tail_bytes: TAIL_BYTES,
             retain_ns: 0,
-            evictable: vec!["view".into()],
+            evictable: vec![EVICTABLE_KIND.into()],
         }
     }
 }
@@ -218,7 +218,7 @@ pub(crate) struct Inner {
     pub(crate) synced_seq: AtomicU64,
     /// Speeds up seeks; may be missing or wrong.
     pub(crate) index: Mutex<Option<Arc<crate::Index>>>,
-    /// A frame was refused for lack of space: the next commit tries to free some.
+    /// A frame was refused for lack of space, or the disk is full: the next commit tries to free some.
     pub(crate) out_of_space: AtomicBool,
 }
 

@@ -2,17 +2,17 @@
 //!
 //! The recovered state goes into a new segment (header, snapshot, the copied tail) under a temporary name, which is synced and renamed
 //! before the directory is synced. Invariant: the tail is not visible before that. If the disk rejects writes, the WAL opens with its
-//! intake closed.
+//! intake closed; [`crate::full_disk`] describes what it can still do on a full disk.
 
-use crate::commit::{AbortOnPanic, Committer, segment_header};
+use crate::commit::{AbortOnPanic, Committer, is_full, segment_header};
 use crate::disk::Disk;
 use crate::group::{Group, RunningTotals, SegmentRef};
 use crate::log::{AppendState, Inner, Log, LogOptions, Registry, lock};
 use crate::record::{self, HEADER_BYTES, PAYLOAD_BYTES_MAX, kind};
-use crate::recover::{self, RecoveredLog, Recovery, Segment, StateFound, TEMPORARY};
+use crate::recover::{self, RecoveredLog, Recovery, Segment, SeqRange, StateFound, TEMPORARY};
 use crate::scan;
 use crate::segment::{self, SegmentHeader};
-use crate::state::State;
+use crate::state::{State, oldest_needed};
 use crate::visible::VisibleState;
 use bytes::BytesMut;
 use std::io;
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 /// The tail is copied in pieces of about this size.
-const COPY_BYTES: usize = 4 << 20;
+pub(crate) const COPY_BYTES: usize = 4 << 20;
 
 /// Creates an empty log from the options and fills it by recovery.
 pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, Recovery)> {
@@ -49,6 +49,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
             ready: false,
             oldest_for_all: false,
             dead: None,
+            failed_at: None,
             frozen: false,
             delete_failed: false,
             reserve_used: false,
@@ -78,8 +79,8 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
 }
 
 impl Log {
-    /// Runs recovery again after a disk failure, keeping the newer cursors in memory. Refused sequence numbers stay refused. Fails, and changes
-    /// nothing, while the disk still rejects writes.
+    /// Runs recovery again after a disk failure, keeping the destinations and cursors in memory. Refused sequence
+    /// numbers stay refused. Fails while the disk still rejects writes; on a full disk it deletes delivered segments.
     pub fn reopen(&self, now: u64) -> Result<(), crate::CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
@@ -111,27 +112,35 @@ impl Inner {
         c.with_snapshot = image.clean.clone();
         let first = c.newest == 0;
         c.newest = c.newest.max(image.newest);
+        if first {
+            report.damaged.extend(self.missing_before_oldest(&image));
+        }
+        self.restore_destinations(&mut image.state);
         let began = match &image.frozen {
             Some(why) => Err(io::Error::other(why.clone())),
-            None => {
-                let mut with_tail = image.state.clone();
-                image.tail.iter().filter_map(|t| t.seen.as_ref()).for_each(|seen| seen.apply(&mut with_tail.marks));
-                self.begin_with_tail(c, &image, &with_tail, now).inspect(|_| image.state = with_tail)
-            }
+            None => self.begin_segment(c, &mut image, now),
         };
         let closed = match began {
             Ok(segment) => {
-                c.dead = None;
+                (c.dead, c.failed_at) = (None, None);
+                self.remove_markers(None);
                 self.take_over(c, image, Some(segment));
                 (!self.take_reserve(c)).then(|| "the disk is full: the reserve cannot be allocated".to_string())
             }
             Err(e) => {
-                let why = match c.frozen {
-                    true => e.to_string(),
-                    false => format!("no segment can be begun ({e})"),
+                let why = match (c.frozen, is_full(&e)) {
+                    (true, _) => e.to_string(),
+                    (false, true) => format!("the disk is full ({e})"),
+                    (false, false) => format!("no segment can be begun ({e})"),
                 };
                 c.dead = Some(why.clone());
                 if first {
+                    if is_full(&e)
+                        && !image.tail.is_empty()
+                        && let Err(error) = self.sync_tail_in_place(&mut image)
+                    {
+                        tracing::warn!(log = self.name, %error, "the newest records are not sent until there is space");
+                    }
                     self.take_over(c, image, None);
                 }
                 Some(why)
@@ -144,6 +153,40 @@ impl Inner {
         report.waiting = registry.by_uid.values().map(|r| (r.id(), shown.waiting(&r.cursor))).collect();
         report.closed = closed;
         Ok(report)
+    }
+
+    /// The frames between a destination's cursor and the oldest readable segment. The log itself never deletes those.
+    fn missing_before_oldest(&self, image: &RecoveredLog) -> Option<SeqRange> {
+        let needed = oldest_needed(image.state.destinations.values(), &self.evictable)?;
+        // Without its header, only a reader can tell where a segment begins.
+        let oldest = image.segments.iter().find(|s| s.nonce.is_some()).filter(|s| s.data_at > 0)?;
+        let is_missing = needed.seq < oldest.first_seq && needed.items < oldest.items_before;
+        is_missing.then_some(SeqRange { from: needed.seq, to: oldest.first_seq })
+    }
+
+    /// Applies to a recovered state what has happened to the destinations in memory, which is never behind the disk.
+    fn restore_destinations(&self, state: &mut State) {
+        let registry = lock(&self.registry);
+        state.destinations.retain(|uid, _| registry.leaving.iter().all(|d| d.uid != *uid));
+        state.destinations.extend(registry.by_uid.clone());
+    }
+
+    /// Begins the segment that follows a recovery. On a full disk it frees what it can and tries once more.
+    fn begin_segment(&self, c: &mut Committer, image: &mut RecoveredLog, now: u64) -> io::Result<Segment> {
+        let mut with_tail = image.state.clone();
+        image.tail.iter().filter_map(|t| t.seen.as_ref()).for_each(|seen| seen.apply(&mut with_tail.marks));
+        let attempt = |c: &mut Committer, image: &RecoveredLog| {
+            self.begin_with_tail(c, image, &with_tail, now).inspect_err(|_| drop(self.disk.remove(TEMPORARY)))
+        };
+        let mut began = attempt(c, image);
+        if began.as_ref().is_err_and(is_full) {
+            self.release_reserve(c);
+            if c.ready {
+                self.delete_delivered(c, image);
+            }
+            began = attempt(c, image);
+        }
+        began.inspect(|_| image.state = with_tail)
     }
 
     /// Segment header, snapshot and tail, durable before any reader sees them.
@@ -171,12 +214,14 @@ impl Inner {
             let h = &t.header;
             let (ext, payload) = (&b[HEADER_BYTES..h.payload_at()], &b[h.payload_at()..]);
             let totals = RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before };
-            group.push(h, ext, &[payload], &totals, false);
-            if group.buf.len() >= COPY_BYTES {
+            // The frames of a group have consecutive numbers, which those of a torn tail need not have.
+            let follows_hole = h.kind == kind::FRAME && group.frames > 0 && h.seq != group.first_seq + group.frames;
+            if follows_hole || group.buf.len() >= COPY_BYTES {
                 file.write_all_at(&group.buf, group.base)?;
                 segment.points.extend_from_slice(&group.points);
                 group = group.next_group(BytesMut::new());
             }
+            group.push(h, ext, &[payload], &totals, false);
         }
         file.write_all_at(&group.buf, group.base)?;
         if let Some(new_header) = new_header {
@@ -184,6 +229,9 @@ impl Inner {
             file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..new_header }.bytes(), 0)?;
         }
         file.sync_data()?;
+        // An interrupted recovery may have left the previous segment's name unsynced. That segment holds the only copy
+        // of its tail, so this one must not survive a power cut without it.
+        self.disk.sync_dir()?;
         self.disk.rename(TEMPORARY, &segment::name(n))?;
         self.disk.sync_dir()?;
         segment.points.extend_from_slice(&group.points);
@@ -196,7 +244,7 @@ impl Inner {
         Ok(segment)
     }
 
-    /// Replaces the state in memory with the recovered one, except cursors that are further ahead in memory.
+    /// Replaces the state in memory with the recovered one, except cursors, which may have moved meanwhile.
     fn take_over(&self, c: &mut Committer, image: RecoveredLog, begun: Option<Segment>) {
         let mut intake = lock(&self.intake);
         let mut registry = lock(&self.registry);
@@ -208,19 +256,9 @@ impl Inner {
         let hidden = tail.iter().map(|t| &t.header).find(|h| h.kind == kind::FRAME && begun.is_none());
         let visible =
             hidden.map_or(totals, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
-        let old = std::mem::take(&mut registry.by_uid);
-        for (uid, mut d) in state.destinations {
-            d.synced = Some(d.cursor);
-            if let Some(known) = old.get(&uid) {
-                d.configured = known.configured;
-                if known.cursor.seq > d.cursor.seq {
-                    d.cursor = known.cursor;
-                }
-            }
-            registry.by_uid.insert(uid, d);
-        }
-        for (uid, d) in old {
-            registry.by_uid.entry(uid).or_insert(d);
+        for (uid, stored) in state.destinations {
+            let synced = Some(stored.cursor);
+            registry.by_uid.entry(uid).or_insert(stored).synced = synced;
         }
         intake.totals = totals;
         intake.marks = state.marks.clone();

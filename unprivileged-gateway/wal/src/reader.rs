@@ -11,7 +11,7 @@ use crate::record::{self, Codec, Epoch, HEADER_BYTES, Header, MARKER_BYTES, MARK
 use crate::recover::Segment;
 use crate::scan::{ScanStep, ScannedRecord, Scanner};
 use crate::segment;
-use crate::state::{DELIVERED_PREFIX, DestinationId};
+use crate::state::{Cursor, DELIVERED_PREFIX, DestinationId, oldest_needed};
 use crate::visible::{SyncedGroup, VisibleState};
 use bytes::Bytes;
 use std::io::ErrorKind;
@@ -79,9 +79,9 @@ impl Frame {
 /// Why frames are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
-    /// A checksum was wrong or bytes were gone.
+    /// A checksum was wrong, or bytes or whole files were gone.
     Damaged,
-    /// The segment was deleted before this reader came to it.
+    /// The log deleted the segment before this reader came to it; no destination needed it.
     Deleted,
 }
 
@@ -125,6 +125,10 @@ pub struct Reader {
     next: u64,
     /// Items before `next`, once known.
     items: Option<u64>,
+    /// Payload bytes up to the end of the last frame that was read.
+    bytes: u64,
+    /// A search passes the same frames repeatedly, so it neither counts damage nor notes positions.
+    is_search: bool,
     disk: Option<SegmentCursor>,
     /// Unreadable bytes were passed since the last whole frame.
     gap_ahead: bool,
@@ -161,10 +165,15 @@ struct DiskPosition {
 impl Log {
     /// A reader that begins at `from` (a cursor's seq; 0 is the oldest frame held).
     pub fn reader(&self, from: u64) -> Reader {
+        // If the frames at a cursor are lost, only the cursor still tells how many records came before them.
+        let registry = lock(&self.0.registry);
+        let items = registry.by_uid.values().filter(|d| d.cursor.seq == from).map(|d| d.cursor.items).max();
         Reader {
             inner: self.0.clone(),
             next: from,
-            items: None,
+            items,
+            bytes: 0,
+            is_search: false,
             disk: None,
             gap_ahead: false,
             kept: None,
@@ -172,12 +181,20 @@ impl Log {
             resume: (0, 0),
         }
     }
+
+    pub(crate) fn search_reader(&self, from: u64) -> Reader {
+        Reader { is_search: true, ..self.reader(from) }
+    }
 }
 
 impl Reader {
     /// The seq that the next frame has at least.
     pub fn position(&self) -> u64 {
         self.next
+    }
+
+    pub(crate) fn bytes_passed(&self) -> u64 {
+        self.bytes
     }
 
     /// Synced payload bytes from its position on. None: it is too far behind to tell without the disk.
@@ -266,12 +283,32 @@ impl Reader {
         }
     }
 
+    /// Reports the hole up to `to`, split at each cursor in it, so that every destination can count its own part.
     fn skip(&self, to: u64, items: u64, batch: &mut ReadBatch) {
-        let mut shown = lock(&self.inner.shown);
-        let deleted = shown.segments.first().is_some_and(|s| to <= s.first_seq);
+        let registry = lock(&self.inner.registry);
+        let is_needed = oldest_needed(registry.by_uid.values(), &self.inner.evictable).is_some_and(|c| c.seq < to);
+        let mut cursors: Vec<Cursor> = registry.by_uid.values().map(|d| d.cursor).collect();
+        drop(registry);
+        let deleted = !is_needed && lock(&self.inner.shown).segments.first().is_some_and(|s| to <= s.first_seq);
+        self.count_damage(if deleted { "deleted" } else { "frames" });
         let why = if deleted { SkipReason::Deleted } else { SkipReason::Damaged };
-        shown.count(if deleted { "deleted" } else { "frames" });
-        batch.skipped.push(Skipped { from: self.next, to, items, why });
+        cursors.sort_by_key(|cursor| cursor.seq);
+        let mut rest = Skipped { from: self.next, to, items, why };
+        let items_at_end = self.items.unwrap_or(0) + items;
+        for cursor in cursors {
+            if rest.from < cursor.seq && cursor.seq < to {
+                let after = items_at_end.saturating_sub(cursor.items).min(rest.items);
+                batch.skipped.push(Skipped { to: cursor.seq, items: rest.items - after, ..rest });
+                rest = Skipped { from: cursor.seq, items: after, ..rest };
+            }
+        }
+        batch.skipped.push(rest);
+    }
+
+    fn count_damage(&self, kind: &'static str) {
+        if !self.is_search {
+            lock(&self.inner.shown).count(kind);
+        }
     }
 
     fn walk_memory(&mut self, chunk: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> bool {
@@ -307,9 +344,8 @@ impl Reader {
         let Some(nonce) = nonce else {
             // Neither header nor marker is readable: skip the whole segment as a hole.
             self.gap_ahead = true;
-            lock(&self.inner.shown).count("segments");
+            self.count_damage("segments");
             self.tried.push(segment);
-            self.disk = Some(self.open(segment, 0, end, end)?);
             return Ok(true);
         };
         if self.disk.as_ref().is_none_or(|d| d.segment != segment) {
@@ -348,8 +384,10 @@ impl Reader {
             last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
             self.take(header, &ext, payload, batch, bytes_left);
         }
-        let mut shown = lock(&self.inner.shown);
-        first.into_iter().chain(last).for_each(|p| shown.note(p));
+        if !self.is_search {
+            let mut shown = lock(&self.inner.shown);
+            first.into_iter().chain(last).for_each(|p| shown.note(p));
+        }
         Ok(true)
     }
 
@@ -395,7 +433,9 @@ impl Reader {
                 ScanStep::Record(_) | ScanStep::Marker(_) => {}
                 ScanStep::Bad { .. } => {
                     self.gap_ahead = true;
-                    lock(&self.inner.shown).count("stretches");
+                    if !self.is_search {
+                        lock(&self.inner.shown).count("stretches");
+                    }
                 }
             }
         }
@@ -416,7 +456,7 @@ impl Reader {
 
     fn take(&mut self, h: Header, ext: &[u8], payload: Bytes, batch: &mut ReadBatch, bytes_left: &mut usize) {
         *bytes_left = bytes_left.saturating_sub(payload.len().max(1));
-        self.next = h.seq + 1;
+        (self.next, self.bytes) = (h.seq + 1, h.bytes_before + payload.len() as u64);
         self.tried.clear();
         self.items = Some(h.items_before + u64::from(h.items));
         batch.frames.push(Frame::of(&h, record::read_ext(ext).unwrap_or_default(), payload));

@@ -57,7 +57,7 @@ pub struct Recovery {
     pub tail_frames: u64,
     /// Unreadable in the tail: may have been acknowledged. The numbers are not given again.
     pub torn: Vec<SeqRange>,
-    /// Unreadable below a synced offset, as far as recovery had to read.
+    /// Unreadable below a synced offset, as far as recovery had to read, or missing before the oldest segment.
     pub damaged: Vec<SeqRange>,
     /// Unreadable bytes behind `torn` and `damaged`.
     pub unreadable_bytes: u64,
@@ -90,6 +90,7 @@ pub(crate) struct Segment {
 
 /// A record of the tail, to be copied.
 pub(crate) struct UnsyncedRecord {
+    pub(crate) segment: u64,
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) at: u64,
     pub(crate) header: Header,
@@ -106,6 +107,8 @@ pub(crate) struct RecoveredLog {
     pub(crate) stale_numbers: Vec<u64>,
     /// Segments below whose synced end a whole snapshot is stored: the base, as far as recovery has looked.
     pub(crate) clean: Vec<u64>,
+    /// The segment whose snapshot the state is based on.
+    pub(crate) base: Option<u64>,
     /// Highest segment number ever seen.
     pub(crate) newest: u64,
     pub(crate) tail: Vec<UnsyncedRecord>,
@@ -159,6 +162,7 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
         };
         image.segments.push(s);
     }
+    crate::full_disk::apply_markers(&names, image.newest, &mut walk.state);
     finish(&mut image, walk, base, &segment_files);
     Ok(image)
 }
@@ -328,7 +332,7 @@ impl Walk {
                     if r.header.kind != kind::SNAPSHOT {
                         let seen = seen_in(&r).filter(|_| replay);
                         let (file, header) = (segment_file.file.clone(), r.header.clone());
-                        self.tail.push(UnsyncedRecord { file, at: r.at, header, seen });
+                        self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: r.at, header, seen });
                     }
                 }
             }
@@ -482,7 +486,7 @@ fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_f
     torn.truncate(RANGES_MAX);
     damaged.truncate(RANGES_MAX);
     (image.report.torn, image.report.damaged, image.report.unreadable_bytes) = (torn, damaged, walk.unreadable);
-    image.state = walk.state;
+    (image.state, image.base) = (walk.state, base);
 }
 
 /// An unread segment holds nothing at or above its successor's first seq; one whose header is lost is taken to be empty and to come right before its

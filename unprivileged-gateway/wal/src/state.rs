@@ -103,6 +103,10 @@ pub struct Cursor {
 }
 
 impl Cursor {
+    /// The cursor that has passed all frames in `totals`.
+    pub(crate) fn at(totals: RunningTotals) -> Cursor {
+        Cursor { seq: totals.next_seq, items: totals.items, bytes: totals.bytes, sent_upto: 0 }
+    }
     fn write(&self, b: &mut Vec<u8>) {
         for v in [self.seq, self.items, self.bytes, self.sent_upto] {
             b.u64(v);
@@ -160,6 +164,17 @@ impl RegisteredDestination {
             configured: false,
         })
     }
+}
+
+/// The destination kind of the local view, which is evictable unless the options specify otherwise.
+pub(crate) const EVICTABLE_KIND: &str = "view";
+
+/// The lowest cursor among the destinations that hold back deletion under all circumstances.
+pub(crate) fn oldest_needed<'a>(
+    destinations: impl IntoIterator<Item = &'a RegisteredDestination>,
+    evictable: &[String],
+) -> Option<Cursor> {
+    destinations.into_iter().filter(|d| !evictable.contains(&d.kind)).map(|d| d.cursor).min_by_key(|cursor| cursor.seq)
 }
 
 /// Why a destination record was written.

@@ -223,3 +223,19 @@ fn one_damaged_snapshot_loses_no_destination() {
     }
     assert!(log.stats().deleted > 2);
 }
+
+/// A power cut may keep any sectors of the last group.
+#[test]
+fn a_hole_in_the_middle_of_the_tail_costs_only_its_frame() {
+    let disk = SimulatedDisk::new(1);
+    let (log, _) = try_open(&disk, 1);
+    log.register(&[a()], 1).unwrap();
+    for fid in 1..=3 {
+        log.append(NewFrame { parts: &[&payload(fid, 1000)], items: 2, ..NewFrame::default() }).unwrap();
+    }
+    let _ = log.commit(2).unwrap();
+    let (name, len) = &segments(&disk)[0];
+    disk.flip(name, len - 1500, 0);
+    let seen = look(&disk);
+    assert_eq!((seen.fids, seen.items_skipped), ([1, 3].into(), 2));
+}

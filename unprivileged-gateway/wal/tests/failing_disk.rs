@@ -244,3 +244,22 @@ fn a_log_of_a_later_version_is_read_and_left_alone() {
     assert!(log.register(&[a()], 3).is_err() && log.commit(4).is_err());
     assert_eq!(disk.list().unwrap(), before);
 }
+
+#[test]
+fn two_interrupted_recoveries_and_a_power_cut_lose_no_acknowledged_tail() {
+    let space = Space::new(1 << 30, &["logs"]);
+    for (seed, after) in (1..30).flat_map(|seed| (0..8).map(move |after| (seed, after))) {
+        let disk = SimulatedDisk::new(seed * 2);
+        let (log, _) = open(&disk, &space, 1);
+        log.register(&[a()], 1).unwrap();
+        append(&log, 1, 100).unwrap();
+        let _ = log.commit(2).unwrap();
+        for start in [2, 3] {
+            disk.arm(after, Fault::Crash);
+            drop(open(&disk, &space, start));
+            disk.restart_process();
+        }
+        disk.power_cut();
+        assert_eq!(read_fids(&open(&disk, &space, 4).0, 0), [1], "seed {seed}, operation {after}");
+    }
+}

@@ -1,9 +1,14 @@
 //! Sums up an inspection: the records that are there, and those that should be.
 //!
 //! Every frame carries how many records were appended before it, so that a hole is counted in records even when nothing of
-//! it can be read. Limitation: what was lost behind the last readable record leaves no trace but unreadable bytes.
+//! it can be read. Missing files before the oldest one count only from a destination's cursor on: the log deletes the
+//! others itself, also during a verification.
+//!
+//! Limitation: what was lost behind the last readable record leaves no trace but unreadable bytes.
 
-use super::{Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable};
+use super::{Entry, Found, LocatedRecord, LogView, SegmentInfo, Unreadable};
+use crate::log::lock;
+use crate::state::{Cursor, EVICTABLE_KIND, oldest_needed};
 
 /// Unreadable stretches listed in a [`Verified`]; more are counted.
 pub const STRETCHES_MAX: usize = 1_000;
@@ -19,20 +24,38 @@ impl LogView {
                 .collect(),
             ..Verified::default()
         };
-        let first = self.spans.first().map(|s| &s.info).filter(|s| s.cover == HeaderCondition::Whole);
-        let mut expected = first.map(|s| s.items_before);
         let mut walk = self.walk(0);
         for found in &mut walk {
             match found {
                 Found::Unreadable(u) => sum.unreadable(u),
-                Found::Record(r) => sum.record(&r, &mut expected),
+                Found::Record(r) => sum.record(&r),
             }
         }
         sum.repeated = walk.repeated();
-        if let Some(expected) = expected {
-            sum.lost_items += self.items.saturating_sub(expected);
-        }
+        sum.lost_items = self.lost_items(&sum.segments);
         sum
+    }
+
+    /// The records that the log should hold, less those that were read.
+    fn lost_items(&self, segments: &[SegmentCheck]) -> u64 {
+        // Deletion goes oldest first, so no segment after one that still exists was deleted during the walk. The
+        // cursors are read after that check, so they have passed every segment that was deleted before it.
+        let gone = segments.iter().take_while(|s| matches!(self.disk.contains(&s.info.file), Ok(false))).count();
+        let held = &segments[gone..];
+        let needed = self.oldest_needed();
+        let (first_seq, items_before) =
+            held.first().map_or((self.next_seq, self.items), |s| (s.info.first_seq, s.info.items_before));
+        let first_read = held.iter().find_map(|s| s.items_before_first_frame);
+        let missing_from = needed.filter(|cursor| cursor.seq < first_seq).map(|cursor| cursor.items);
+        let start = first_read.into_iter().chain(missing_from).fold(items_before, u64::min);
+        self.items.saturating_sub(start + held.iter().map(|s| s.items).sum::<u64>())
+    }
+
+    fn oldest_needed(&self) -> Option<Cursor> {
+        match &self.live {
+            Some(log) => oldest_needed(lock(&log.0.registry).by_uid.values(), &log.0.evictable),
+            None => oldest_needed(&self.registered, &[EVICTABLE_KIND.into()]),
+        }
     }
 }
 
@@ -49,6 +72,8 @@ pub struct SegmentCheck {
     pub items: u64,
     /// Unreadable.
     pub unreadable_bytes: u64,
+    /// Tells where a segment begins whose header is lost.
+    items_before_first_frame: Option<u64>,
 }
 
 /// What reading every record of a log found.
@@ -100,11 +125,12 @@ impl Verified {
         }
     }
 
-    fn record(&mut self, r: &LocatedRecord, expected: &mut Option<u64>) {
+    fn record(&mut self, r: &LocatedRecord) {
         let segment = &mut self.segments[r.segment];
         segment.records += 1;
         match &r.entry {
             Entry::Frame(f) => {
+                segment.items_before_first_frame.get_or_insert(f.items_before);
                 segment.frames += 1;
                 segment.items += u64::from(f.items);
                 self.frames += 1;
@@ -112,8 +138,6 @@ impl Verified {
                 self.payload_bytes += f.payload.len() as u64;
                 self.seqs = Some((self.seqs.map_or(f.seq, |(first, _)| first), f.seq));
                 self.times = Some((self.times.map_or(f.appended_at, |(first, _)| first), f.appended_at));
-                self.lost_items += f.items_before.saturating_sub(expected.unwrap_or(f.items_before));
-                *expected = Some(f.items_before + u64::from(f.items));
             }
             Entry::Unknown { .. } => self.unknown_records += 1,
             _ => self.state_records += 1,

@@ -328,7 +328,7 @@ impl Sim {
         }
         let done = log.register(&wanted, self.now);
         self.settle();
-        if done.is_err() {
+        if done.map_err(|e| e.to_string())?.unsaved.is_some() {
             return Ok(());
         }
         for (slot, want) in wanted.iter().enumerate() {

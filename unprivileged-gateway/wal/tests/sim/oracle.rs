@@ -78,7 +78,8 @@ impl Sim {
     fn see(&mut self, log: &Log) -> Result<(BTreeMap<u64, u64>, Vec<Skipped>), String> {
         let mut holes = Vec::new();
         let floor = log.stats().destinations.iter().map(|d| d.cursor.seq).min().unwrap_or(u64::MAX);
-        let mut reader = log.reader(0);
+        // A cursor may stand before the oldest segment if only a torn tail lies between them.
+        let mut reader = log.reader(if floor < log.stats().oldest_seq { floor } else { 0 });
         let mut now = BTreeMap::new();
         let mut ranges: BTreeMap<(u8, u64), u64> = BTreeMap::new();
         loop {

@@ -1,0 +1,102 @@
+//! Keeps a WAL delivering and freeing space on a disk where no segment can be begun.
+//!
+//! Nothing here needs a free block. The tail is synced where it is instead of being copied. The position that every
+//! destination has passed is saved as the name of an empty file, the progress marker, and delivered segments are
+//! deleted on that basis.
+//!
+//! Invariant: a marker applies only while the segment that it names is the newest. Every later one has a snapshot with
+//! the cursors themselves, and may register a destination at an earlier position.
+//!
+//! Limitations: the two newest segments with a snapshot stay. Where overwriting needs free blocks, as on btrfs and ZFS,
+//! the tail stays hidden until there is space.
+
+use crate::commit::{Committer, is_full};
+use crate::log::{Inner, lock};
+use crate::open::COPY_BYTES;
+use crate::recover::RecoveredLog;
+use crate::segment;
+use crate::state::{Cursor, State, oldest_needed};
+use std::io;
+
+const MARKER_SUFFIX: &str = ".passed";
+
+fn marker_name(newest_segment: u64, passed: &Cursor) -> String {
+    format!("{newest_segment:x}-{:x}-{:x}-{:x}{MARKER_SUFFIX}", passed.seq, passed.items, passed.bytes)
+}
+
+fn parse_marker(name: &str) -> Option<(u64, Cursor)> {
+    let mut numbers = name.strip_suffix(MARKER_SUFFIX)?.split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
+    let mut next = || numbers.next().flatten();
+    Some((next()?, Cursor { seq: next()?, items: next()?, bytes: next()?, sent_upto: 0 }))
+}
+
+/// Moves the recovered cursors to the position of a valid progress marker among the file `names`.
+pub(crate) fn apply_markers(names: &[String], newest_segment: u64, state: &mut State) {
+    for (_, passed) in names.iter().filter_map(|name| parse_marker(name)).filter(|(n, _)| *n == newest_segment) {
+        for d in state.destinations.values_mut().filter(|d| d.cursor.seq < passed.seq) {
+            d.cursor = Cursor { sent_upto: d.cursor.sent_upto, ..passed };
+        }
+    }
+}
+
+impl Inner {
+    /// Makes the tail durable in its own segment, so that readers may see it.
+    ///
+    /// The bytes are written again before the sync, because after a failed sync they may be in the page cache only.
+    pub(crate) fn sync_tail_in_place(&self, image: &mut RecoveredLog) -> io::Result<()> {
+        let tail_end =
+            |n: u64| image.tail.iter().filter(|t| t.segment == n).map(|t| t.at + t.header.record_bytes() as u64).max();
+        let ends: Vec<u64> = image.segments.iter().map(|s| tail_end(s.n).unwrap_or(0).max(s.end)).collect();
+        for (s, end) in image.segments.iter().zip(&ends).filter(|(s, end)| s.end < **end) {
+            let file = self.disk.open(&segment::name(s.n))?;
+            for at in (s.end..*end).step_by(COPY_BYTES) {
+                let mut bytes = vec![0; (end - at).min(COPY_BYTES as u64) as usize];
+                let read = file.read_at(&mut bytes, at)?;
+                file.write_all_at(&bytes[..read], at)?;
+            }
+            file.sync_data()?;
+        }
+        self.disk.sync_dir()?;
+        image.segments.iter_mut().zip(ends).for_each(|(s, end)| s.end = end);
+        image.tail.clear();
+        Ok(())
+    }
+
+    /// Saves the destinations' progress as a marker, and deletes the segments that they have passed.
+    pub(crate) fn delete_delivered(&self, c: &mut Committer, image: &mut RecoveredLog) {
+        let needed = oldest_needed(lock(&self.registry).by_uid.values(), &self.evictable);
+        let passed = needed.or(c.failed_at).unwrap_or_else(|| Cursor::at(lock(&self.shown).totals));
+        let marker = marker_name(image.newest, &passed);
+        let saved = self.save_marker(&marker);
+        // Some file systems need space even for an empty file, and only the deletion provides it. A crash before the
+        // second attempt loses nothing, but the next start reports the deleted records as damaged.
+        if saved.as_ref().is_err_and(|error| !is_full(error)) {
+            return;
+        }
+        let mut with_snapshot =
+            image.segments.iter().rev().filter(|s| s.end > 0 && s.nonce.is_some() && Some(s.n) <= image.base);
+        let keep = with_snapshot.nth(1).map_or(0, |s| s.n);
+        let delivered = image.segments.iter().take_while(|s| s.n < keep && s.upper <= passed.seq);
+        let deleted = delivered.take_while(|s| self.remove_segment(c, s.n)).count();
+        image.segments.drain(..deleted);
+        if saved.is_err() && deleted > 0 {
+            let _ = self.save_marker(&marker);
+        }
+    }
+
+    fn save_marker(&self, name: &str) -> io::Result<()> {
+        self.disk.create(name)?;
+        self.disk.sync_dir()?;
+        self.remove_markers(Some(name));
+        Ok(())
+    }
+
+    /// Failures are ignored, because an outdated marker has no effect.
+    pub(crate) fn remove_markers(&self, except: Option<&str>) {
+        for name in self.disk.list().unwrap_or_default() {
+            if parse_marker(&name).is_some() && except != Some(&name) {
+                let _ = self.disk.remove(&name);
+            }
+        }
+    }
+}
