@@ -99,6 +99,10 @@ struct EdgeForm {
     /// What happens to its waiting records when it disappears from the configuration.
     #[serde(default)]
     on_remove: OnRemove,
+    /// Records that were received longer ago than this are dropped from the backlog and counted. Absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::duration_if_set")]
+    #[schemars(with = "Option<DurationText>")]
+    max_age: Option<Duration>,
 }
 
 fn all_signals() -> Vec<Signal> {
@@ -111,9 +115,16 @@ fn yes() -> bool {
 
 impl std::convert::From<EdgeForm> for EdgeDestination {
     fn from(form: EdgeForm) -> EdgeDestination {
-        let EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove } = form;
-        let common =
-            Common { tls: Some(DestinationTls::On(tls.clone())), from, was, intake, on_remove, ..Common::default() };
+        let EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove, max_age } = form;
+        let common = Common {
+            tls: Some(DestinationTls::On(tls.clone())),
+            from,
+            was,
+            intake,
+            on_remove,
+            max_age,
+            ..Common::default()
+        };
         EdgeDestination { endpoint, signals, congestion, tls, common }
     }
 }
@@ -121,8 +132,8 @@ impl std::convert::From<EdgeForm> for EdgeDestination {
 impl std::convert::From<EdgeDestination> for EdgeForm {
     fn from(edge: EdgeDestination) -> EdgeForm {
         let EdgeDestination { endpoint, signals, congestion, tls, common } = edge;
-        let Common { from, was, intake, on_remove, .. } = common;
-        EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove }
+        let Common { from, was, intake, on_remove, max_age, .. } = common;
+        EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove, max_age }
     }
 }
 

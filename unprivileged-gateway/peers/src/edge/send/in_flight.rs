@@ -187,7 +187,9 @@ impl InFlight {
         // A reader may name a hole that begins before the cursor.
         if to > self.next {
             self.flush();
-            self.put(Message::Gap(Gap { from: self.next, to, records, cause }).bytes(0).into());
+            // Delivered records count in our ledger, but the core does not miss them.
+            let missed = if cause == Cause::Delivered { 0 } else { records };
+            self.put(Message::Gap(Gap { from: self.next, to, records: missed, cause }).bytes(0).into());
             self.next = to;
             self.sent(to, records, 0, counts);
         }

@@ -12,6 +12,7 @@ use super::wire::{ALPN, GoAway, Hello, Message, Refused, VERSION, Welcome};
 use super::{transport, until_set};
 use config::{Config, EdgeDestination};
 use core_selection::CoreSelector;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use net::client_tls::client_config;
 use net::http::SetupError;
@@ -141,7 +142,7 @@ impl EdgeSender {
             let mut stop = self.stop.clone();
             let joined = tokio::select! {
                 () = until_set(&mut stop) => return,
-                joined = self.join() => joined,
+                joined = while_dropping(lanes, self.join()) => joined,
             };
             let pause = match joined {
                 Ok(joined) => {
@@ -160,7 +161,8 @@ impl EdgeSender {
                     pause
                 }
             };
-            tokio::select! { () = until_set(&mut stop) => {} () = tokio::time::sleep(pause) => {} }
+            let paused = while_dropping(lanes, tokio::time::sleep(pause));
+            tokio::select! { () = until_set(&mut stop) => {} () = paused => {} }
         }
     }
 
@@ -272,6 +274,12 @@ impl EdgeSender {
         let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
         drains
     }
+}
+
+/// Awaits `work`, and meanwhile drops the records that expire.
+async fn while_dropping<T>(lanes: &[SignalSender], work: impl Future<Output = T>) -> T {
+    let dropping = join_all(lanes.iter().map(SignalSender::keep_dropping)).then(|_| std::future::pending());
+    tokio::select! { done = work => done, never = dropping => never }
 }
 
 /// Until the stream fails.

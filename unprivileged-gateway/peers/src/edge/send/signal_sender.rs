@@ -1,7 +1,7 @@
 //! Sends one signal to a core in WAL order ([`SignalSender::enqueue`]), and advances the cursor on acknowledgement ([`SignalSender::apply_ack`]).
 //!
 //! Sequence numbers without a frame for this core are declared as gaps. Retries read the WAL again. A stream carries one epoch; the
-//! next begins when all of it is acknowledged.
+//! next begins when all of it is acknowledged. Records beyond `max_age` are dropped even while there is no core.
 
 use super::super::message_reader::{MessageReader, ReadFailure};
 use super::super::until_set;
@@ -11,13 +11,13 @@ use model::signal::Signal;
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::reader::cursor_tracker::Counts;
+use store::reader::cursor_tracker::{Counts, CursorTracker};
 use store::reader::quarantine_until_synced;
 use store::reader::retry::Backoff;
 use store::{Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
-use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader};
+use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader, Skipped};
 
 /// Read at a time. Unit: stored bytes.
 const READ_BYTES: usize = 512 << 10;
@@ -25,6 +25,8 @@ const READ_BYTES: usize = 512 << 10;
 const LINGER: Duration = Duration::from_millis(50);
 /// Pause after a failed read of the log, and after a stream ended without a reason.
 const AGAIN: Duration = Duration::from_secs(1);
+/// How often expired records are dropped while nothing can be sent.
+const DROP_EVERY: Duration = Duration::from_secs(1);
 /// Sent to a core whose acknowledgement is invalid.
 const DISTRUSTED: VarInt = VarInt::from_u32(3);
 /// Times that a core cannot read the same frame before it goes to quarantine.
@@ -125,20 +127,71 @@ impl SignalSender {
 
     /// Sends until the connection or this process ends.
     pub(super) async fn run(&mut self, connection: &Connection) -> End {
+        let mut stop = self.stop.clone();
         loop {
             match self.stream(connection).await {
                 StreamEnd::Next => {}
                 StreamEnd::End(end) => return end,
                 StreamEnd::Pause(pause) => tokio::select! {
-                    () = until_set(&mut self.stop) => return End::Stopped,
+                    () = until_set(&mut stop) => return End::Stopped,
                     _ = connection.closed() => return End::Lost,
                     () = tokio::time::sleep(pause) => {}
+                    () = self.keep_dropping() => {}
                 },
             }
         }
     }
 
+    /// Drops records as they expire, and never returns. It may be cancelled, and must not run beside a stream.
+    pub(super) async fn keep_dropping(&self) {
+        loop {
+            self.drop_expired().await;
+            tokio::time::sleep(DROP_EVERY).await;
+        }
+    }
+
+    /// Moves the cursor to the ledger's floor. The core learns of it from the beginning of the next stream.
+    async fn drop_expired(&self) {
+        let mut reader = self.log.reader(self.log.cursor(&self.id).unwrap_or_default().seq);
+        while reader.position() < self.ledger.floor() && !*self.stop.borrow() {
+            let Ok(batch) = self.read(&mut reader) else { return };
+            let holes = batch.skipped.iter().map(|hole| (hole.to, hole.items, self.damaged(hole)));
+            let frames = batch
+                .frames
+                .iter()
+                .map_while(|frame| self.left_out(frame).map(|(_, counts)| (frame.seq + 1, frame.items.into(), counts)));
+            let mut tracker = CursorTracker::default();
+            for (end, items, counts) in holes.chain(frames) {
+                let id = tracker.add_batch(end, items);
+                tracker.finish(id, counts);
+            }
+            let Some(step) = tracker.step() else { return };
+            self.ledger.pass(&self.log, &step);
+            if step.seq < reader.position() {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn damaged(&self, hole: &Skipped) -> Counts {
+        let (id, signal) = (&self.id, self.signal);
+        tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "unreadable records skipped");
+        Counts::damaged(hole.items)
+    }
+
+    /// Why a frame is not sent although it could be, and how it is counted.
+    fn left_out(&self, frame: &Frame) -> Option<(Cause, Counts)> {
+        if frame.was_delivered(&self.id) {
+            // Delivered by another gateway before its hand-over: that counts as sent.
+            return Some((Cause::Delivered, Counts::default()));
+        }
+        let rule = if frame.is_done(&self.id) { INTAKE_OFF } else { self.ledger.drop_rule(frame.seq)? };
+        Some((Cause::Excluded, Counts::dropped(rule, frame.items.into())))
+    }
+
     async fn stream(&mut self, connection: &Connection) -> StreamEnd {
+        self.drop_expired().await;
         let next = self.log.cursor(&self.id).unwrap_or_default().seq;
         let mut reader = self.log.reader(next);
         let batch = match self.first(&mut reader, connection).await {
@@ -286,9 +339,7 @@ impl SignalSender {
             in_flight.update_path(&connection.stats().path, more, self.bundles, Instant::now());
         }
         for hole in batch.skipped {
-            let (id, signal) = (&self.id, self.signal);
-            tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "unreadable records skipped");
-            in_flight.gap(hole.to, hole.items, Cause::Damaged, Counts::damaged(hole.items));
+            in_flight.gap(hole.to, hole.items, Cause::Damaged, self.damaged(&hole));
         }
         for frame in batch.frames {
             if frame.epoch != in_flight.epoch {
@@ -299,11 +350,8 @@ impl SignalSender {
             if frame.seq > in_flight.next {
                 in_flight.gap(frame.seq, 0, Cause::Unused, Counts::default());
             }
-            if frame.was_delivered(&self.id) {
-                // Delivered by another gateway before its hand-over: that counts as sent.
-                in_flight.gap(frame.seq + 1, 0, Cause::Delivered, Counts::default());
-            } else if frame.is_done(&self.id) {
-                in_flight.gap(frame.seq + 1, items, Cause::Excluded, Counts::dropped(INTAKE_OFF, items));
+            if let Some((cause, counts)) = self.left_out(&frame) {
+                in_flight.gap(frame.seq + 1, items, cause, counts);
             } else if let Some((reason, why)) = self.unfit(&frame) {
                 let item = QuarantineItem::new(&self.id, self.signal, frame.seq, reason, &why, "frame")
                     .with_payload(frame_codec::raw_payload(&frame), items);

@@ -4,6 +4,7 @@ mod exactly_once;
 mod fuzz;
 mod hand_over;
 mod hostile;
+mod max_age;
 mod renewal;
 mod slow_path;
 
@@ -105,10 +106,15 @@ impl TestSetup {
     }
 
     fn edge(&self, name: &str, core: SocketAddr) -> Gateway {
+        self.edge_with(name, core, "")
+    }
+
+    /// `settings` are further keys of the destination, in flow form.
+    fn edge_with(&self, name: &str, core: SocketAddr, settings: &str) -> Gateway {
         let Pair { cert, key } = self.pair(name);
         let (cert, key, ca) = (cert.display().to_string(), key.display().to_string(), self.authority.ca());
         let tls = format!("tls: {{ ca_file: '{}', cert_file: '{cert}', key_file: '{key}' }}", ca.display());
-        self.open(name, &format!("send:\n  edge:\n    core: {{ endpoint: '{core}', {tls} }}\n"))
+        self.open(name, &format!("send:\n  edge:\n    core: {{ endpoint: '{core}', {tls}, {settings} }}\n"))
     }
 }
 
