@@ -30,6 +30,7 @@ pub mod series;
 pub mod signal;
 mod snappy;
 pub mod translate;
+pub mod visible;
 pub mod wire;
 
 /// Why untrusted bytes could not be read. Nothing was changed and nothing was kept: the sender still holds them.

@@ -10,8 +10,10 @@
 //! Limitation: the tables are written by hand. A test decodes tens of thousands of damaged requests both ways.
 
 mod repair;
+mod shape;
 
 pub use repair::{Repair, repaired};
+pub use shape::{FieldLimit, Shape, occurrences, put_field};
 
 use crate::Malformed;
 use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError, is_text};

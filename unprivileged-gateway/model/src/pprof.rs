@@ -83,10 +83,15 @@ fn fault(fault: WireError) -> Malformed {
 
 /// A repeated number, packed or one by one.
 fn repeated(value: Value<'_>, to: &mut Vec<u64>) -> Result<(), Malformed> {
+    repeated_up_to(usize::MAX, value, to)
+}
+
+/// The same, but the numbers beyond the first `max` are left out. One encoded byte takes eight in memory.
+fn repeated_up_to(max: usize, value: Value<'_>, to: &mut Vec<u64>) -> Result<(), Malformed> {
     match value {
-        Value::Varint(v) => to.push(v),
+        Value::Varint(v) => to.extend((to.len() < max).then_some(v)),
         Value::Bytes(mut b) => {
-            while !b.is_empty() {
+            while !b.is_empty() && to.len() < max {
                 to.push(varint(&mut b).map_err(fault)?);
             }
         }

@@ -1,6 +1,6 @@
 //! pprof to frames and counts, for display.
 
-use super::{END, Kind, MAPPINGS, PID, PROCESS, TRUNCATED, bad, fault, repeated};
+use super::{END, Kind, MAPPINGS, PID, PROCESS, TRUNCATED, bad, fault, repeated_up_to};
 use crate::Malformed;
 use crate::wire::{Fields, Value};
 use std::collections::HashMap;
@@ -11,6 +11,8 @@ pub const PROFILE_BYTES_MAX: usize = 16 << 20;
 const ENTRIES_MAX: usize = 1 << 18;
 /// The deepest stack that is read; what is further out is left off.
 const DEPTH_MAX: usize = 2_048;
+/// The maximum length of a name that is read. Many frames and processes may refer to one name and copy it.
+const NAME_BYTES_MAX: usize = 4 << 10;
 
 /// A frame as it is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -51,8 +53,8 @@ pub struct Profile<'a> {
 
 /// Takes a pprof apart, not compressed.
 ///
-/// Errors: it is not a pprof with a period, has a dangling reference, or is larger than the limits above. Never panics, and takes at most some sixty
-/// times the memory of `bytes`, which the caller has bounded.
+/// Errors: it is not a pprof with a period, has a dangling reference, or is larger than the limits above. Never panics.
+/// The stacks take four times the memory of `bytes` at most, and the tables some tens of MiB.
 pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
     if bytes.len() > PROFILE_BYTES_MAX {
         return Err(bad("larger than 16 MiB"));
@@ -137,7 +139,7 @@ impl<'a> Raw<'a> {
                 (10, Value::Varint(v)) => raw.duration = v,
                 (11, Value::Bytes(b)) => [raw.period_type] = numbers(b, [1])?,
                 (12, Value::Varint(v)) => raw.period = v,
-                (13, value) => repeated(value, &mut raw.comments)?,
+                (13, value) => repeated_up_to(ENTRIES_MAX + 1, value, &mut raw.comments)?,
                 _ => {}
             }
             let most = [raw.samples.len(), raw.strings.len(), raw.locations.len(), raw.functions.len()];
@@ -155,8 +157,12 @@ impl<'a> Raw<'a> {
     fn text(&self, i: u64) -> Result<&'a str, Malformed> {
         let bytes =
             usize::try_from(i).ok().and_then(|i| self.strings.get(i)).ok_or(bad("a name is not in the strings"));
+        let bytes = bytes?;
+        if let Some(head) = bytes.get(..NAME_BYTES_MAX) {
+            return Ok(head.utf8_chunks().next().map_or("", |chunk| chunk.valid()));
+        }
         // A name that is not UTF-8 is invalid; the frame stays, its name does not.
-        Ok(std::str::from_utf8(bytes?).unwrap_or("[not UTF-8]"))
+        Ok(std::str::from_utf8(bytes).unwrap_or("[not UTF-8]"))
     }
 
     fn frame(&self, location: &RawLocation) -> Result<Frame<'a>, Malformed> {
@@ -208,8 +214,8 @@ fn read_sample(
     let (mut ids, mut values) = (Vec::new(), Vec::new());
     for field in Fields(b) {
         match field.map_err(fault)? {
-            (1, value) => repeated(value, &mut ids)?,
-            (2, value) => repeated(value, &mut values)?,
+            (1, value) => repeated_up_to(DEPTH_MAX, value, &mut ids)?,
+            (2, numbers) => repeated_up_to(value + 1, numbers, &mut values)?,
             (3, Value::Bytes(label)) => {
                 let [key, number] = numbers(label, [1, 3])?;
                 let number = u32::try_from(number).unwrap_or(0);
@@ -222,9 +228,9 @@ fn read_sample(
             _ => {}
         }
     }
-    ids.truncate(DEPTH_MAX);
     let frame = |id| place.get(&id).copied().ok_or(bad("a sample names a location that is not there"));
-    out.frames = ids.into_iter().map(frame).collect::<Result<_, _>>()?;
+    // Collecting from `into_iter` would keep the larger allocation of the ids.
+    out.frames = ids.iter().copied().map(frame).collect::<Result<_, _>>()?;
     out.count = values.get(value).map_or(0, |v| v / period);
     Ok(out)
 }

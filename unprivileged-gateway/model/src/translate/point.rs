@@ -287,7 +287,11 @@ impl Walk<'_, '_> {
             match (field, found) {
                 (4, Value::Fixed64(n)) => count = n,
                 (5, Value::Fixed64(bits)) => sum = f64::from_bits(bits),
-                (6, Value::Bytes(quantile)) => quantiles.push(read_quantile(quantile)?),
+                (6, Value::Bytes(quantile)) => {
+                    // Beyond this number the summary is rejected below, whatever its labels are.
+                    let has_space = quantiles.len() <= POINT_BYTES_MAX / 64;
+                    quantiles.extend(has_space.then_some(read_quantile(quantile)?));
+                }
                 _ => {}
             }
             Ok(())
