@@ -3,7 +3,7 @@
 //! Each rule is a function that names the offending path and the fix. Ports, folders and certificates are checked by `gateway check`
 //! and at the start.
 
-use crate::finding::Finding;
+use crate::finding::{BoundedFindings, Finding};
 use crate::source::{Layer, Sources};
 use crate::validate::join;
 use crate::yaml_tree::{Node, Value};
@@ -38,7 +38,7 @@ pub(super) struct Checked {
 
 /// Checks the whole configuration. Tainted paths already have a finding.
 pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>, sources: &Sources) -> Checked {
-    let mut checker = Checker { tree, tainted, sources, findings: Vec::new() };
+    let mut checker = Checker { tree, tainted, sources, findings: BoundedFindings::default() };
     fit_request(&mut config, &mut checker);
     storage(&config, &mut checker);
     memory(&config, &mut checker);
@@ -59,7 +59,7 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     forwarding_loops(&config, &mut checker);
     has_input_and_output(&config, &mut checker);
     in_the_store(tree, "", &mut checker);
-    Checked { config, findings: checker.findings }
+    Checked { config, findings: checker.findings.all }
 }
 
 /// Collects findings and knows where each path was written.
@@ -67,7 +67,7 @@ pub(super) struct Checker<'a> {
     tree: &'a Node,
     tainted: &'a BTreeSet<String>,
     sources: &'a Sources,
-    findings: Vec<Finding>,
+    findings: BoundedFindings,
 }
 
 impl Checker<'_> {
@@ -81,7 +81,7 @@ impl Checker<'_> {
     }
 
     fn push(&mut self, finding: Finding) {
-        if !self.is_tainted(&finding.path) {
+        if !self.findings.is_full(finding.severity) && !self.is_tainted(&finding.path) {
             let place = self.tree.nearest(&finding.path).map(|(place, _)| place);
             self.findings.push(Finding { place, ..finding });
         }

@@ -5,24 +5,31 @@
 //! unintended.
 
 use crate::finding::Finding;
+use crate::size_limit::SizeLimit;
 use crate::yaml_tree::{Node, Scalar, Value};
 
 /// Looks up one variable.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Expands every plain scalar of a tree in place. One that fails becomes unusable, with a finding.
-pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, size: &mut SizeLimit, findings: &mut Vec<Finding>) {
+    let place = node.place;
     match &mut node.value {
-        Value::Map(entries) => entries.iter_mut().for_each(|entry| expand(&mut entry.node, lookup, findings)),
-        Value::List(items) => items.iter_mut().for_each(|item| expand(item, lookup, findings)),
-        Value::Scalar(scalar) if scalar.plain => match substitute(&scalar.text, lookup) {
-            Ok(None) => {}
-            Ok(Some((text, used))) => *scalar = Scalar { text, plain: true, expanded: used },
-            Err((message, help)) => {
-                findings.push(Finding::error("", Some(node.place), message).help(help));
-                node.value = Value::Unusable;
+        Value::Map(entries) => entries.iter_mut().for_each(|entry| expand(&mut entry.node, lookup, size, findings)),
+        Value::List(items) => items.iter_mut().for_each(|item| expand(item, lookup, size, findings)),
+        Value::Scalar(_) if size.is_exceeded() => node.value = Value::Unusable,
+        Value::Scalar(scalar) if scalar.plain => {
+            match substitute(&scalar.text, lookup, &mut |bytes| size.charge(bytes, place, findings)) {
+                Ok(None) => {}
+                Ok(Some((text, used))) => *scalar = Scalar { text, plain: true, expanded: used },
+                Err(failure) => {
+                    if let Failure::Invalid { message, help } = failure {
+                        findings.push(Finding::error("", Some(place), message).help(help));
+                    }
+                    node.value = Value::Unusable;
+                }
             }
-        },
+        }
         Value::Scalar(scalar) if names_a_variable(&scalar.text) => {
             let message = "a `${NAME}` between quotes is kept unchanged";
             let help = "remove the quotes to have it expanded; inside { } write the part in block style";
@@ -32,8 +39,22 @@ pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// The new text and whether a variable went into it; None if there was nothing to do.
-fn substitute(text: &str, lookup: Lookup<'_>) -> Result<Option<(String, bool)>, (String, String)> {
+/// Why a scalar could not be expanded.
+enum Failure {
+    Invalid {
+        message: String,
+        help: String,
+    },
+    /// The size limit has reported this already.
+    TooLarge,
+}
+
+/// The new text and whether a variable went into it; None if there was nothing to do. `charge` admits each value.
+fn substitute(
+    text: &str,
+    lookup: Lookup<'_>,
+    charge: &mut dyn FnMut(usize) -> bool,
+) -> Result<Option<(String, bool)>, Failure> {
     if !text.contains("${") {
         return Ok(None);
     }
@@ -48,14 +69,17 @@ fn substitute(text: &str, lookup: Lookup<'_>) -> Result<Option<(String, bool)>, 
         }
         out.push_str(before);
         let Some(end) = after.find('}') else {
-            return Err((
-                "`${` is not closed".to_owned(),
-                "write `${NAME}`, or `$${` for these two characters".to_owned(),
-            ));
+            let (message, help) = ("`${` is not closed", "write `${NAME}`, or `$${` for these two characters");
+            return Err(Failure::Invalid { message: message.to_owned(), help: help.to_owned() });
         };
         match split_reference(&after[..end]) {
             Some((name, operator)) => {
-                out.push_str(&resolve(name, operator, lookup)?);
+                let value =
+                    resolve(name, operator, lookup).map_err(|(message, help)| Failure::Invalid { message, help })?;
+                if !charge(value.len()) {
+                    return Err(Failure::TooLarge);
+                }
+                out.push_str(&value);
                 used = true;
             }
             // Not a variable's name, such as the ${1} of a relabel rule.
@@ -113,7 +137,11 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         };
-        substitute(text, &lookup).map(|done| done.map(|(text, _)| text)).map_err(|(message, _)| message)
+        substitute(text, &lookup, &mut |_| true).map(|done| done.map(|(text, _)| text)).map_err(|failure| match failure
+        {
+            Failure::Invalid { message, .. } => message,
+            Failure::TooLarge => unreachable!("everything is admitted"),
+        })
     }
 
     #[test]

@@ -4,11 +4,16 @@
 
 use crate::mask::{comment_cut, doubtful_cuts, mask, safe_key};
 use crate::source::{Layer, Place, Source, Sources};
+use model::visible::is_hidden;
 use serde::Serialize;
 use std::fmt::Write;
 
 /// Widest excerpt, in characters; a longer line is cut around the mark.
 const EXCERPT_WIDTH_MAX: usize = 100;
+/// A longer line gets no excerpt, because all of it would be masked again for each finding.
+const LINE_BYTES_MAX: usize = 64 << 10;
+/// The maximum number of errors, and of warnings, that are reported.
+const FINDINGS_MAX: usize = 200;
 
 /// An error keeps the configuration from being used; a warning does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -55,6 +60,26 @@ impl Finding {
     }
 }
 
+/// Collects findings, and keeps only one more of each severity than [`Findings`] reports.
+#[derive(Default)]
+pub(super) struct BoundedFindings {
+    pub(super) all: Vec<Finding>,
+    counts: [usize; 2],
+}
+
+impl BoundedFindings {
+    pub(super) fn is_full(&self, severity: Severity) -> bool {
+        self.counts[severity as usize] > FINDINGS_MAX
+    }
+
+    pub(super) fn push(&mut self, finding: Finding) {
+        if !self.is_full(finding.severity) {
+            self.counts[finding.severity as usize] += 1;
+            self.all.push(finding);
+        }
+    }
+}
+
 /// All findings of one load, with their source texts.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
@@ -66,8 +91,19 @@ impl Findings {
     /// Sorted by source, line and column; findings without a place come last.
     pub fn new(mut all: Vec<Finding>, sources: Sources) -> Findings {
         all.iter_mut().for_each(|finding| finding.path = safe_key(&finding.path));
-        all.sort_by_key(|finding| (finding.place.is_none(), finding.place, finding.severity, finding.path.clone()));
+        all.sort_by_cached_key(|finding| {
+            (finding.place.is_none(), finding.place, finding.severity, finding.path.clone())
+        });
         all.dedup();
+        let mut counts = [0; 2];
+        all.retain(|finding| {
+            counts[finding.severity as usize] += 1;
+            counts[finding.severity as usize] <= FINDINGS_MAX
+        });
+        if counts.iter().any(|count| *count > FINDINGS_MAX) {
+            let message = format!("only {FINDINGS_MAX} errors and {FINDINGS_MAX} warnings are shown");
+            all.push(Finding::warning("", None, message).help("correct these and check again"));
+        }
         Findings { all, sources }
     }
 
@@ -104,7 +140,7 @@ impl Findings {
             self.render_one(finding, &mut out);
         }
         // A name or value may contain control characters, which must not reach the terminal.
-        out.chars().map(|c| if c.is_control() && c != '\n' { '\u{fffd}' } else { c }).collect()
+        out.chars().map(|c| if is_hidden(c) && c != '\n' { '\u{fffd}' } else { c }).collect()
     }
 
     fn render_one(&self, finding: &Finding, out: &mut String) {
@@ -130,7 +166,7 @@ impl Findings {
 
     /// The line with secrets masked, where the caret starts in it, and how many carets.
     fn excerpt(&self, place: Place, source: &Source) -> Option<(String, usize, usize)> {
-        let raw = source.lines.get(place.line.checked_sub(1)?)?;
+        let raw = source.text.lines().nth(place.line.checked_sub(1)?).filter(|line| line.len() <= LINE_BYTES_MAX)?;
         let chars: Vec<char> = raw.chars().map(|c| if c == '\t' { ' ' } else { c }).collect();
         let end = if place.end_line > place.line { chars.len() } else { place.end_column.min(chars.len()) };
         let mut cuts: Vec<(usize, usize)> = self.hidden_on(place.source, place.line, chars.len());

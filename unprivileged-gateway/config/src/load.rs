@@ -6,8 +6,10 @@
 use crate::environment::Environment;
 use crate::expand::expand;
 use crate::finding::Finding;
+use crate::secret_places::hide_secrets;
+use crate::size_limit::SizeLimit;
 use crate::source::{Layer, Place, Source, Sources};
-use crate::validate::{hide_secrets, walk};
+use crate::validate::walk;
 use crate::yaml_tree::{self, Entry, Node, Value};
 use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, schema};
 use model::quantity::print_size;
@@ -15,6 +17,8 @@ use std::path::{Path, PathBuf};
 
 /// Largest configuration file, in bytes.
 pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The maximum number of files that are given as texts. Even an empty one takes memory.
+const TEXTS_MAX: usize = 10_000;
 
 /// The configuration when no file is named: both OTLP listeners on loopback, own and host metrics, the local view; nothing leaves the machine.
 const BUILT_IN: &str = "receive: { otlp: {} }\nscrape: { self: {}, host: {} }\nlocal_view: {}\n";
@@ -86,8 +90,13 @@ pub fn load_with_texts(
     texts: &[(String, String)],
     environment: &dyn Environment,
 ) -> Result<Loaded, Findings> {
-    let mut load =
-        Loading { sources: Sources::default(), findings: request.notices.clone(), environment, partial: false };
+    let mut load = Loading {
+        sources: Sources::default(),
+        size: SizeLimit::default(),
+        findings: request.notices.clone(),
+        environment,
+        partial: false,
+    };
     let mut trees = Vec::new();
     if request.files.is_empty() && texts.is_empty() {
         for text in load.built_in() {
@@ -97,11 +106,16 @@ pub fn load_with_texts(
     for file in request.files.iter().flat_map(|path| load.yaml_files(path)).collect::<Vec<_>>() {
         trees.extend(load.file(&file));
     }
+    if texts.len() > TEXTS_MAX {
+        let finding = Finding::error("", None, format!("a configuration has at most {TEXTS_MAX} files"));
+        return Err(Findings::new(vec![finding.help("combine some of them")], load.sources));
+    }
     trees.extend(texts.iter().filter_map(|(name, text)| load.text(Source::new(Layer::File, name.clone(), text), text)));
     trees.extend(request.overrides.iter().filter_map(|given| load.given(given)));
     let start = Place { source: usize::MAX, line: 1, column: 0, end_line: 1, end_column: 0 };
     let empty = Node { place: start, value: Value::Map(Vec::new()) };
-    let mut tree = trees.into_iter().fold(empty, yaml_tree::merge);
+    trees.insert(0, empty.clone());
+    let mut tree = yaml_tree::merge(trees).unwrap_or(empty);
     tree.prune();
     load.fill_defaults(&mut tree);
     load.checker(tree)
@@ -109,6 +123,7 @@ pub fn load_with_texts(
 
 struct Loading<'a> {
     sources: Sources,
+    size: SizeLimit,
     findings: Vec<Finding>,
     environment: &'a dyn Environment,
     /// A text could not be read; its keys are not known.
@@ -178,8 +193,12 @@ impl Loading<'_> {
     }
 
     fn text(&mut self, source: Source, text: &str) -> Option<Node> {
+        if self.size.is_exceeded() {
+            self.partial = true;
+            return None;
+        }
         let source = self.sources.add(source);
-        let node = yaml_tree::parse(text, source, &mut self.findings);
+        let node = yaml_tree::parse(text, source, &mut self.size, &mut self.findings);
         self.finish(node, source)
     }
 
@@ -189,13 +208,13 @@ impl Loading<'_> {
             self.partial = true;
             return None;
         };
-        hide_secrets(&node, Some(schema::root()), "", &mut self.sources);
+        hide_secrets(&node, Some(schema::root()), &mut self.sources);
         self.sources.understand(source);
         let environment = self.environment;
         // Shells know HOSTNAME without exporting it, and systemd does not set it.
         let variable =
             |name: &str| environment.variable(name).or_else(|| environment.host_name().filter(|_| name == "HOSTNAME"));
-        expand(&mut node, &variable, &mut self.findings);
+        expand(&mut node, &variable, &mut self.size, &mut self.findings);
         Some(node)
     }
 
@@ -220,8 +239,8 @@ impl Loading<'_> {
                 // Blanks in place of the path keep the value's column as it was typed.
                 let padded = format!("{}{value}", " ".repeat(path.chars().count() + 1));
                 let keys = Place { end_column: path.chars().count(), ..whole };
-                let node =
-                    yaml_tree::parse_value(&padded, source, &mut self.findings).map(|node| nest(path, node, keys));
+                let node = yaml_tree::parse_value(&padded, source, &mut self.size, &mut self.findings)
+                    .map(|node| nest(path, node, keys));
                 self.finish(node, source)
             }
         }

@@ -25,6 +25,13 @@ pub fn secret_like(key: &str) -> bool {
     !key.ends_with("-file") && SECRET_WORDS.iter().any(|word| key.contains(word))
 }
 
+/// Returns whether a value looks like a URL or path with user information or a query.
+pub(super) fn may_hold_credential(text: &str) -> bool {
+    // In a regular expression a `?` is common, but rarely before `name=`.
+    let has_query = |(before, after): (&str, &str)| before.contains("://") || after.find('=').is_some_and(|at| at > 0);
+    text.contains('@') || text.split_once('?').is_some_and(has_query)
+}
+
 /// A key as it may be shown. A malformed key may contain its intended value: `bearer x`, `password:x`.
 pub(super) fn safe_key(key: &str) -> String {
     let word = word_of(key);
@@ -43,7 +50,7 @@ pub(super) fn comment_cut(line: &[char]) -> Option<Cut> {
     let at = line.windows(2).position(|pair| pair == [' ', '#'])? + 1;
     let comment: String = line[at..].iter().collect();
     let lower = comment.to_ascii_lowercase();
-    SECRET_WORDS.iter().any(|word| lower.contains(word)).then_some((at, line.len()))
+    (SECRET_WORDS.iter().any(|word| lower.contains(word)) || may_hold_credential(&comment)).then_some((at, line.len()))
 }
 
 /// The ranges to mask in a line of a text that could not be parsed. `path`: the line begins with `a.b.c=`.
@@ -57,8 +64,7 @@ pub(super) fn doubtful_cuts(line: &[char], path: bool) -> Vec<Cut> {
         at = equals + 1;
     }
     while at < line.len() {
-        let end = at + line[at..].iter().take_while(|c| !is_structure(**c)).count();
-        let end = separator_from(line, at).map_or(end, |colon| colon.min(end));
+        let end = (at..line.len()).find(|at| is_structure(line[*at]) || is_separator(line, *at)).unwrap_or(line.len());
         if end > at {
             reader.run(line, at, end);
             at = end;
@@ -82,10 +88,9 @@ fn is_structure(c: char) -> bool {
     matches!(c, '{' | '}' | '[' | ']' | ',' | '"' | '\'' | '#')
 }
 
-/// The first colon from here that YAML takes for a separator.
-fn separator_from(line: &[char], from: usize) -> Option<usize> {
-    let is_separator = |at: &usize| line[*at] == ':' && line.get(at + 1).is_none_or(|next| *next == ' ');
-    (from..line.len()).find(is_separator)
+/// Returns whether this is a colon that YAML takes for a separator.
+fn is_separator(line: &[char], at: usize) -> bool {
+    line[at] == ':' && line.get(at + 1).is_none_or(|next| *next == ' ')
 }
 
 struct Reader {
@@ -105,7 +110,7 @@ impl Reader {
             return;
         }
         let after = line[to..].iter().position(|c| !matches!(c, '"' | '\'')).map(|skip| to + skip);
-        let is_key = after.is_some_and(|after| separator_from(line, after) == Some(after));
+        let is_key = after.is_some_and(|after| is_separator(line, after));
         let harmless_word = |c: char| c.is_ascii_alphanumeric() || "-_. ".contains(c);
         if is_key && self.at_key && text.len() <= KEY_CHARS_MAX && text.chars().all(harmless_word) {
             self.key = Some(text.to_owned());
@@ -114,7 +119,7 @@ impl Reader {
         }
         // A separator before the value is not part of it.
         let from = from + line[from..to].iter().take_while(|c| matches!(c, ':' | ' ')).count();
-        let shown = self.key.as_deref().is_some_and(schema::is_harmless_key) && !is_key && !text.contains('@');
+        let shown = self.key.as_deref().is_some_and(schema::is_harmless_key) && !is_key && !may_hold_credential(text);
         if !shown {
             self.cuts.push((from, to));
         }

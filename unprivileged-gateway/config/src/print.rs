@@ -3,10 +3,12 @@
 //! Secrets, parameters and the secret parts of URLs are masked, so the output cannot be loaded again.
 
 use crate::load::Loaded;
-use crate::source::Layer;
+use crate::source::{Layer, Place};
 use crate::validate::join;
+use crate::yaml_tree::{Node, Value};
 use serde::Serialize;
 use serde_json::Value as Json;
+use std::collections::BTreeMap;
 
 /// One value and where it comes from; the rows of `config print --explain` and of `/api/v1/config`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -34,19 +36,33 @@ impl Loaded {
     /// Every value with its layer, sorted by path.
     pub fn explain(&self) -> Vec<Explained> {
         let mut rows = Vec::new();
-        self.collect(&self.json(), String::new(), &mut rows);
+        self.collect(&self.json(), None, Some(&self.tree), String::new(), &mut rows);
         rows
     }
 
-    fn collect(&self, value: &Json, path: String, rows: &mut Vec<Explained>) {
+    /// `node` is the value as it was written, if it was, and `key_place` the place of its key.
+    fn collect(
+        &self,
+        value: &Json,
+        key_place: Option<Place>,
+        node: Option<&Node>,
+        path: String,
+        rows: &mut Vec<Explained>,
+    ) {
+        let entries = node.and_then(|node| if let Value::Map(entries) = &node.value { Some(entries) } else { None });
         match value {
             Json::Object(map) if !map.is_empty() => {
-                map.iter().for_each(|(key, value)| self.collect(value, join(&path, key), rows));
+                let written: BTreeMap<_, _> = entries.into_iter().flatten().map(|entry| (&entry.key, entry)).collect();
+                for (key, value) in map {
+                    let (key_place, node) = written.get(key).map(|entry| (entry.key_place, &entry.node)).unzip();
+                    self.collect(value, key_place, node, join(&path, key), rows);
+                }
             }
             _ => {
                 let shown = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                let (layer, place) = match self.tree.nearest(&path).filter(|(_, exact)| *exact) {
-                    Some((place, _)) => (self.sources.layer_of(place), self.sources.name_of(place)),
+                let written_at = if entries.is_some() { key_place } else { node.map(|node| node.place) };
+                let (layer, place) = match written_at {
+                    Some(place) => (self.sources.layer_of(place), self.sources.name_of(place)),
                     None => (Layer::Default, String::new()),
                 };
                 let place = if place == "default" { String::new() } else { place };

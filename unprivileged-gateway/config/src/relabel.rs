@@ -2,6 +2,7 @@
 
 use crate::finding::{Finding, Findings};
 use crate::schema;
+use crate::size_limit::SizeLimit;
 use crate::source::{Layer, Source, Sources};
 use crate::unit::FreeText;
 use crate::validate::walk_part;
@@ -101,7 +102,7 @@ pub fn read_rules(name: &str, text: &str) -> Result<(Vec<Rule>, Rules), Findings
     let mut sources = Sources::default();
     let source = sources.add(Source::new(Layer::File, name, text));
     let mut findings = Vec::new();
-    let tree = parse_value(text, source, &mut findings);
+    let tree = parse_value(text, source, &mut SizeLimit::default(), &mut findings);
     sources.understand(source);
     let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
     if !matches!(tree.value, Value::List(_)) {

@@ -34,13 +34,12 @@ pub struct SecretMask {
 /// Where an occurrence of a pattern is masked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Match {
+    /// Also matches the pattern's beginning where the text has been cut off.
     Anywhere,
-    /// Also matches the pattern's first [`DISTINCT_BYTES`] and as much of the rest as follows.
+    /// In addition matches the pattern's first [`DISTINCT_BYTES`] and as much of the rest as follows.
     Prefix,
     /// Matches a whole word, whose first `kept` bytes are a name and stay visible.
-    Word {
-        kept: usize,
-    },
+    Word { kept: usize },
 }
 
 impl std::fmt::Debug for SecretMask {
@@ -137,17 +136,33 @@ impl SecretMask {
     fn find(&self, text: &[u8]) -> impl Iterator<Item = Range<usize>> {
         let is_word = |at: usize| text.get(at).is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
         self.patterns.iter().flat_map(move |(pattern, how)| {
-            let searched = if *how == Match::Prefix { pattern.len().min(DISTINCT_BYTES) } else { pattern.len() };
-            memmem::find_iter(text, &pattern[..searched]).filter_map(move |start| {
-                let end = start + text[start..].iter().zip(pattern).take_while(|(a, b)| a == b).count();
+            let searched = if matches!(how, Match::Word { .. }) {
+                &pattern[..]
+            } else {
+                &pattern[..pattern.len().min(WORD_BYTES_MIN)]
+            };
+            let next = move |from: usize| memmem::find(&text[from..], searched).map(|at| from + at);
+            // Occurrences may overlap: `aaaab` begins at the second byte of `aaaaab`.
+            std::iter::successors(next(0), move |start| next(start + 1)).filter_map(move |start| {
+                let length = text[start..].iter().zip(pattern).take_while(|(a, b)| a == b).count();
+                let end = start + length;
                 match how {
-                    Match::Anywhere | Match::Prefix => Some(start..end),
                     Match::Word { .. } if is_word(end) || start.checked_sub(1).is_some_and(is_word) => None,
                     Match::Word { kept } => Some(start + kept..end),
+                    Match::Prefix if length >= DISTINCT_BYTES => Some(start..end),
+                    Match::Anywhere | Match::Prefix => {
+                        (length == pattern.len() || is_cut_off(&text[end..])).then_some(start..end)
+                    }
                 }
             })
         })
     }
+}
+
+/// Returns whether `rest` shows that the text before it has been shortened.
+fn is_cut_off(rest: &[u8]) -> bool {
+    let after_quote = rest.strip_prefix(b"\"").unwrap_or(rest);
+    rest.is_empty() || after_quote.starts_with(b"...") || after_quote.starts_with("…".as_bytes())
 }
 
 /// A text with its escapes resolved. `+` counts as an escaped space, as it does in a query.
@@ -241,7 +256,9 @@ mod tests {
     #[test]
     fn a_long_secret_is_masked_where_its_end_is_cut_off() {
         let mask = mask_of("0123456789abcdefghijklmnopqrstuvwxyzé");
-        assert_eq!(mask.apply("bad token 0123456789abcdefghij..."), "bad token (secret)...");
+        assert_eq!(mask.apply("bad token 0123456789abcdefghij."), "bad token (secret).");
+        assert_eq!(mask.apply("01234 is not \"01234\"... or 01234"), "01234 is not \"(secret)\"... or (secret)");
+        assert_eq!(mask_of("aaaaaaab").apply("aaaaaaaab"), "a(secret)");
         assert_eq!(mask.apply("0123456789abcdefghijklmnopqrstuvwxyzè"), "(secret)");
     }
 

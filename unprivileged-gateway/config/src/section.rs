@@ -5,6 +5,7 @@
 use crate::expand::expand;
 use crate::finding::{Finding, Findings};
 use crate::schema;
+use crate::size_limit::SizeLimit;
 use crate::source::{Layer, Source, Sources};
 use crate::validate::walk_part;
 use crate::yaml_tree::parse;
@@ -21,7 +22,8 @@ pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
     let mut sources = Sources::default();
     let source = sources.add(Source::new(Layer::File, name, text));
     let mut findings = Vec::new();
-    let tree = parse(text, source, &mut findings);
+    let mut size = SizeLimit::default();
+    let tree = parse(text, source, &mut size, &mut findings);
     sources.understand(source);
     let at = |path: &&&str| {
         let below = |node, key| crate::yaml_tree::Node::entry(node, key).map(|entry| &entry.node);
@@ -31,7 +33,7 @@ pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
         return if findings.is_empty() { Ok(T::default()) } else { Err(Findings::new(findings, sources)) };
     };
     let mut node = node.clone();
-    expand(&mut node, variable, &mut findings);
+    expand(&mut node, variable, &mut size, &mut findings);
     let walked = walk_part(&node, &schema::of::<T>(), path);
     findings.extend(walked.findings);
     let section = serde_json::from_value(walked.json);

@@ -5,6 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The maximum length of a name, which every finding and origin repeats. No path is longer.
+const NAME_BYTES_MAX: usize = 4096;
 
 /// The origin of a value; a later layer wins over an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,13 +37,14 @@ pub struct Source {
     pub layer: Layer,
     /// File name as the operator gave it, `BULKHEAD_HTTP`, or `--http`.
     pub name: String,
-    /// Its lines, without line ends.
-    pub lines: Vec<String>,
+    pub text: Arc<str>,
 }
 
 impl Source {
     pub fn new(layer: Layer, name: impl Into<String>, text: &str) -> Source {
-        Source { layer, name: name.into(), lines: text.lines().map(str::to_owned).collect() }
+        let mut name: String = name.into();
+        name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+        Source { layer, name, text: text.into() }
     }
 }
 

@@ -4,6 +4,7 @@
 
 use crate::finding::{Finding, Findings};
 use crate::schema;
+use crate::size_limit::SizeLimit;
 use crate::source::{Layer, Source, Sources};
 use crate::validate::walk_part;
 use crate::yaml_tree::{Node, Value, parse};
@@ -32,7 +33,7 @@ impl<T: DeserializeOwned + JsonSchema> StrictYaml<T> {
         let mut sources = Sources::default();
         let source = sources.add(Source::new(Layer::File, name, text));
         let mut findings = Vec::new();
-        let tree = parse(text, source, &mut findings);
+        let tree = parse(text, source, &mut SizeLimit::default(), &mut findings);
         sources.understand(source);
         let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
         if !matches!(tree.value, Value::Map(_)) {

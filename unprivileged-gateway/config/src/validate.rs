@@ -3,10 +3,9 @@
 //! A wrong or missing value is replaced by a placeholder and its path is remembered, so later checks run and do not repeat the finding.
 //! The caller must discard the result if there was an error.
 
-use crate::finding::Finding;
-use crate::mask::{safe_key, secret_like, word_of};
+use crate::finding::{BoundedFindings, Finding, Severity};
+use crate::mask::{may_hold_credential, safe_key, word_of};
 use crate::schema::{self, Field, Form, Schema, list_of};
-use crate::source::{Place, Sources};
 use crate::suggest::nearest;
 use crate::yaml_tree::{Entry, Node, Scalar, Value};
 use model::quantity::NotAQuantity;
@@ -15,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest value that a message quotes, in characters.
 const QUOTED_MAX: usize = 60;
+/// The maximum number of invalid paths that are remembered. Each of them stems from an error.
+const INVALID_PATHS_MAX: usize = 2_000;
 
 /// The result of a validation.
 pub(super) struct Validated {
@@ -26,23 +27,23 @@ pub(super) struct Validated {
 
 /// Walks a tree that is a single section; `path` is its name in findings.
 pub(super) fn walk_part(node: &Node, shape: &Schema, path: &str) -> Validated {
-    let mut walk = Walk { partial: false, invalid_paths: BTreeSet::new(), findings: Vec::new() };
+    let mut walk = Walk { partial: false, invalid_paths: BTreeSet::new(), findings: BoundedFindings::default() };
     let json = walk.visit(node, shape, path);
-    Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings }
+    Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings.all }
 }
 
 /// Walks the whole tree. `partial`: a text could not be read, so a missing key may be in that text.
 pub(super) fn walk(node: &Node, partial: bool) -> Validated {
     let tainted = if partial { BTreeSet::from([String::new()]) } else { BTreeSet::new() };
-    let mut walk = Walk { partial, invalid_paths: tainted, findings: Vec::new() };
+    let mut walk = Walk { partial, invalid_paths: tainted, findings: BoundedFindings::default() };
     let json = walk.visit(node, schema::root(), "");
-    Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings }
+    Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings.all }
 }
 
 struct Walk {
     partial: bool,
     invalid_paths: BTreeSet<String>,
-    findings: Vec<Finding>,
+    findings: BoundedFindings,
 }
 
 pub(super) fn join(path: &str, key: &str) -> String {
@@ -50,6 +51,15 @@ pub(super) fn join(path: &str, key: &str) -> String {
 }
 
 impl Walk {
+    /// Returns false once more values are invalid than are reported. The rest is then skipped, and no later check runs.
+    fn goes_on(&mut self) -> bool {
+        let is_done = self.findings.is_full(Severity::Error) || self.invalid_paths.len() > INVALID_PATHS_MAX;
+        if is_done {
+            self.invalid_paths.insert(String::new());
+        }
+        !is_done
+    }
+
     fn visit(&mut self, node: &Node, shape: &Schema, path: &str) -> Json {
         match (&node.value, shape) {
             (Value::Unusable, _) => return self.placeholder(shape, path),
@@ -59,12 +69,16 @@ impl Walk {
                 return self.visit_struct(node, entries, fields, one_of, path);
             }
             (Value::Map(entries), Schema::Map(inner)) => {
-                let one = |entry: &Entry| (entry.key.clone(), self.visit(&entry.node, inner, &join(path, &entry.key)));
-                return Json::Object(entries.iter().map(one).collect());
+                let one = |entry: &Entry| {
+                    self.goes_on().then(|| (entry.key.clone(), self.visit(&entry.node, inner, &join(path, &entry.key))))
+                };
+                return Json::Object(entries.iter().map_while(one).collect());
             }
             (Value::List(items), Schema::List(inner)) => {
-                let one = |(at, item): (usize, &Node)| self.visit(item, inner, &join(path, &at.to_string()));
-                return Json::Array(items.iter().enumerate().map(one).collect());
+                let one = |(at, item): (usize, &Node)| {
+                    self.goes_on().then(|| self.visit(item, inner, &join(path, &at.to_string())))
+                };
+                return Json::Array(items.iter().enumerate().map_while(one).collect());
             }
             (
                 Value::Scalar(scalar),
@@ -93,6 +107,7 @@ impl Walk {
                 Some(field) => {
                     map.insert(entry.key.clone(), self.visit(&entry.node, &field.shape, &at));
                 }
+                None if !self.goes_on() => {}
                 None => {
                     let near = nearest(&entry.key, fields.keys().map(String::as_str));
                     // The key that was probably meant gets no second finding.
@@ -253,7 +268,7 @@ fn refused(finding: Finding) -> Result<Json, Box<Finding>> {
     Err(Box::new(finding))
 }
 
-/// The value as a message may show it: never a secret, never what a variable held, never a URL's password.
+/// The value as a message may show it: never a secret, never what a variable held, never a URL's password or query.
 fn quote(scalar: &Scalar, shape: &Schema) -> String {
     if shape.is_credential() {
         return "this text".to_owned();
@@ -261,7 +276,7 @@ fn quote(scalar: &Scalar, shape: &Schema) -> String {
     if scalar.expanded {
         return "what the variable holds".to_owned();
     }
-    if scalar.text.contains('@') {
+    if may_hold_credential(&scalar.text) {
         return "this text".to_owned();
     }
     let short: String = scalar.text.chars().take(QUOTED_MAX).collect();
@@ -320,76 +335,4 @@ fn unknown_key(entry: &Entry, near: Option<&str>, fields: &BTreeMap<String, Fiel
         return finding.help("write `key: value`, with a colon and a blank between the two");
     }
     finding.hint(hint).help(format!("known here: {known}"))
-}
-
-/// Marks every secret of a tree in its source, before any excerpt is shown: by shape where the key is known or clearly meant; elsewhere everything
-/// but the values of keys that never hold a secret.
-pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, path: &str, sources: &mut Sources) {
-    match (&node.value, shape) {
-        (Value::Map(entries), Some(Schema::Struct { fields, .. })) => {
-            entries.iter().for_each(|entry| hide_in_struct(entry, fields, path, sources));
-        }
-        (Value::Map(entries), Some(Schema::Map(inner))) => {
-            for entry in entries {
-                if inner.is_credential() {
-                    hide_rest_of_key(entry, sources);
-                }
-                hide_secrets(&entry.node, Some(inner), &join(path, "NAME"), sources);
-            }
-        }
-        (Value::List(items), Some(Schema::List(inner))) => {
-            items.iter().for_each(|item| hide_secrets(item, Some(inner), path, sources));
-        }
-        (Value::Map(_), Some(Schema::Either { map, .. })) => hide_secrets(node, Some(map), path, sources),
-        (Value::Scalar(text), Some(Schema::Either { scalar, map })) => match &**scalar {
-            Schema::Enum(words) if nearest(&text.text, words.iter().map(String::as_str)).is_some() => {}
-            _ if map.is_credential() || scalar.is_credential() => sources.hide(node.place),
-            _ => {}
-        },
-        (
-            Value::Scalar(scalar),
-            Some(Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool),
-        ) => {
-            // A URL may hold a password.
-            if shape.is_some_and(Schema::is_credential) || scalar.text.contains('@') {
-                sources.hide(node.place);
-            }
-        }
-        (Value::Map(entries), _) => {
-            for entry in entries {
-                hide_rest_of_key(entry, sources);
-                match (&entry.node.value, schema::is_harmless_key(&entry.key)) {
-                    (Value::Scalar(scalar), true) if !scalar.text.contains('@') => {}
-                    _ => hide_secrets(&entry.node, None, "", sources),
-                }
-            }
-        }
-        (Value::List(items), _) => items.iter().for_each(|item| hide_secrets(item, None, "", sources)),
-        (Value::Scalar(_), _) => sources.hide(node.place),
-        (Value::Null | Value::Removed | Value::Unusable, _) => {}
-    }
-}
-
-fn hide_in_struct(entry: &Entry, fields: &BTreeMap<String, Field>, path: &str, sources: &mut Sources) {
-    hide_rest_of_key(entry, sources);
-    let path = join(path, &entry.key);
-    let near = || nearest(&entry.key, fields.keys().map(String::as_str)).and_then(|word| fields.get(word));
-    if let Some(field) = fields.get(&entry.key) {
-        hide_secrets(&entry.node, Some(&field.shape), &path, sources);
-    } else if let Some(meant) = near().filter(|_| !secret_like(&entry.key)) {
-        hide_secrets(&entry.node, Some(&meant.shape), &path, sources);
-    } else if !(schema::is_harmless_key(&entry.key) && matches!(entry.node.value, Value::Scalar(_))) {
-        hide_secrets(&entry.node, None, &path, sources);
-    }
-}
-
-/// The rest of a malformed key may be a value: `bearer x`, `password:x`.
-fn hide_rest_of_key(entry: &Entry, sources: &mut Sources) {
-    let word = word_of(&entry.key);
-    if word.len() < entry.key.len() {
-        let place = entry.key_place;
-        let as_written = place.end_line == place.line && place.end_column - place.column == entry.key.chars().count();
-        let skip = if as_written { word.chars().count() } else { 0 };
-        sources.hide(Place { column: place.column + skip, ..place });
-    }
 }

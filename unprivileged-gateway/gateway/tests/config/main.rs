@@ -359,6 +359,26 @@ fn no_secret_appears_in_anything_that_is_shown() -> Test {
 }
 
 #[test]
+fn no_secret_of_a_url_or_parameter_appears_in_an_excerpt() {
+    let job = |keys: &str| format!("scrape: {{ static: {{ a: {{ targets: [ a ], interval: soon, {keys} }} }} }}");
+    for text in [
+        job(&format!("params: {{ user: [ {MARKER} ] }}")),
+        job(&format!("parms: {{ user: {MARKER} }}")),
+        job(&format!("path: '/metrics?t={MARKER}'")),
+        job(&format!("scheme: 'http://a/?t={MARKER}'")),
+        job(&format!("oauth2: {{ token_url: 'http://a/?{MARKER}', endpoint_params: {{ p: {MARKER} }} }}")),
+        job(&format!("relabel: [ {{ target_label: __param_t, replacement: {MARKER} }} ]")),
+        format!("send: {{ loki: {{ a: {{ url: 'ftp://a/?t={MARKER}' }} }} }}"),
+        format!("send: {{ loki: {{ a: {{ url: 'http://a/?t={MARKER}' }}"),
+        format!("url: http://u:{MARKER}@a/"),
+        format!("nothing: {{}} # was http://a/?t={MARKER}"),
+    ] {
+        let shown = load_texts(&[&text], Vec::new()).err().map(|error| error.to_string()).unwrap_or_default();
+        assert!(shown.contains("(secret)") && !shown.contains(MARKER), "from:\n{text}\ncame:\n{shown}");
+    }
+}
+
+#[test]
 fn no_secret_appears_whatever_key_is_mistyped() -> Test {
     let good = with_secrets();
     let whole = good.replace("${TOKEN}", MARKER);
