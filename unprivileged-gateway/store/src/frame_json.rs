@@ -1,18 +1,17 @@
 //! A frame's payload as JSON.
 //!
-//! A payload that cannot be decoded is shown as base64 with the error. JSON is several times as large, so callers can pass a limit.
+//! A payload that cannot be decoded is shown as base64 with the error. A [`Payload`] holds the checked bytes and
+//! decodes them in parts while it is serialised, so writing one takes little more memory than its frame.
+
+mod loki;
+mod otlp;
 
 use crate::{frame_codec, quarantine};
 use bytes::Bytes;
 use model::envelope::{self, Kind};
 use model::series::Part;
 use model::signal::Signal;
-use model::wire::{self, WireError};
 use model::{attributes, base64};
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest as Logs;
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest as Metrics;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest as Traces;
-use prost::Message;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use wal::{Codec, Frame, Origin, PAYLOAD_BYTES_MAX};
@@ -107,7 +106,7 @@ impl ExportedFrame {
         Some(QuarantinedItem {
             id: self.seq,
             bytes: bytes.len() as u64,
-            payload: refused(&header, bytes, limit),
+            payload: refused(&header, &raw.slice_ref(bytes), limit),
             header,
         })
     }
@@ -169,44 +168,22 @@ struct MetadataJson {
 #[serde(tag = "encoding", content = "value", rename_all = "lowercase")]
 pub enum Payload {
     /// An OTLP request, as OTLP/JSON.
-    Otlp(Box<Otlp>),
+    Otlp(otlp::Otlp),
     /// One scrape, as remote-write series.
-    Series(Vec<SeriesLine>),
+    Series(#[serde(serialize_with = "write_series")] Bytes),
     /// A Loki push.
-    Loki(Vec<LokiStream>),
+    Loki(loki::Push),
     Text(String),
     Frame(Box<Contents>),
     Base64(#[serde(serialize_with = "as_base64::serialize")] Bytes),
 }
 
-#[derive(Serialize)]
-#[serde(untagged)]
-pub enum Otlp {
-    Logs(Logs),
-    Traces(Traces),
-    Metrics(Metrics),
-}
-
 /// One series with its samples; a value that is no number is null, as in all JSON.
 #[derive(Serialize)]
-pub struct SeriesLine {
-    labels: BTreeMap<String, String>,
+struct SeriesLine<'a> {
+    labels: BTreeMap<&'a str, &'a str>,
     /// Unix milliseconds and value.
     samples: Vec<(i64, f64)>,
-}
-
-#[derive(Serialize)]
-pub struct LokiStream {
-    labels: String,
-    entries: Vec<LokiEntry>,
-}
-
-#[derive(Default, Serialize)]
-struct LokiEntry {
-    /// Unix nanoseconds.
-    timestamp: String,
-    line: String,
-    metadata: BTreeMap<String, String>,
 }
 
 impl Contents {
@@ -261,30 +238,27 @@ fn name(kind: Kind) -> &'static str {
     }
 }
 
-fn otlp(signal: Signal, bytes: &[u8]) -> Result<Payload, String> {
-    let request = match signal {
-        Signal::Logs => Logs::decode(bytes).map(Otlp::Logs),
-        Signal::Traces => Traces::decode(bytes).map(Otlp::Traces),
-        Signal::Metrics => Metrics::decode(bytes).map(Otlp::Metrics),
-        Signal::Profiles => return Err("profiles are not OTLP here".to_owned()),
-    };
-    request.map(|r| Payload::Otlp(Box::new(r))).map_err(|e| format!("is no OTLP request of {signal}: {e}"))
+fn otlp(signal: Signal, bytes: &Bytes) -> Result<Payload, String> {
+    otlp::Otlp::new(signal, bytes.clone()).map(Payload::Otlp)
 }
 
-fn series(bytes: &[u8]) -> Result<Payload, String> {
-    let mut lines = Vec::new();
-    for part in model::series::parts(bytes) {
-        if let Part::Series(series) = part.map_err(|e| e.to_string())? {
-            let labels = series.labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-            lines.push(SeriesLine { labels, samples: series.samples });
+fn series(bytes: &Bytes) -> Result<Payload, String> {
+    model::series::parts(bytes).try_for_each(|part| part.map(drop)).map_err(|e| e.to_string())?;
+    Ok(Payload::Series(bytes.clone()))
+}
+
+fn write_series<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(model::series::parts(bytes).flatten().filter_map(|part| match part {
+        Part::Series(series) => {
+            Some(SeriesLine { labels: series.labels.into_iter().collect(), samples: series.samples })
         }
-    }
-    Ok(Payload::Series(lines))
+        Part::Family(_) => None,
+    }))
 }
 
 /// A refused piece, by its format. A body that cannot be decoded stays unchanged.
-fn refused(header: &quarantine::Header, bytes: &[u8], limit: usize) -> Payload {
-    let closed = || Payload::Base64(Bytes::copy_from_slice(bytes));
+fn refused(header: &quarantine::Header, bytes: &Bytes, limit: usize) -> Payload {
+    let closed = || Payload::Base64(bytes.clone());
     if bytes.len() > limit {
         return closed();
     }
@@ -295,109 +269,18 @@ fn refused(header: &quarantine::Header, bytes: &[u8], limit: usize) -> Payload {
             Err(_) => closed(),
         },
         "otlp" => signal.and_then(|signal| otlp(signal, bytes).ok()).unwrap_or_else(closed),
-        "loki" => loki(bytes, limit).unwrap_or_else(closed),
+        "loki" => decompress(bytes, limit).and_then(loki::Push::new).map_or_else(closed, Payload::Loki),
+        "remote_write" => decompress(bytes, limit).and_then(|raw| series(&raw.into()).ok()).unwrap_or_else(closed),
         "series" => series(bytes).unwrap_or_else(|_| closed()),
-        "frame" => Payload::Frame(Box::new(Contents::open(&Bytes::copy_from_slice(bytes), limit))),
+        "frame" => Payload::Frame(Box::new(Contents::open(bytes, limit))),
         _ => closed(),
     }
 }
 
-/// A snappy block of a `PushRequest` (logproto/push.proto: streams 1; labels 1, entries 2; timestamp 1, line 2, metadata 3).
-fn loki(body: &[u8], limit: usize) -> Option<Payload> {
-    if snap::raw::decompress_len(body).ok()? > limit.min(PAYLOAD_BYTES_MAX) {
-        return None;
-    }
-    let raw = snap::raw::Decoder::new().decompress_vec(body).ok()?;
-    let mut streams = Vec::new();
-    each(&raw, |number, value| {
-        if number == 1 {
-            streams.push(stream(value.bytes()?)?);
-        }
-        Ok(())
-    })
-    .ok()?;
-    Some(Payload::Loki(streams))
-}
-
-enum Value<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
-}
-
-impl<'a> Value<'a> {
-    fn bytes(self) -> Result<&'a [u8], WireError> {
-        match self {
-            Value::Bytes(bytes) => Ok(bytes),
-            Value::Number(_) => Err(WireError::Type),
-        }
-    }
-    fn text(self) -> Result<String, WireError> {
-        self.bytes().map(|b| String::from_utf8_lossy(b).into_owned())
-    }
-}
-
-/// Numbers and lengths of one message; other wire types are stepped over.
-fn each<'a>(mut b: &'a [u8], mut meet: impl FnMut(u32, Value<'a>) -> Result<(), WireError>) -> Result<(), WireError> {
-    while !b.is_empty() {
-        let (number, kind) = wire::key(&mut b)?;
-        match kind {
-            wire::VARINT => meet(number, Value::Number(wire::varint(&mut b)?))?,
-            wire::LEN => meet(number, Value::Bytes(wire::bytes(&mut b)?))?,
-            kind => wire::skip(&mut b, number, kind, wire::NESTING_MAX)?,
-        }
-    }
-    Ok(())
-}
-
-fn stream(b: &[u8]) -> Result<LokiStream, WireError> {
-    let mut stream = LokiStream { labels: String::new(), entries: Vec::new() };
-    each(b, |number, value| {
-        match number {
-            1 => stream.labels = value.text()?,
-            2 => stream.entries.push(entry(value.bytes()?)?),
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok(stream)
-}
-
-fn entry(b: &[u8]) -> Result<LokiEntry, WireError> {
-    let mut entry = LokiEntry::default();
-    each(b, |number, value| {
-        match number {
-            1 => {
-                let (mut seconds, mut nanos) = (0u64, 0u64);
-                each(value.bytes()?, |number, value| {
-                    match (number, value) {
-                        (1, Value::Number(n)) => seconds = n,
-                        (2, Value::Number(n)) => nanos = n,
-                        _ => {}
-                    }
-                    Ok(())
-                })?;
-                // Seconds are an int64: before 1970 they are negative.
-                let at = i128::from(seconds as i64) * 1_000_000_000 + i128::from(nanos as i32);
-                entry.timestamp = at.to_string();
-            }
-            2 => entry.line = value.text()?,
-            3 => {
-                let (mut name, mut text) = (String::new(), String::new());
-                each(value.bytes()?, |number, value| {
-                    match number {
-                        1 => name = value.text()?,
-                        2 => text = value.text()?,
-                        _ => {}
-                    }
-                    Ok(())
-                })?;
-                entry.metadata.insert(name, text);
-            }
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok(entry)
+/// Returns `None` if the body is not a snappy block of at most `limit` bytes.
+fn decompress(body: &[u8], limit: usize) -> Option<Vec<u8>> {
+    let fits = snap::raw::decompress_len(body).ok()? <= limit.min(PAYLOAD_BYTES_MAX);
+    fits.then(|| snap::raw::Decoder::new().decompress_vec(body).ok())?
 }
 
 /// `hop NODE/EPOCH/SEQ`, `file ID.GENERATION@OFFSET+LENGTH`, `stack START/SEQ`, `journal ID/SEQ`.
@@ -458,5 +341,20 @@ mod tests {
         let shown = serde_json::to_value(Contents::open(&Bytes::from(decoded), usize::MAX)).unwrap();
         assert_eq!(shown["payload"]["encoding"], "base64");
         assert!(shown["problem"].as_str().is_some_and(|problem| problem.contains("remote-write")), "{shown}");
+    }
+
+    #[test]
+    fn a_compressed_remote_write_request_is_shown_as_series_within_the_limit() {
+        let mut writer = SeriesWriter::new(&[("job", &"x".repeat(1_000))]);
+        writer.sample("up", &[], 1.0, 7);
+        let body = Bytes::from(snap::raw::Encoder::new().compress_vec(&writer.finish()).unwrap());
+        let header = json!({
+            "destination": "remote_write/a", "signal": "metrics", "seq": 1, "reason": "refused", "text": "",
+            "labels": "", "items": 1, "format": "remote_write", "at": 0,
+        });
+        let header = serde_json::from_value(header).unwrap();
+        let shown = |limit| serde_json::to_value(refused(&header, &body, limit)).unwrap();
+        assert_eq!(shown(2_000)["value"][0]["samples"], json!([[7, 1.0]]));
+        assert_eq!(shown(500)["encoding"], "base64");
     }
 }

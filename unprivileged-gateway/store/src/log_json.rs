@@ -4,10 +4,12 @@
 //! Quarantine is listed from its end; a running gateway keeps its totals ([`Summary`]), while for a stopped one all of it is read.
 
 use crate::QuarantineLog;
-use crate::frame_json::{EpochName, ExportedFrame, QuarantinedItem};
+use crate::frame_json::{EpochName, ExportedFrame, Payload, QuarantinedItem};
 use crate::quarantine::{self, Summary};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::io::{self, Write};
 use wal::inspect::{
     DestinationView, Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable, Verified,
 };
@@ -19,6 +21,8 @@ pub const SEGMENTS_SHOWN_MAX: usize = 1_000;
 const ROW_TEXT_BYTES_MAX: usize = 1_024;
 /// A quarantined piece larger than this is shown as base64 instead of being decoded. Unit: bytes.
 pub const DECODED_BYTES_MAX: usize = 1 << 20;
+/// The same holds for a piece whose JSON would take more memory than this.
+const TREE_BYTES_MAX: usize = 32 << 20;
 /// Payload bytes of one page of an export, at least one frame.
 pub const PAGE_BYTES: usize = 1 << 20;
 
@@ -199,14 +203,51 @@ pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option
     summary.update(view);
     let frame = frames(view, id.max(quarantine_start(view))).next();
     let frame = frame.filter(|frame| frame.seq == id && !summary.is_handled(frame))?;
-    Some(piece(&ExportedFrame::new(QUARANTINE, frame).quarantined(DECODED_BYTES_MAX)?))
+    let frame = ExportedFrame::new(QUARANTINE, frame);
+    let fits = |item: &QuarantinedItem| serde_json::to_writer(TreeSize::default(), &item.payload).is_ok();
+    let item = frame.quarantined(DECODED_BYTES_MAX).filter(fits).or_else(|| frame.quarantined(0))?;
+    serde_json::to_value(piece(&item)).ok()
 }
 
-/// A quarantined piece, whole.
-pub fn piece(piece: &QuarantinedItem) -> Value {
-    let mut value = head(piece.id, &piece.header, piece.bytes, usize::MAX);
-    value["payload"] = serde_json::to_value(&piece.payload).unwrap_or_default();
-    value
+/// Estimates the size of the [`Value`] of the JSON that is written to it, and fails beyond [`TREE_BYTES_MAX`].
+#[derive(Default)]
+struct TreeSize {
+    bytes: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Write for TreeSize {
+    fn write(&mut self, json: &[u8]) -> io::Result<usize> {
+        for byte in json {
+            self.is_in_string ^= *byte == b'"' && !self.is_escaped;
+            self.is_escaped = *byte == b'\\' && !self.is_escaped;
+            self.bytes += match byte {
+                // An object allocates a node for eleven entries.
+                b'{' if !self.is_in_string => 11 * size_of::<(String, Value)>(),
+                b',' if !self.is_in_string => size_of::<Value>(),
+                _ => 1,
+            };
+        }
+        if self.bytes > TREE_BYTES_MAX { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(json.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A quarantined piece with its payload, which is decoded while it is written.
+#[derive(Serialize)]
+pub struct Piece<'a> {
+    #[serde(flatten)]
+    head: Value,
+    payload: &'a Payload,
+}
+
+/// Returns the JSON form of a whole quarantined piece.
+pub fn piece(piece: &QuarantinedItem) -> Piece<'_> {
+    Piece { head: head(piece.id, &piece.header, piece.bytes, usize::MAX), payload: &piece.payload }
 }
 
 /// One page of an export: frames from `from` on, as stored, at least one and about `space` bytes. `next` is null at the end.
@@ -227,4 +268,32 @@ pub fn export_page(view: &LogView, from: u64, mut space: usize) -> Value {
         }
     }
     json!({"frames": lines, "unreadable": bad, "next": next})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Store;
+    use crate::quarantine::QuarantineItem;
+    use model::signal::Signal;
+    use opentelemetry_proto::tonic::logs::v1::{LogsData, ResourceLogs, ScopeLogs};
+    use prost::Message;
+
+    #[tokio::test]
+    async fn a_small_piece_with_very_many_records_is_shown_as_base64() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = config::Storage { path: folder.path().join("storage"), ..Default::default() };
+        let store =
+            Store::open(&config::Config { storage, ..Default::default() }, telemetry::Telemetry::new()).unwrap();
+        for (records, encoding) in [(5_000, "otlp"), (100_000, "base64")] {
+            let scope_logs = vec![ScopeLogs { log_records: vec![Default::default(); records], ..Default::default() }];
+            let request = LogsData { resource_logs: vec![ResourceLogs { scope_logs, ..Default::default() }] };
+            let item = QuarantineItem::new(&DestinationId::new("otlp", "a"), Signal::Logs, 1, "refused", "no", "otlp");
+            store.quarantine().store(&item.with_payload(request.encode_to_vec().into(), 1)).await.unwrap();
+            let view = LogView::live(store.quarantine().log()).unwrap();
+            let shown = quarantine_show(&view, &mut Summary::default(), frames(&view, 0).last().unwrap().seq).unwrap();
+            assert_eq!(shown["payload"]["encoding"], encoding);
+        }
+        store.close();
+    }
 }

@@ -1,7 +1,8 @@
 //! The local view: the last minutes of every signal in memory, for the web UI.
 //!
-//! The [`reader`] feeds frames to the [`View`], which decodes them and evicts the oldest beyond `max` bytes or the `window`. No signal
-//! pushes another below a quarter of the space. Allocator overhead is estimated. [`stored`] answers the same queries from the WAL.
+//! The [`reader`] feeds frames to the [`View`], which decodes them in parts and after each part evicts the oldest
+//! beyond `max` bytes or the `window`. No signal pushes another below a quarter of the space. Allocator overhead is
+//! estimated. [`stored`] answers the same queries from the WAL.
 
 mod log_line;
 mod logs;
@@ -10,10 +11,12 @@ pub mod own_traces;
 mod patterns;
 mod profiles;
 pub mod reader;
+mod records;
 mod search;
 mod services;
 mod span;
 pub mod stored;
+mod tail;
 mod text_search;
 mod traces;
 mod value;
@@ -29,6 +32,7 @@ pub use profiles::{
     ProfileAnswer, ProfileQuery, Timeline,
 };
 pub use services::{Instance, ServicesAnswer};
+pub use tail::{Tail, Tailed};
 pub use traces::{SPANS_MAX, ShownSpan, TRACES_MAX, TraceDetail, TraceOrder, TraceQuery, TraceRow, TracesAnswer};
 
 use log_line::Chunk;
@@ -39,7 +43,7 @@ use model::envelope::IntakeMetadata;
 use model::translate::{ResumePoint, Translator};
 use profiles::Profiles;
 use serde::Serialize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::broadcast;
 use traces::Traces;
@@ -97,7 +101,8 @@ struct Inner {
     held: Mutex<SignalBuffers>,
     /// Sums up metrics that come as deltas. Locked before `held`, never after it.
     translator: Mutex<Translator>,
-    tail: broadcast::Sender<Arc<Chunk>>,
+    /// The references are weak, so that a slow reader cannot keep evicted lines in memory.
+    tail: broadcast::Sender<Weak<Chunk>>,
 }
 
 #[derive(Default)]
@@ -124,7 +129,7 @@ impl View {
     }
 
     /// Shows one frame of the logs' log; gives its number of lines. A frame at or below the last one is already shown (0).
-    /// Errors: [`NotShown`]; the view is unchanged.
+    /// Errors: [`NotShown`]; lines before the damage may stay.
     pub fn logs(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         let seen = {
             let logs = &self.held().logs;
@@ -133,14 +138,11 @@ impl View {
             }
             logs.seen
         };
-        let chunks = log_line::decode(seq, intake_meta, raw, seen).map_err(|e| NotShown {
-            seq,
-            signal: "logs",
-            source: e.into(),
-        })?;
-        let lines = chunks.iter().map(|chunk| chunk.lines.len() as u64).sum();
-        self.take_logs(seq, intake_meta.received_at, chunks);
-        Ok(lines)
+        let lines = log_line::decode(seq, intake_meta, raw, seen, &mut |chunk| {
+            self.take_logs(seq, intake_meta.received_at, [chunk]);
+            true
+        });
+        lines.map(u64::from).map_err(|e| NotShown { seq, signal: "logs", source: e.into() })
     }
 
     /// Shows lines that a frame of file bytes has completed; `first` of them were shown before. Gives their number, 0 if the frame is
@@ -164,12 +166,12 @@ impl View {
         lines.len() as u64
     }
 
-    fn take_logs(&self, seq: u64, received_at: u64, chunks: Vec<Chunk>) {
+    fn take_logs(&self, seq: u64, received_at: u64, chunks: impl IntoIterator<Item = Chunk>) {
         let mut held = self.held();
         held.logs.last_seq = Some(seq);
         for chunk in chunks.into_iter().map(Arc::new) {
             // Having no subscriber is no error.
-            let _ = self.0.tail.send(chunk.clone());
+            let _ = self.0.tail.send(Arc::downgrade(&chunk));
             held.services.count(
                 &chunk.group.service,
                 chunk.group.instance.as_ref(),
@@ -189,8 +191,14 @@ impl View {
         if self.held().traces.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
-        let spans = span::decode(intake_meta, raw).map_err(|e| NotShown { seq, signal: "traces", source: e.into() })?;
-        let count = spans.len() as u64;
+        let mut take = |spans| {
+            self.take_spans(seq, intake_meta, spans);
+            true
+        };
+        span::decode(intake_meta, raw, &mut take).map_err(|e| NotShown { seq, signal: "traces", source: e.into() })
+    }
+
+    fn take_spans(&self, seq: u64, intake_meta: &IntakeMetadata, spans: Vec<span::HeldSpan>) {
         let mut held = self.held();
         held.traces.last_seq = Some(seq);
         for span in spans.iter().filter(|span| span.is_request()) {
@@ -206,18 +214,17 @@ impl View {
         held.traces.push(spans, intake_meta.received_at);
         held.make_space(self.0.max);
         held.expire(intake_meta.received_at.saturating_sub(self.0.window));
-        Ok(count)
     }
 
     /// Shows spans of the gateway itself, which no log holds. Errors: as [`View::traces`].
     pub fn own_traces(&self, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
-        let spans =
-            span::decode(intake_meta, raw).map_err(|e| NotShown { seq: 0, signal: "traces", source: e.into() })?;
-        let count = spans.len() as u64;
-        let mut held = self.held();
-        held.traces.push(spans, intake_meta.received_at);
-        held.make_space(self.0.max);
-        Ok(count)
+        let mut take = |spans| {
+            let mut held = self.held();
+            held.traces.push(spans, intake_meta.received_at);
+            held.make_space(self.0.max);
+            true
+        };
+        span::decode(intake_meta, raw, &mut take).map_err(|e| NotShown { seq: 0, signal: "traces", source: e.into() })
     }
 
     /// Shows one frame of series of the metrics' log; gives its number of samples. Otherwise as [`View::logs`], but samples before
@@ -228,7 +235,7 @@ impl View {
             return Ok(0);
         }
         held.metrics.last_seq = Some(seq);
-        let taken = held.metrics.push(raw, intake_meta.received_at);
+        let taken = held.metrics.push(raw, intake_meta.received_at, self.0.max);
         held.make_space(self.0.max);
         held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         taken.map_err(|e| NotShown { seq, signal: "metrics", source: e.into() })
@@ -323,7 +330,7 @@ impl View {
             from = translator.request(raw, intake_meta, place, &mut round).map_err(shown)?.next;
             let mut held = self.held();
             held.metrics.last_seq = Some(seq);
-            taken += held.metrics.push(&round, intake_meta.received_at).map_err(shown)?;
+            taken += held.metrics.push(&round, intake_meta.received_at, self.0.max).map_err(shown)?;
             held.make_space(self.0.max);
             held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         }
@@ -453,44 +460,6 @@ impl SignalBuffers {
                 buffer.drop_oldest();
             }
         }
-    }
-}
-
-/// New lines as they come, for one reader.
-pub struct Tail {
-    chunks: broadcast::Receiver<Arc<Chunk>>,
-    /// Number of the line that comes next, if none is missed.
-    next: u64,
-    filter: CompiledFilter,
-}
-
-/// The lines since the last call.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Tailed {
-    /// Oldest first.
-    pub lines: Vec<ShownLine>,
-    /// Lines that the reader was too slow for, whether they would have passed the filter or not.
-    pub skipped: u64,
-}
-
-impl Tail {
-    /// Waits for the next chunk; its matching lines may be none. `None`: the view is gone.
-    pub async fn next(&mut self) -> Option<Tailed> {
-        loop {
-            match self.chunks.recv().await {
-                Ok(chunk) => return Some(self.take(&chunk)),
-                // What was missed shows in the number of the next chunk.
-                Err(broadcast::error::RecvError::Lagged(_)) => {}
-                Err(broadcast::error::RecvError::Closed) => return None,
-            }
-        }
-    }
-
-    fn take(&mut self, chunk: &Chunk) -> Tailed {
-        let skipped = chunk.first_number.saturating_sub(self.next);
-        self.next = chunk.first_number + chunk.lines.len() as u64;
-        let passing = chunk.lines.iter().enumerate().filter(|(_, line)| self.filter.passes(&chunk.group, line));
-        Tailed { lines: passing.filter_map(|(place, _)| logs::shown(chunk, place)).collect(), skipped }
     }
 }
 

@@ -2,16 +2,17 @@
 //!
 //! Lines of one resource and scope share their labels and common metadata. A line is cut at [`LINE_BYTES_MAX`].
 
+use crate::records::{DecodeError, Encoded};
 use crate::services::{Instance, is_loopback};
 use crate::value::{VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
 use model::ansi;
 use model::chunk::{FileLabels, join};
 use model::envelope::IntakeMetadata;
 use model::loki::{JOURNAL, is_on_lines};
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use model::otlp::RequestKind;
 use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use prost::Message as _;
+use opentelemetry_proto::tonic::resource::v1::Resource;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ use std::sync::Arc;
 pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
 /// Lines that are stored and evicted together.
 pub(super) const CHUNK_LINES_MAX: usize = 256;
+/// A chunk also ends with the line that reaches this size.
+const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// What one heap allocation costs beside its bytes.
 pub(super) const ALLOCATION_BYTES: usize = 16;
 
@@ -90,45 +93,74 @@ fn pairs_bytes<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> usi
     pairs.map(|(name, value)| each + name.len() + value.len()).sum()
 }
 
-pub(super) fn group_bytes(group: &Group) -> usize {
-    size_of::<Group>() + group.service.len() + pairs_bytes(group.labels.iter()) + pairs_bytes(group.metadata.iter())
+fn group_bytes(group: &Group) -> usize {
+    // A map allocates its entries in nodes of eleven, which are half full at least.
+    let map_bytes = |map: &BTreeMap<String, String>| {
+        pairs_bytes(map.iter()) + if map.is_empty() { 0 } else { map.len().max(11) * size_of::<(String, String)>() }
+    };
+    size_of::<Group>() + group.service.len() + map_bytes(&group.labels) + map_bytes(&group.metadata)
 }
 
-pub(super) fn line_bytes(line: &Line) -> usize {
+fn line_bytes(line: &Line) -> usize {
     let own = size_of::<Line>() + 2 * ALLOCATION_BYTES + line.line.len();
     own + pairs_bytes(line.metadata.iter().map(|(name, value)| (name, value)))
 }
 
-/// Decodes one request into chunks; `seen` is how many lines the view had before. Errors: bytes that are no such request.
+/// Returns the approximate size of a line in a response, which repeats the labels and metadata of its group.
+pub(super) fn shown_bytes(group: &Group, line: &Line) -> usize {
+    group.service.len() + pairs_bytes(group.labels.iter().chain(&group.metadata)) + line_bytes(line)
+}
+
+/// Decodes one request and passes on each chunk as soon as it is complete, until `take` returns false. `seen` is how
+/// many lines the view had before. Returns the number of lines.
+///
+/// Errors: the bytes are no such request; earlier chunks have been passed on.
 pub(super) fn decode(
     seq: u64,
     intake_meta: &IntakeMetadata,
     raw: &[u8],
     seen: u64,
-) -> Result<Vec<Chunk>, prost::DecodeError> {
-    let request = ExportLogsServiceRequest::decode(raw)?;
-    let mut chunks = Vec::new();
-    let mut index = 0_u32;
-    for (i, resource_logs) in request.resource_logs.into_iter().enumerate() {
-        let resource = resource_logs.resource.map(|resource| resource.attributes).unwrap_or_default();
-        for scope_logs in resource_logs.scope_logs {
-            let scope = scope_logs.scope.unwrap_or_default();
-            let group = group(&resource, &scope, intake_meta.known_of(i).filter(|(name, _)| is_on_lines(name)));
-            let group = Arc::new(group.with_instance(&intake_meta.peer));
-            for records in scope_logs.log_records.chunks(CHUNK_LINES_MAX) {
-                let lines: Box<[Line]> = records.iter().map(|record| line(record, intake_meta)).collect();
-                let bytes = size_of::<Chunk>()
-                    + 3 * ALLOCATION_BYTES
-                    + group_bytes(&group)
-                    + lines.iter().map(line_bytes).sum::<usize>();
-                let first_number = seen + u64::from(index);
-                let (group, received_at) = (group.clone(), intake_meta.received_at);
-                chunks.push(Chunk { seq, first_index: index, first_number, received_at, group, lines, bytes });
-                index = index.saturating_add(u32::try_from(records.len()).unwrap_or(u32::MAX));
+    take: &mut dyn FnMut(Chunk) -> bool,
+) -> Result<u32, DecodeError> {
+    let (mut index, mut pending) = (0_u32, Vec::new());
+    for (i, resource_logs) in Encoded::resources(RequestKind::Logs, raw).enumerate() {
+        let resource_logs = resource_logs?;
+        let resource: Resource = resource_logs.header()?;
+        for scope_logs in resource_logs.scopes() {
+            let scope_logs = scope_logs?;
+            let mut records = scope_logs.records::<LogRecord>().peekable();
+            if records.peek().is_none() {
+                continue;
+            }
+            let known = intake_meta.known_of(i).filter(|(name, _)| is_on_lines(name));
+            let group =
+                Arc::new(group(&resource.attributes, &scope_logs.header()?, known).with_instance(&intake_meta.peer));
+            let mut bytes = 0;
+            while let Some(record) = records.next() {
+                let line = line(&record?, intake_meta);
+                bytes += line_bytes(&line);
+                pending.push(line);
+                if pending.len() < CHUNK_LINES_MAX && bytes < CHUNK_BYTES_MAX && records.peek().is_some() {
+                    continue;
+                }
+                let first_index = index;
+                index = index.saturating_add(pending.len() as u32);
+                let goes_on = take(Chunk {
+                    seq,
+                    first_index,
+                    first_number: seen + u64::from(first_index),
+                    received_at: intake_meta.received_at,
+                    group: group.clone(),
+                    lines: pending.drain(..).collect(),
+                    bytes: size_of::<Chunk>() + 3 * ALLOCATION_BYTES + group_bytes(&group) + std::mem::take(&mut bytes),
+                });
+                if !goes_on {
+                    return Ok(index);
+                }
             }
         }
     }
-    Ok(chunks)
+    Ok(index)
 }
 
 /// Lines of files as chunks; adjacent lines of one file and output stream share one.

@@ -3,7 +3,7 @@
 //! A query scans a snapshot without an index: tens of milliseconds for 64 MiB.
 
 use crate::CoveredRange;
-use crate::log_line::{Chunk, Group, Line};
+use crate::log_line::{Chunk, Group, Line, shown_bytes};
 use crate::search::{Search, Searchable};
 use crate::value::metadata_name;
 use serde::Serialize;
@@ -290,7 +290,7 @@ pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query:
             answer.histogram.add(line.level, line.at);
             let wanted = query.before.is_none_or(|before| id_of(chunk, place) < before);
             if wanted && answer.lines.len() < query.limit.min(LINES_MAX) && bytes < ANSWER_BYTES_MAX {
-                bytes += line.line.len() + chunk.bytes / chunk.lines.len().max(1);
+                bytes += shown_bytes(&chunk.group, line);
                 answer.lines.extend(shown(chunk, place));
             }
         }

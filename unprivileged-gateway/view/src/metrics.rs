@@ -25,7 +25,7 @@ pub const NAMES_MAX: usize = 10_000;
 pub const SERIES_ANSWERED_MAX: usize = 200;
 /// Values of one label that an answer names.
 const VALUES_MAX: usize = 100;
-/// Families whose type and help are remembered, and the longest help, in bytes.
+/// Families whose type and help are remembered, and the longest name and help, in bytes.
 const FAMILIES_MAX: usize = 10_000;
 const HELP_BYTES_MAX: usize = 1024;
 /// Different times of one request; samples at further ones are counted as evicted. A scrape has one.
@@ -130,7 +130,9 @@ pub(super) struct Metrics {
 
 impl Metrics {
     /// Takes one request; gives its number of samples. Errors: bytes that are no request; what came before them is kept.
-    pub(super) fn push(&mut self, raw: &[u8], received_at: u64) -> Result<u64, model::Malformed> {
+    /// Once the request has added half of `max` bytes, its further new series are counted as evicted.
+    pub(super) fn push(&mut self, raw: &[u8], received_at: u64, max: usize) -> Result<u64, model::Malformed> {
+        let full_at = self.bytes.saturating_add(max / 2);
         let mut moments: BTreeMap<i64, u32> = BTreeMap::new();
         let mut taken = 0;
         for part in parts(raw) {
@@ -152,7 +154,7 @@ impl Metrics {
                             continue;
                         }
                         let moment = *moments.entry(at_ms).or_insert_with(|| self.begin(at_ms, received_at));
-                        self.add(name, &series, moment, value);
+                        self.add(name, &series, (moment, value), self.series < SERIES_MAX && self.bytes < full_at);
                         taken += 1;
                     }
                 }
@@ -164,7 +166,7 @@ impl Metrics {
     fn learn(&mut self, name: &str, kind: Type, help: &str) {
         let cut = (0..=HELP_BYTES_MAX.min(help.len())).rev().find(|at| help.is_char_boundary(*at)).unwrap_or(0);
         let help = &help[..cut];
-        let has_capacity = self.meanings.len() < FAMILIES_MAX;
+        let has_capacity = self.meanings.len() < FAMILIES_MAX && name.len() <= HELP_BYTES_MAX;
         match self.meanings.get_mut(name) {
             Some(known) if known.kind == kind && &*known.help == help => {}
             Some(known) => {
@@ -185,11 +187,11 @@ impl Metrics {
         self.first.wrapping_add(self.moments.len() as u32 - 1)
     }
 
-    fn add(&mut self, name: &str, series: &model::series::Series<'_>, moment: u32, value: f64) {
+    fn add(&mut self, name: &str, series: &model::series::Series<'_>, (moment, value): (u32, f64), has_space: bool) {
         let labels = series.labels.iter().filter(|(label, _)| *label != NAME);
         let labels: Labels = labels.map(|(label, value)| ((*label).into(), (*value).into())).collect();
         if !self.names.contains_key(name) {
-            if self.series >= SERIES_MAX {
+            if !has_space {
                 self.evicted += 1;
                 return;
             }
@@ -198,7 +200,7 @@ impl Metrics {
         }
         let Some(by_labels) = self.names.get_mut(name) else { return };
         if !by_labels.contains_key(&labels) {
-            if self.series >= SERIES_MAX {
+            if !has_space {
                 self.evicted += 1;
                 return;
             }

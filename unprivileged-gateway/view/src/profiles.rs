@@ -7,6 +7,7 @@ mod export;
 mod tree;
 
 use crate::log_line::ALLOCATION_BYTES;
+use crate::value::head;
 use crate::{CoveredRange, Instance};
 use ipc::stacks::UnwindEnd;
 use model::Malformed;
@@ -24,6 +25,8 @@ use tree::Tree;
 /// Groups of one answer, and processes of one group.
 pub const GROUPS_MAX: usize = 1_000;
 pub const PROCESSES_MAX: usize = 500;
+/// The maximum length of the name of a process or script. Each process has its own copy.
+const PROCESS_NAME_BYTES_MAX: usize = 128;
 /// Points of the chart of used processors.
 const POINTS_MAX: u64 = 300;
 /// Smallest width of a point: the probe's window.
@@ -233,9 +236,9 @@ fn summary(profile: &Profile<'_>) -> Vec<ProcessRow> {
     let names: BTreeMap<u32, &str> = profile.processes.iter().copied().collect();
     let row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessRow {
         pid,
-        script: script.unwrap_or_default().into(),
+        script: head(script.unwrap_or_default(), PROCESS_NAME_BYTES_MAX).into(),
         service: String::new(),
-        comm: names.get(&pid).copied().unwrap_or_default().into(),
+        comm: head(names.get(&pid).copied().unwrap_or_default(), PROCESS_NAME_BYTES_MAX).into(),
         samples,
     };
     let mut rows: Vec<ProcessRow> = samples.into_iter().map(row).collect();

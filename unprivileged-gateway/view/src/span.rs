@@ -4,20 +4,23 @@
 //! `key=value` parses it again.
 
 use crate::log_line::ALLOCATION_BYTES;
+use crate::records::{DecodeError, Encoded};
 use crate::search::Searchable;
 use crate::services::{Instance, is_loopback};
 use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object};
 use model::envelope::IntakeMetadata;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::KeyValue;
+use model::otlp::RequestKind;
+use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{Span, span};
-use prost::Message as _;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 
 /// Events of one span that are kept.
 const EVENTS_MAX: usize = 256;
+/// A batch ends with the span that reaches this size.
+const BATCH_BYTES_MAX: usize = 2 << 20;
 const _: () = assert!(DEPTH_MAX < 100, "prost itself stops at 100");
 
 /// What spans of one resource have in common.
@@ -25,7 +28,7 @@ const _: () = assert!(DEPTH_MAX < 100, "prost itself stops at 100");
 pub(super) struct Origin {
     pub(super) service: Arc<str>,
     pub(super) instance: Option<Instance>,
-    pub(super) resource: Box<RawValue>,
+    pub(super) resource: Arc<RawValue>,
 }
 
 #[derive(Debug)]
@@ -81,11 +84,12 @@ impl HeldSpan {
         self.parent_id.is_empty() || matches!(self.kind, "server" | "consumer")
     }
 
-    /// What this span holds on the heap; its own place is counted by the trace, [`origin_bytes`] once a trace and request.
+    /// Returns the span's bytes on the heap. Its trace counts the struct itself, and [`origin_bytes`] once a batch.
     pub(super) fn bytes(&self) -> usize {
         let texts = [&self.span_id, &self.parent_id, &self.name, &self.status_message];
         8 * ALLOCATION_BYTES
             + texts.iter().map(|text| text.len()).sum::<usize>()
+            + self.scope.len()
             + self.attributes.get().len()
             + self.events.get().len()
     }
@@ -95,24 +99,47 @@ pub(super) fn origin_bytes(origin: &Origin) -> usize {
     size_of::<Origin>() + 3 * ALLOCATION_BYTES + origin.service.len() + origin.resource.get().len()
 }
 
+/// Returns the approximate size of a span in a response, which repeats its resource.
+pub(super) fn shown_bytes(span: &HeldSpan) -> usize {
+    span.bytes() + origin_bytes(&span.origin)
+}
+
 fn raw(value: Value) -> Box<RawValue> {
     to_raw_value(&value).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }
 
-/// Decodes one request. Errors: bytes that are no such request. A span without a valid trace id is shown nowhere and left out.
-pub(super) fn decode(intake_meta: &IntakeMetadata, bytes: &[u8]) -> Result<Vec<HeldSpan>, prost::DecodeError> {
-    let request = ExportTraceServiceRequest::decode(bytes)?;
-    let mut held = Vec::new();
-    for (i, resource_spans) in request.resource_spans.into_iter().enumerate() {
-        let attributes = resource_spans.resource.map(|resource| resource.attributes).unwrap_or_default();
-        let origin = Arc::new(origin(&attributes, intake_meta.known_of(i), &intake_meta.peer));
-        for scope_spans in resource_spans.scope_spans {
-            let name = scope_spans.scope.map(|scope| scope.name).unwrap_or_default();
-            let scope: Arc<str> = cut(&name, VALUE_BYTES_MAX).into();
-            held.extend(scope_spans.spans.iter().filter_map(|span| held_span(span, &scope, &origin)));
+/// Decodes one request and passes on its spans in batches, until `take` returns false. Returns their number. A span
+/// without a valid trace id is shown nowhere and left out.
+///
+/// Errors: the bytes are no such request; earlier batches have been passed on.
+pub(super) fn decode(
+    intake_meta: &IntakeMetadata,
+    bytes: &[u8],
+    take: &mut dyn FnMut(Vec<HeldSpan>) -> bool,
+) -> Result<u64, DecodeError> {
+    let (mut batch, mut batch_bytes, mut count) = (Vec::new(), 0, 0);
+    for (i, resource_spans) in Encoded::resources(RequestKind::Traces, bytes).enumerate() {
+        let resource_spans = resource_spans?;
+        let resource: Resource = resource_spans.header()?;
+        let origin = Arc::new(origin(&resource.attributes, intake_meta.known_of(i), &intake_meta.peer));
+        for scope_spans in resource_spans.scopes() {
+            let scope_spans = scope_spans?;
+            let scope: Arc<str> = cut(&scope_spans.header::<InstrumentationScope>()?.name, VALUE_BYTES_MAX).into();
+            for span in scope_spans.records::<Span>() {
+                let Some(span) = held_span(&span?, &scope, &origin) else { continue };
+                (batch_bytes, count) = (batch_bytes + shown_bytes(&span), count + 1);
+                batch.push(span);
+                if batch_bytes >= BATCH_BYTES_MAX {
+                    if !take(std::mem::take(&mut batch)) {
+                        return Ok(count);
+                    }
+                    batch_bytes = 0;
+                }
+            }
         }
     }
-    Ok(held)
+    take(batch);
+    Ok(count)
 }
 
 fn origin<'a>(attributes: &[KeyValue], known: impl Iterator<Item = (&'a str, &'a str)>, peer: &str) -> Origin {
@@ -126,7 +153,7 @@ fn origin<'a>(attributes: &[KeyValue], known: impl Iterator<Item = (&'a str, &'a
     let pid = all.get("process.pid").filter(|_| is_loopback(peer) && !all.contains_key("container.id"));
     let instance =
         Instance::of(text("k8s.namespace.name"), text("k8s.pod.name"), pid.and_then(|pid| plain(pid).parse().ok()));
-    Origin { service, instance, resource: raw(Value::Object(all)) }
+    Origin { service, instance, resource: raw(Value::Object(all)).into() }
 }
 
 fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<Origin>) -> Option<HeldSpan> {

@@ -80,13 +80,18 @@ pub struct Page<T> {
 }
 
 impl<T> Page<T> {
-    fn offer(&mut self, seq: u64, bytes: usize, record: impl FnOnce() -> Option<T>) {
+    fn offer(&mut self, seq: u64, bytes: impl FnOnce() -> usize, record: impl FnOnce() -> Option<T>) {
         self.matches += 1;
         let next = &mut self.next.0[self.shard];
         if seq == next.seq && self.matches > next.returned && self.bytes < PAGE_BYTES {
             self.records.extend(record());
-            (next.returned, self.bytes) = (self.matches, self.bytes + bytes);
+            (next.returned, self.bytes) = (self.matches, self.bytes + bytes());
         }
+    }
+
+    /// Returns false once the page is full and a further match has shown that the next page begins in this frame.
+    fn wants_more(&self) -> bool {
+        self.bytes < PAGE_BYTES || self.matches <= self.next.0[self.shard].returned
     }
 
     /// An empty page that continues at `cursor`, or else begins at `from_ms`.
@@ -169,15 +174,11 @@ pub fn lines(
     let mut page = Page::read(shards, (filter.from_ms, filter.to_ms), cursor, |frame, page| {
         // Files are in the first shard. The shard's number keeps the ids of lines unique.
         let (has_files, number) = (page.shard == 0, (page.shard as u64) << 56 | frame.seq);
-        let mut offer = |chunks: Vec<log_line::Chunk>| {
-            for chunk in chunks {
-                for (at, line) in chunk.lines.iter().enumerate().filter(|(_, line)| compiled.passes(&chunk.group, line))
-                {
-                    page.offer(frame.seq, log_line::group_bytes(&chunk.group) + log_line::line_bytes(line), || {
-                        logs::shown(&chunk, at)
-                    });
-                }
+        let mut offer = |chunk: log_line::Chunk| {
+            for (at, line) in chunk.lines.iter().enumerate().filter(|(_, line)| compiled.passes(&chunk.group, line)) {
+                page.offer(frame.seq, || log_line::shown_bytes(&chunk.group, line), || logs::shown(&chunk, at));
             }
+            page.wants_more()
         };
         let (chunk, mut index) = (Chunk::read(frame)?, 0);
         if has_files {
@@ -187,14 +188,17 @@ pub fn lines(
                     && compiled.may_be_in(&line.text)
                     && compiled.has_level(|| log_line::file_level(&line.text))
                 {
-                    offer(log_line::of_files((number, index), chunk.intake_meta.received_at, &[line], &labels, 0));
+                    let received_at = chunk.intake_meta.received_at;
+                    for lines in log_line::of_files((number, index), received_at, &[line], &labels, 0) {
+                        offer(lines);
+                    }
                 }
                 index += 1;
                 true
             });
         }
         if let Some(raw) = chunk.otlp().filter(|raw| compiled.may_be_in(raw)) {
-            offer(log_line::decode(number, &chunk.intake_meta, raw, 0)?);
+            log_line::decode(number, &chunk.intake_meta, raw, 0, &mut offer)?;
         }
         Ok(joiner.first_needed_frame().filter(|_| has_files))
     })?;
@@ -221,13 +225,14 @@ pub fn spans(
     Page::read(shards, (query.from_ms, query.to_ms), cursor, |frame, page| {
         let decoded = frame_codec::open(frame)?;
         if decoded.kind == Kind::OtlpTraces && id.is_none_or(|id| memchr::memmem::find(&decoded.raw, &id).is_some()) {
-            let spans = span::decode(&decoded.intake_meta, &decoded.raw)?;
-            for span in spans
-                .iter()
-                .filter(|span| if trace_id.is_empty() { is_listed(span) } else { id == Some(span.trace_id) })
-            {
-                page.offer(frame.seq, span.bytes() + span::origin_bytes(&span.origin), || Some(traces::shown(span)));
-            }
+            let is_wanted =
+                |span: &&span::HeldSpan| if trace_id.is_empty() { is_listed(span) } else { id == Some(span.trace_id) };
+            span::decode(&decoded.intake_meta, &decoded.raw, &mut |spans| {
+                for span in spans.iter().filter(is_wanted) {
+                    page.offer(frame.seq, || span::shown_bytes(span), || Some(traces::shown(span)));
+                }
+                page.wants_more()
+            })?;
         }
         Ok(None)
     })

@@ -6,7 +6,7 @@
 use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
 use crate::search::Search;
-use crate::span::{HeldSpan, Origin, origin_bytes};
+use crate::span::{HeldSpan, Origin, origin_bytes, shown_bytes};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -16,6 +16,8 @@ use std::sync::Arc;
 pub const TRACES_MAX: usize = 1000;
 /// Spans kept of one trace; further ones are counted as evicted.
 pub const SPANS_MAX: usize = 10_000;
+/// The maximum size of one trace in a response; further spans are counted as evicted.
+const SHOWN_BYTES_MAX: usize = 32 << 20;
 /// Services named of one trace.
 const SERVICES_MAX: usize = 64;
 /// Services named in one answer.
@@ -102,7 +104,7 @@ pub struct ShownSpan {
     pub status_message: Box<str>,
     pub scope: Arc<str>,
     pub attributes: Box<RawValue>,
-    pub resource: Box<RawValue>,
+    pub resource: Arc<RawValue>,
     pub events: Box<RawValue>,
 }
 
@@ -111,6 +113,7 @@ struct Trace {
     received_at: u64,
     spans: Vec<HeldSpan>,
     bytes: usize,
+    shown_bytes: usize,
     start: u64,
     end: u64,
     errors: usize,
@@ -131,11 +134,11 @@ pub(super) struct Traces {
 }
 
 impl Traces {
-    /// Takes the spans of one request; gives the number of traces not seen before.
+    /// Takes a batch of spans; gives the number of traces not seen before.
     pub(super) fn push(&mut self, spans: Vec<HeldSpan>, received_at: u64) -> u64 {
         self.newest_at = self.newest_at.max(received_at);
         let before = self.next;
-        // A resource is paid for once a trace and request.
+        // A resource is paid for once a trace and batch.
         let mut paid: BTreeSet<([u8; 16], *const Origin)> = BTreeSet::new();
         for span in spans {
             let shared = match paid.insert((span.trace_id, Arc::as_ptr(&span.origin))) {
@@ -156,7 +159,7 @@ impl Traces {
             self.bytes += trace.bytes;
             trace
         });
-        if trace.spans.len() >= SPANS_MAX {
+        if trace.spans.len() >= SPANS_MAX || trace.shown_bytes >= SHOWN_BYTES_MAX {
             self.evicted += 1;
             return;
         }
@@ -233,11 +236,22 @@ impl Trace {
     fn new(received_at: u64) -> Trace {
         let bytes = size_of::<Trace>() + 2 * size_of::<[u8; 16]>() + 4 * ALLOCATION_BYTES;
         let (start, end) = (u64::MAX, 0);
-        Trace { received_at, spans: Vec::new(), bytes, start, end, errors: 0, services: Vec::new(), root: 0 }
+        Trace {
+            received_at,
+            spans: Vec::new(),
+            bytes,
+            shown_bytes: 0,
+            start,
+            end,
+            errors: 0,
+            services: Vec::new(),
+            root: 0,
+        }
     }
 
     fn add(&mut self, span: HeldSpan, shared: usize) {
         self.bytes += span.bytes() + shared;
+        self.shown_bytes += shown_bytes(&span);
         self.start = self.start.min(span.start);
         self.end = self.end.max(span.end);
         self.errors += usize::from(span.status == "error");

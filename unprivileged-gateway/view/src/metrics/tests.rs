@@ -157,7 +157,7 @@ fn eviction_frees_every_counted_byte() {
     for second in 0..200_i64 {
         let rows: Vec<(String, f64)> = (0..20).map(|i| (format!("mode{}", i + second % 3), 1.0)).collect();
         let rows: Vec<(&str, &str, f64)> = rows.iter().map(|(mode, v)| ("node_load1", mode.as_str(), *v)).collect();
-        metrics.push(&scrape(T0_MS + second, &rows), second as u64).unwrap();
+        metrics.push(&scrape(T0_MS + second, &rows), second as u64, usize::MAX).unwrap();
     }
     assert!(metrics.bytes > 200 * 20 * 12 && metrics.samples == 4000 && metrics.series() == 22);
     let mut torn = 0;
@@ -189,7 +189,7 @@ fn the_timestamps_of_one_request_are_limited() {
     let mut metrics = Metrics::default();
     let mut writer = SeriesWriter::new(&[]);
     (0..5000).for_each(|i| writer.sample("m", &[], 0.0, i));
-    assert_eq!(metrics.push(&writer.finish(), 1).unwrap(), MOMENTS_MAX as u64);
+    assert_eq!(metrics.push(&writer.finish(), 1, usize::MAX).unwrap(), MOMENTS_MAX as u64);
     assert_eq!((metrics.moments.len(), metrics.evicted), (MOMENTS_MAX, 4000));
 }
 

@@ -20,7 +20,9 @@ pub enum ExportError {
 impl MergedProfile {
     /// `root;caller;leaf COUNT`, as Speedscope and flamegraph.pl read it.
     pub fn folded(&self) -> Result<Vec<u8>, ExportError> {
-        let text = |number: u32| self.tree.texts()[number as usize].replace(|c: char| c == ';' || c.is_control(), ",");
+        let text = |number: u32| {
+            self.tree.texts()[number as usize].replace(|c: char| c == ';' || model::visible::is_hidden(c), ",")
+        };
         let frame = |step: &Step| match step.line {
             0 => text(step.name),
             line => format!("{} ({}:{line})", text(step.name), text(step.file)),

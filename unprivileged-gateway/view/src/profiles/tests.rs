@@ -180,3 +180,16 @@ fn an_invalid_profile_is_left_out_and_reported() {
     assert!(error.to_string().contains("16 MiB"), "{error}");
     assert_eq!(view.stats().bytes, 0);
 }
+
+#[test]
+fn processes_do_not_multiply_the_long_name_of_their_script() {
+    let file = "x".repeat(100_000);
+    let locations = [Location { address: 1, mapping: 0, function: 1, file: 2, line: 0, kind: pprof::Kind::Python }];
+    let tables = Tables { strings: &["", "main", &file], mappings: &[], locations: &locations };
+    let stacks = (1..=1_000).map(|pid| Stack { pid, count: 1, end: 0, locations: &[0] });
+    let header = ProfileHeader { period_ns: 1, ..ProfileHeader::default() };
+    let profile = build(&header, tables, stacks, Limits::default()).unwrap().remove(0).pprof;
+    let window = Window::read(&IntakeMetadata::default(), &store::profiles::gzip(&profile).unwrap()).unwrap();
+    assert_eq!(window.processes.len(), 1_000);
+    assert!(window.bytes < 3 * profile.len(), "{} bytes for {}", window.bytes, profile.len());
+}

@@ -10,6 +10,8 @@ use std::collections::HashMap;
 pub const NODES_MAX: usize = 50_000;
 /// Nodes while the tree grows.
 const GROWN_MAX: usize = 500_000;
+/// The maximum size of all names while the tree grows; further ones become unknown.
+const TEXT_BYTES_MAX: usize = 16 << 20;
 /// Name of the root.
 const ROOT: &str = "";
 
@@ -40,6 +42,7 @@ struct Node {
 struct Texts {
     by_text: HashMap<String, u32>,
     list: Vec<String>,
+    bytes: usize,
 }
 
 impl Texts {
@@ -47,10 +50,11 @@ impl Texts {
         if let Some(&number) = self.by_text.get(text) {
             return number;
         }
-        if self.list.len() >= GROWN_MAX && text != UNKNOWN {
+        if (self.list.len() >= GROWN_MAX || self.bytes >= TEXT_BYTES_MAX) && text != UNKNOWN {
             return self.number(UNKNOWN);
         }
         let number = self.list.len() as u32;
+        self.bytes += text.len();
         self.by_text.insert(text.to_owned(), number);
         self.list.push(text.to_owned());
         number

@@ -1,0 +1,118 @@
+//! Decodes an OTLP request of logs or traces one record at a time.
+//!
+//! The memory that this takes does not depend on the number of records. A single record, resource or scope with very
+//! many values is shortened before it is decoded, and gets the attribute [`CUT_ATTRIBUTE`].
+
+use crate::log_line::LINE_BYTES_MAX;
+use crate::value::VALUE_BYTES_MAX;
+use model::otlp::{FieldLimit, RequestKind, Shape, occurrences};
+use model::wire::WireError;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::LogRecord;
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::Span;
+use prost::Message;
+
+/// Marks a record, resource or scope of which the view shows only a part.
+pub(super) const CUT_ATTRIBUTE: &str = "bulkhead.view.cut";
+
+/// The limit for the body, the attributes or the events of one record. It allows some thousand values.
+const RECORD_LIMIT: FieldLimit = FieldLimit { bytes: 1 << 20, text_bytes: LINE_BYTES_MAX };
+/// The limit for the attributes of a resource or scope. It is lower, because each shown record repeats them.
+const SHARED_LIMIT: FieldLimit = FieldLimit { bytes: 128 << 10, text_bytes: VALUE_BYTES_MAX };
+
+/// The field of a request with its resources, and of a resource or scope with its description.
+const HEADER: u32 = 1;
+/// The field of a resource with its scopes, and of a scope with its records.
+const ITEMS: u32 = 2;
+
+/// Why bytes are not an OTLP request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DecodeError {
+    #[error("{}", .0.text())]
+    Wire(WireError),
+    #[error(transparent)]
+    Message(#[from] prost::DecodeError),
+}
+
+impl From<WireError> for DecodeError {
+    fn from(fault: WireError) -> DecodeError {
+        DecodeError::Wire(fault)
+    }
+}
+
+/// A message that has attributes.
+pub(super) trait Attributed: Message + Default {
+    fn attributes(&mut self) -> &mut Vec<KeyValue>;
+}
+
+macro_rules! attributed {
+    ($($message:ty),*) => {$(
+        impl Attributed for $message {
+            fn attributes(&mut self) -> &mut Vec<KeyValue> {
+                &mut self.attributes
+            }
+        }
+    )*};
+}
+attributed!(Resource, InstrumentationScope, LogRecord, Span);
+
+/// An encoded request, or one of its `ResourceLogs`, `ScopeLogs`, `ResourceSpans` or `ScopeSpans`.
+#[derive(Clone, Copy)]
+pub(super) struct Encoded<'a> {
+    bytes: &'a [u8],
+    shape: Shape,
+}
+
+impl<'a> Encoded<'a> {
+    /// Iterates over the resources of a request.
+    pub(super) fn resources(kind: RequestKind, bytes: &'a [u8]) -> impl Iterator<Item = Result<Self, WireError>> {
+        Encoded { bytes, shape: Shape::of(kind) }.children(HEADER)
+    }
+
+    /// Iterates over the scopes of a resource.
+    pub(super) fn scopes(self) -> impl Iterator<Item = Result<Self, WireError>> {
+        self.children(ITEMS)
+    }
+
+    /// Decodes the description of a resource or scope.
+    pub(super) fn header<M: Attributed>(self) -> Result<M, DecodeError> {
+        let parts = occurrences(self.bytes, HEADER);
+        let (count, last) =
+            parts.clone().try_fold((0, &[][..]), |(count, _), part| part.map(|part| (count + 1, part)))?;
+        if count <= 1 && SHARED_LIMIT.admits(last) {
+            return Ok(M::decode(last)?);
+        }
+        decode_pruned(self.shape.child(HEADER).ok_or(WireError::Type)?, parts.flatten(), SHARED_LIMIT)
+    }
+
+    /// Iterates over the decoded records of a scope.
+    pub(super) fn records<M: Attributed>(self) -> impl Iterator<Item = Result<M, DecodeError>> {
+        self.children(ITEMS).map(|record| {
+            let Encoded { bytes, shape } = record?;
+            if RECORD_LIMIT.admits(bytes) {
+                return Ok(M::decode(bytes)?);
+            }
+            decode_pruned(shape, std::iter::once(bytes), RECORD_LIMIT)
+        })
+    }
+
+    fn children(self, number: u32) -> impl Iterator<Item = Result<Self, WireError>> {
+        let shape = self.shape.child(number).ok_or(WireError::Type);
+        occurrences(self.bytes, number).map(move |bytes| Ok(Encoded { bytes: bytes?, shape: shape? }))
+    }
+}
+
+fn decode_pruned<'a, M: Attributed>(
+    shape: Shape,
+    parts: impl Iterator<Item = &'a [u8]>,
+    limit: FieldLimit,
+) -> Result<M, DecodeError> {
+    let (bytes, is_pruned) = shape.prune(parts, limit)?;
+    let mut message = M::decode(&bytes[..])?;
+    if is_pruned {
+        let value = Some(AnyValue { value: Some(any_value::Value::BoolValue(true)) });
+        message.attributes().push(KeyValue { key: CUT_ATTRIBUTE.to_owned(), value, ..KeyValue::default() });
+    }
+    Ok(message)
+}
