@@ -3,6 +3,7 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
+use model::visible::escape_string;
 use serde::Serialize;
 
 /// An error of the API: a status and a message with the remedy. Printed as `{"error":"..."}`.
@@ -45,8 +46,8 @@ impl IntoResponse for ApiError {
 
 /// `value` as JSON. A value that cannot be written (none of ours) is a 500.
 pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
-    match serde_json::to_vec(value) {
-        Ok(body) => typed(status, "application/json", body),
+    match serde_json::to_string(value) {
+        Ok(body) => typed(status, "application/json", escape_string(body)),
         Err(_) => typed(
             StatusCode::INTERNAL_SERVER_ERROR,
             "application/json",
@@ -57,7 +58,7 @@ pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
 
 /// Text for users and probes; ends in a line end.
 pub(super) fn text(status: StatusCode, text: &str) -> Response {
-    typed(status, "text/plain; charset=utf-8", format!("{}\n", text.trim_end()).into_bytes())
+    typed(status, "text/plain; charset=utf-8", escape_string(format!("{}\n", text.trim_end())))
 }
 
 pub(super) fn typed(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {

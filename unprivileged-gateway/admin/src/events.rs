@@ -10,6 +10,7 @@ use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use http::{HeaderValue, Uri, header};
+use model::visible::escape_string;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -43,7 +44,7 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     let status = app.latest_status.subscribe();
     // The newest status immediately: a page must not wait a second for its first numbers.
     let newest = app.latest_status.borrow().clone();
-    let first = (!newest.is_empty()).then(|| Event::default().event("status").data(&*newest));
+    let first = (!newest.is_empty()).then(|| Event::default().event("status").data(escape_string(newest.to_string())));
     let ready = first.into_iter().collect();
     let ended = app.ended.subscribe();
     let listener =
@@ -104,7 +105,7 @@ impl PendingLines {
 }
 
 fn event(name: &str, value: &impl Serialize) -> Option<Event> {
-    serde_json::to_string(value).ok().map(|data| Event::default().event(name).data(data))
+    serde_json::to_string(value).ok().map(|data| Event::default().event(name).data(escape_string(data)))
 }
 
 impl EventStream {
@@ -125,7 +126,7 @@ impl EventStream {
             changed = self.status.changed() => {
                 changed.ok()?;
                 let text = self.status.borrow_and_update().clone();
-                self.ready.push_back(Event::default().event("status").data(&*text));
+                self.ready.push_back(Event::default().event("status").data(escape_string(text.to_string())));
                 let seen = self.app.traces_seen();
                 if seen > self.traces_seen {
                     self.ready.extend(event("traces", &serde_json::json!({ "new": seen - self.traces_seen })));

@@ -7,7 +7,7 @@ use crate::api_error::{ApiError, json};
 use crate::{AdminContext, App, blocking};
 use axum::extract::State;
 use axum::response::Response;
-use config::{Config, Environment, Explained, Request, SystemEnvironment};
+use config::{Config, Environment, Explained, Request, ScrapeSettings, SystemEnvironment};
 use discovery::{Jobs, dry_run};
 use http::StatusCode;
 use model::labels::Labels;
@@ -20,6 +20,8 @@ use telemetry::source::Source;
 
 /// The newest bytes of each WAL that `process` is tried on.
 const SAMPLE_BYTES: usize = 4 << 20;
+/// The maximum of [`preview_bytes`].
+const PREVIEW_BYTES_MAX: usize = 64 << 20;
 /// They decide defaults.
 const PUBLIC_VARIABLES: [&str; 7] =
     ["HOSTNAME", "K8S_NODE_NAME", "HOME", "PATH", "STATE_DIRECTORY", "XDG_STATE_HOME", "BULKHEAD_PROBE_SOCKET"];
@@ -98,6 +100,13 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<Preview, ApiEr
     let request = Request { overrides: status.overrides.clone(), ..Request::default() };
     let loaded = config::load_with_texts(&request, &candidate.files, candidate).map_err(refused)?;
     let new = &loaded.config;
+    if preview_bytes(new) > PREVIEW_BYTES_MAX {
+        let mib = PREVIEW_BYTES_MAX >> 20;
+        return Err(refused(format!(
+            "the configuration is valid, but a preview of its jobs and targets would take more than {mib} MiB; \
+             compare the output of `gateway config print` instead"
+        )));
+    }
     let (_, needs_restart) = config::restart_only::retain_fixed(&old, new.clone());
     let found = discovered(&parts.targets.registry.jobs());
     let [before, after] = [&*old, new].map(|config| {
@@ -124,10 +133,31 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<Preview, ApiEr
         changes,
         is_same: *old == *new,
         needs_restart,
-        targets_won: urls(&after).difference(&before).cloned().collect(),
-        targets_lost: before.difference(&urls(&after)).cloned().collect(),
+        targets_won: only_in(&urls(&after), &before),
+        targets_lost: only_in(&before, &urls(&after)),
         drops,
     })
+}
+
+/// Estimates the memory of a preview. It lists every default of a job or destination, compiles every rule, and gives
+/// every target a copy of its job's labels.
+fn preview_bytes(config: &Config) -> usize {
+    const ENTRY_BYTES: usize = 16 << 10;
+    const RULE_BYTES: usize = 4 << 10;
+    const TEXT_BYTES: usize = 32;
+    let job_bytes = |job: &ScrapeSettings, targets: usize| {
+        let labels = job.labels.iter().flat_map(|(name, value)| [name, value]);
+        let params = job.params.iter().flat_map(|(name, values)| values.iter().flat_map(move |value| [name, value]));
+        let written = job.relabel.iter().flat_map(|rule| [&rule.target_label, &rule.replacement]);
+        let texts = labels.chain(params).chain(written).chain([&job.path]);
+        let target_bytes = 512 + texts.map(|text| TEXT_BYTES + 2 * text.len()).sum::<usize>();
+        ENTRY_BYTES + RULE_BYTES * (job.relabel.len() + job.metric_relabel.len()) + targets * target_bytes
+    };
+    let jobs = config.scrape.iter().flat_map(|scrape| {
+        let listed = scrape.listed.values().map(|job| job_bytes(&job.requested, job.targets.len()));
+        listed.chain(scrape.files.values().map(|job| job_bytes(&job.requested, 0)))
+    });
+    jobs.sum::<usize>() + ENTRY_BYTES * config.send.all().count()
 }
 
 /// Values are as shown, with secrets masked. The defaults of a new section are left out.
@@ -163,8 +193,14 @@ fn discovered(jobs: &Jobs) -> Vec<Labels> {
     .collect()
 }
 
-fn urls(jobs: &Jobs) -> BTreeSet<String> {
-    jobs.values().flat_map(|job| job.targets.iter().map(|target| format!("{} ({})", target.url(), job.id))).collect()
+/// Returns the URL and the job of each target.
+fn urls(jobs: &Jobs) -> BTreeSet<(String, Arc<str>)> {
+    jobs.values().flat_map(|job| job.targets.iter().map(|target| (target.url(), job.id.clone()))).collect()
+}
+
+/// The URLs are masked after the comparison, because targets may differ in a parameter alone.
+fn only_in(these: &BTreeSet<(String, Arc<str>)>, others: &BTreeSet<(String, Arc<str>)>) -> Vec<String> {
+    these.difference(others).map(|(url, job)| format!("{} ({job})", config::mask_url(url))).collect()
 }
 
 fn dropped_series(parts: &AdminContext, jobs: &Jobs) -> Vec<DroppedShare> {

@@ -8,11 +8,13 @@ use crate::query_string::Query;
 use crate::{App, blocking};
 use axum::extract::State;
 use axum::response::Response;
+use config::{MASK, PARAMETER_LABEL_PREFIX, SecretMask};
 use discovery::{Dropped, Job};
 use http::{StatusCode, Uri};
 use model::labels::Labels;
 use scrape::{ActiveTarget, LastScrape, Targets};
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{Serialize, Serializer};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,16 +87,25 @@ struct Summary {
     dropped: usize,
 }
 
-/// A label set as a JSON object.
+/// A label set as a JSON object, with the parameters of the target's URL and the secret parts of URLs masked.
 struct LabelsJson(Labels);
 
 impl Serialize for LabelsJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.0.len()))?;
-        for (name, value) in self.0.iter() {
-            map.serialize_entry(name, value)?;
-        }
-        map.end()
+        serializer.collect_map(self.0.iter().map(|(name, value)| (name, shown_value(name, value))))
+    }
+}
+
+fn shown_value<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
+    // Annotations such as `prometheus.io/param_token` are the source of parameters.
+    if name.starts_with(PARAMETER_LABEL_PREFIX) || name.contains("_annotation_prometheus_io_param_") {
+        MASK.into()
+    } else if matches!(name, "__address__" | "__metrics_path__") {
+        config::mask_url(value).into()
+    } else if value.contains("://") {
+        SecretMask::default().apply(value).into()
+    } else {
+        value.into()
     }
 }
 
@@ -154,9 +165,9 @@ pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<
 pub(super) async fn response(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     const SHOWN_BYTES: usize = 256 << 10;
     let fetched = app.parts.targets.fetch_text(&*chosen(&app, &uri)?).await;
-    let response = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why))?;
-    let (bytes, text) =
-        (response.body.len(), String::from_utf8_lossy(&response.body[..response.body.len().min(SHOWN_BYTES)]));
+    let (response, secrets) = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why))?;
+    let bytes = response.body.len();
+    let text = secrets.apply(&String::from_utf8_lossy(&response.body[..bytes.min(SHOWN_BYTES)]));
     Ok(json(
         StatusCode::OK,
         &serde_json::json!({ "content_type": response.content_type, "bytes": bytes, "is_cut": bytes > SHOWN_BYTES, "text": text }),
@@ -240,12 +251,14 @@ fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool 
         true => text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes())),
         false => text.to_lowercase().contains(word),
     };
+    // A search in masked text would reveal it letter by letter.
+    let path = target.path.split('?').next().unwrap_or_default();
     words.iter().all(|word| {
         contains(&target.address, word)
-            || contains(&target.path, word)
+            || contains(path, word)
             || contains(&watched.job, word)
             || last.error.as_deref().is_some_and(|error| contains(error, word))
-            || target.labels.iter().any(|(_, value)| contains(value, word))
+            || target.labels.iter().any(|(name, value)| contains(&shown_value(name, value), word))
     })
 }
 
@@ -256,8 +269,8 @@ fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &A
         discovered_labels: LabelsJson(target.discovered.labels()),
         labels: LabelsJson(target.labels.clone()),
         scrape_pool: watched.job.clone(),
-        scrape_url: target.url(),
-        global_url: target.url(),
+        scrape_url: target.masked_url(),
+        global_url: target.masked_url(),
         down_since_ms: last.down_since_ms,
         key: target.key.to_string(),
         last_error: last.error.unwrap_or_default(),

@@ -93,7 +93,13 @@ impl PartialEq for Target {
 impl Eq for Target {}
 
 impl Target {
-    /// `http://10.0.0.1:9100/metrics`.
+    /// Returns the URL as it may be shown or stored, without the values of its query.
+    pub fn masked_url(&self) -> String {
+        let url = self.url();
+        if self.path.contains('?') { config::mask_url(&url) } else { url }
+    }
+
+    /// Returns the whole URL, such as `http://10.0.0.1:9100/metrics`. Its query may hold a credential.
     pub fn url(&self) -> String {
         format!("{}://{}{}", if self.https { "https" } else { "http" }, self.address, self.path)
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 const ADDRESS: &str = "__address__";
 const SCHEME: &str = "__scheme__";
 const PATH: &str = "__metrics_path__";
-const PARAM: &str = "__param_";
+const PARAM: &str = config::PARAMETER_LABEL_PREFIX;
 const INTERVAL: &str = "__scrape_interval__";
 const TIMEOUT: &str = "__scrape_timeout__";
 

@@ -4,7 +4,8 @@ mod allocator;
 
 use config::{Loaded, Request, SystemEnvironment};
 use gateway::cli::{self, Exit, Invocation};
-use std::io::{stderr, stdout};
+use model::visible::Escaping;
+use std::io::{self, Write};
 use std::process::ExitCode;
 use telemetry::logging;
 
@@ -44,7 +45,9 @@ fn main() -> ExitCode {
         Invocation::Relabel { rules, labels, format } => {
             exit_code(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Convert(task) => exit_code(gateway::commands::convert::run(&task, &mut stdout(), &mut stderr())),
+        Invocation::Convert(task) => {
+            exit_code(gateway::commands::convert::run(&task, &mut io::stdout(), &mut stderr()))
+        }
         Invocation::Wal { request, verb } => match locate(&request) {
             Ok(loaded) => gateway::commands::wal::run(&loaded, &verb),
             Err(code) => code,
@@ -66,7 +69,9 @@ fn main() -> ExitCode {
             Err(code) => code,
         },
         Invocation::Top { request, pace } => match locate(&request) {
-            Ok(loaded) => exit_code(gateway::commands::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
+            Ok(loaded) => {
+                exit_code(gateway::commands::top::verb(&loaded.config, pace, &mut io::stdout(), &mut stderr()))
+            }
             Err(code) => code,
         },
         Invocation::LogLevel { request, level } => match locate(&request) {
@@ -83,7 +88,7 @@ fn main() -> ExitCode {
         },
         Invocation::Query { request, query } => match locate(&request) {
             Ok(loaded) => {
-                exit_code(gateway::commands::query::run(&loaded.config, &query, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::query::run(&loaded.config, &query, &mut io::stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
@@ -98,11 +103,21 @@ fn main() -> ExitCode {
     }
 }
 
+/// Commands print text that senders and backends have chosen. Those that write YAML, pprof or a screen escape it
+/// themselves and use `io::stdout`.
+fn stdout() -> impl Write {
+    Escaping(io::stdout())
+}
+
+fn stderr() -> impl Write {
+    Escaping(io::stderr())
+}
+
 /// A closed pipe (`gateway config print | head`) needs no message.
-fn exit_code(result: std::io::Result<Exit>) -> ExitCode {
+fn exit_code(result: io::Result<Exit>) -> ExitCode {
     match result {
         Ok(exit) => exit.into(),
-        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => Exit::Success.into(),
+        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Success.into(),
         Err(e) => {
             eprintln!("error: writing the answer failed: {e}");
             Exit::Failed.into()

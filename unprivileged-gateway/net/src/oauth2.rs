@@ -4,7 +4,7 @@
 
 use crate::client_tls::ClientTlsError;
 use crate::http::{builder, chain};
-use config::{ClientTls, Secret, SecretSource};
+use config::{ClientTls, Secret, SecretMask, SecretSource, mask_url};
 use model::base64;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -98,7 +98,7 @@ impl TokenSource {
 
     /// Errors: whether the other way may help, and a sentence.
     async fn request(&self, in_body: bool) -> Result<Answer, (bool, String)> {
-        let url = &self.who.token_url;
+        let url = mask_url(&self.who.token_url);
         let read = |source: &config::SecretSource| source.read().map_err(|e| (false, e.to_string()));
         let (id, secret) = (read(&self.who.client_id)?, read(&self.who.client_secret)?);
         let mut form = "grant_type=client_credentials".to_owned();
@@ -107,26 +107,35 @@ impl TokenSource {
             field(&mut form, "scope", &scopes);
         }
         self.who.endpoint_params.iter().for_each(|(name, value)| field(&mut form, name, value));
-        let mut request = self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
+        let mut request =
+            self.client.post(&self.who.token_url).header("content-type", "application/x-www-form-urlencoded");
+        let pair = base64::encode(format!("{}:{}", escaped(id.expose()), escaped(secret.expose())).as_bytes());
         if in_body {
             field(&mut form, "client_id", id.expose());
             field(&mut form, "client_secret", secret.expose());
         } else {
-            let pair = format!("{}:{}", escaped(id.expose()), escaped(secret.expose()));
-            request = request.header("authorization", format!("Basic {}", base64::encode(pair.as_bytes())));
+            request = request.header("authorization", format!("Basic {pair}"));
         }
-        let failed = |e: &dyn std::error::Error| (false, format!("no token from {url}: {}", chain(e)));
-        let mut response = request.body(form).send().await.map_err(|e| failed(&e))?;
+        let masked = |text: &str| {
+            let mut secrets = SecretMask::default();
+            secrets.add(secret.expose());
+            secrets.add(&pair);
+            secrets.add_url(&self.who.token_url);
+            self.who.endpoint_params.iter().for_each(|(name, value)| secrets.add_parameter(name, value));
+            secrets.apply(text)
+        };
+        let failed = |e: reqwest::Error| (false, format!("no token from {url}: {}", masked(&chain(&e.without_url()))));
+        let mut response = request.body(form).send().await.map_err(failed)?;
         let status = response.status();
         let mut body = Vec::new();
-        while let Some(piece) = response.chunk().await.map_err(|e| failed(&e))? {
+        while let Some(piece) = response.chunk().await.map_err(failed)? {
             if body.len() + piece.len() > ANSWER_MAX {
                 return Err((false, format!("no token from {url}: the answer is longer than {ANSWER_MAX} bytes")));
             }
             body.extend_from_slice(&piece);
         }
         if !status.is_success() {
-            let text = crate::http::one_line(&body);
+            let text = crate::http::one_line(masked(&String::from_utf8_lossy(&body)).as_bytes());
             return Err((status.is_client_error(), format!("no token from {url}: HTTP {status}: {text}")));
         }
         serde_json::from_slice(&body)
@@ -250,9 +259,16 @@ mod tests {
 
     #[tokio::test]
     async fn the_servers_error_is_passed_on_without_the_secret() {
-        let refusal = (403, "go away".to_owned());
+        let pair = base64::encode(b"me+%26+co:hunter2");
+        // The secret lies across the place where the text is shortened.
+        let padding = "x".repeat(crate::http::TEXT_MAX - 60);
+        let refusal = (403, format!("go away: {pair} mimir in-the-url {padding} hunter2 hunter2 hunter2"));
         let (url, _) = token_server(vec![refusal.clone(), refusal]).await;
-        let why = tokens(url).token().await.expect_err("it was refused");
-        assert!(why.contains("go away") && !why.contains("hunter2"), "{why}");
+        let tokens = tokens(format!("{url}?code=in-the-url"));
+        let why = tokens.token().await.expect_err("it was refused");
+        let expected = format!("{url}?code=(secret): HTTP 403 Forbidden: go away: (secret) (secret) (secret) x");
+        assert!(why.contains(&expected) && !why.contains("hun"), "{why}");
+        let why = tokens.token().await.expect_err("the server has ended");
+        assert!(!why.contains("in-the-url"), "{why}");
     }
 }

@@ -73,7 +73,12 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
         let stamp = ScrapeTime { at_ms: scrape.at_ms, duration: *scrape.took.get_or_init(|| begun.elapsed()) };
         let how = how(settings, self.keep_created_timestamps.load(Ordering::Relaxed));
         let read = match answer {
-            Ok(answer) => read(&how, target, answer, settings, stamp, &mut state.series).await,
+            Ok(answer) => {
+                let authorization = answer.authorization.clone();
+                let page = read(&how, target, answer, settings, stamp, &mut state.series).await;
+                // A parse error quotes the body.
+                page.map_err(|fault| fault.masked(&crate::client::secrets_of(target, settings, authorization.as_ref())))
+            }
             Err(fault) => Err(fault),
         };
         let (page, error) = match read {
@@ -134,7 +139,7 @@ impl<I: Intake> MetricsScraper<I> {
             items,
             intake_meta: IntakeMetadata {
                 received_at: u64::try_from(scrape.at_ms).unwrap_or(0) * 1_000_000,
-                peer: scrape.watched.target.url(),
+                peer: scrape.watched.target.masked_url(),
                 ..IntakeMetadata::default()
             },
             body,

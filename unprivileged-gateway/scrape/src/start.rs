@@ -1,12 +1,13 @@
 //! Starts scraping: providers publish targets in the registry, and one loop scrapes them into the WAL.
 
-use crate::client::Client;
+use crate::ActiveTarget;
+use crate::client::{Client, ScrapeResponse, secrets_of};
 use crate::host::{self, Host};
 use crate::local_scrape::{LocalScrape, LocalTarget};
 use crate::metrics::MetricsScraper;
 use crate::scrape_loop::{LoopStatus, ScrapeLoop};
 use crate::self_monitoring::SelfMetrics;
-use config::Config;
+use config::{Config, SecretMask};
 use discovery::file_sd::FileSdProvider;
 use discovery::static_targets::StaticProvider;
 use discovery::{JobRegistry, TargetOwnership};
@@ -34,12 +35,14 @@ pub struct Targets {
 
 impl Targets {
     /// Requests a target's metrics as text, now, with its job's credentials and limits. Nothing is stored.
-    pub async fn fetch_text(&self, active: &crate::ActiveTarget) -> Result<crate::client::ScrapeResponse, String> {
+    ///
+    /// Returns the response, and the secrets that must be masked in it before it is shown.
+    pub async fn fetch_text(&self, active: &ActiveTarget) -> Result<(ScrapeResponse, SecretMask), String> {
         let client = self.client.get().ok_or("nothing is scraped")?;
-        client
-            .get(&active.target, &active.settings, "text/plain", &mut Default::default())
-            .await
-            .map_err(|error| error.text)
+        let (target, settings) = (&active.target, &active.settings);
+        let response = client.get(target, settings, "text/plain", &mut Default::default()).await.map_err(|e| e.text)?;
+        let secrets = secrets_of(target, settings, response.authorization.as_ref());
+        Ok((response, secrets))
     }
 }
 

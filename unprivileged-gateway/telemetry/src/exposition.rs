@@ -60,6 +60,7 @@ impl Family {
 
     /// Adds to the series with these labels, or starts it: two counters under one name and label set are one series.
     pub(super) fn count(&mut self, labels: Labels, add: u64) {
+        let labels = escaped(labels);
         if let Some(Row { value: Value::Whole(value), .. }) = self.rows.iter_mut().find(|row| row.labels == labels) {
             *value += add;
             return;
@@ -68,12 +69,17 @@ impl Family {
     }
 
     pub(super) fn real(&mut self, labels: Labels, value: f64) {
-        self.rows.push(Row { labels, value: Value::Real(value) });
+        self.rows.push(Row { labels: escaped(labels), value: Value::Real(value) });
     }
 
     pub(super) fn observe(&mut self, labels: Labels, value: Histogram) {
-        self.rows.push(Row { labels, value: Value::Histogram(value) });
+        self.rows.push(Row { labels: escaped(labels), value: Value::Histogram(value) });
     }
+}
+
+/// Senders choose some values, such as the name of a service. The text formats have no escapes for control characters.
+fn escaped(labels: Labels) -> Labels {
+    labels.into_iter().map(|(name, value)| (name, model::visible::escape_string(value))).collect()
 }
 
 /// The format that a scraper requested.

@@ -2,6 +2,7 @@
 //!
 //! [`set_filter`] changes the level at run time.
 
+use model::visible;
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -153,13 +154,26 @@ impl RecentLines {
     }
 }
 
+/// Escapes the control characters of a line, except in the colours and styles that the text format itself uses.
+fn escape_except_styles(line: &[u8]) -> Vec<u8> {
+    let is_style = |rest: &[u8]| matches!(rest, [b'[', b'0'..=b'3', b'm', ..] | [b'[', b'3', b'1'..=b'5', b'm', ..]);
+    let mut parts = line.split(|byte| *byte == 0x1b);
+    let mut escaped = visible::escape(parts.next().unwrap_or_default()).into_owned();
+    for part in parts {
+        escaped.extend_from_slice(if is_style(part) { b"\x1b" } else { b"\\u001b" });
+        escaped.extend_from_slice(&visible::escape(part));
+    }
+    escaped
+}
+
 /// One event is one write.
 struct TeeWriter;
 
 impl Write for TeeWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        KEPT.lock().unwrap_or_else(PoisonError::into_inner).keep(line);
-        io::stderr().write_all(line).map(|()| line.len())
+        let escaped = escape_except_styles(line);
+        KEPT.lock().unwrap_or_else(PoisonError::into_inner).keep(&escaped);
+        io::stderr().write_all(&escaped).map(|()| line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -201,5 +215,11 @@ mod tests {
         let lines = recent.text();
         assert!(lines.len() <= KEPT_BYTES_MAX && lines.len() > KEPT_BYTES_MAX - 200);
         assert!(lines.ends_with(&format!("2999 {}\n", "x".repeat(90))));
+    }
+
+    #[test]
+    fn a_logged_text_cannot_control_the_terminal() {
+        let escaped = escape_except_styles("\x1b[33mWARN\x1b[0m a\x1b[2Jb\r\u{9b}\u{202e}\n".as_bytes());
+        assert_eq!(escaped, b"\x1b[33mWARN\x1b[0m a\\u001b[2Jb\\u000d\\u009b\\u202e\n");
     }
 }

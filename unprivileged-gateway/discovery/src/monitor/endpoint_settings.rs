@@ -162,7 +162,7 @@ pub(super) fn access(requested: &ScrapeSpec, namespace: &str, secrets: &dyn Secr
     }
     let proxy = filled(&requested.proxy_url).map(str::to_owned);
     if let Some(invalid) = proxy.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://")) {
-        return Err(format!("`proxyUrl: {invalid}` is not known; write http://HOST:PORT"));
+        return Err(format!("`proxyUrl: {}` is not known; write http://HOST:PORT", config::mask_url(invalid)));
     }
     let tls = requested.tls_config.as_ref().map_or(Ok(Tls::default()), |tls| read.tls(tls))?;
     Ok(Access { credential: credentials.pop().unwrap_or_default(), tls, proxy })

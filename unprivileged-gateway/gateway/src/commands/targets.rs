@@ -59,7 +59,12 @@ fn text(data: &Value, out: &mut dyn Write) -> io::Result<()> {
                 (_, true) => format!("left out: {}", words(&target["lastSkipped"], ERROR_CHARS)),
                 _ => format!("{:.0} ms", took * 1000.0),
             };
-            vec![words(&target["health"], 8), words(&target["scrapeUrl"], 200), words(&target["scrapePool"], 80), last]
+            let mut url = words(&target["scrapeUrl"], 200);
+            // The targets of an exporter such as blackbox differ only in their masked parameters.
+            if url.contains(config::MASK) {
+                url = format!("{url} for {}", words(&target["labels"]["instance"], 200));
+            }
+            vec![words(&target["health"], 8), url, words(&target["scrapePool"], 80), last]
         })
         .collect();
     table(&[("STATE", left), ("TARGET", left), ("JOB", left), ("LAST", left)], &targets, out)

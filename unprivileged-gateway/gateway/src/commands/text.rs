@@ -1,7 +1,9 @@
 //! Formats tables, sizes and ages for a terminal.
 //!
-//! Control characters in untrusted text are removed. Limitation: wide characters count as one column.
+//! Control characters and bidirectional overrides in untrusted text are removed.
+//! Limitation: wide characters count as one column.
 
+use model::visible::{escape_string, is_hidden};
 use serde_json::Value;
 use std::io::{self, Write};
 use telemetry::now_ns;
@@ -76,7 +78,7 @@ fn when(ms: &Value) -> String {
 /// Untrusted text on one line.
 pub(crate) fn words(v: &Value, max: usize) -> String {
     let text = v.as_str().unwrap_or("-");
-    let mut line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(max).collect();
+    let mut line: String = text.chars().map(|c| if is_hidden(c) { ' ' } else { c }).take(max).collect();
     if text.chars().nth(max).is_some() {
         line.push('…');
     }
@@ -320,8 +322,7 @@ pub fn piece(v: &Value, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "frame        {}", v["seq"])?;
     writeln!(out, "records      {}", v["records"])?;
     writeln!(out, "size         {}\n", size(&v["bytes"]))?;
-    // JSON escapes control characters itself.
-    writeln!(out, "{:#}", v["payload"])
+    writeln!(out, "{}", escape_string(format!("{:#}", v["payload"])))
 }
 
 fn since(ms: &Value) -> f64 {
@@ -342,7 +343,7 @@ mod tests {
 
     #[test]
     fn untrusted_text_cannot_control_the_terminal() {
-        assert_eq!(words(&"a\u{1b}[2Jb\nc".into(), 80), "a [2Jb c");
+        assert_eq!(words(&"a\u{1b}[2Jb\nc\u{9b}d\u{202e}e".into(), 80), "a [2Jb c d e");
         assert_eq!(words(&"abcdef".into(), 3), "abc…");
     }
 

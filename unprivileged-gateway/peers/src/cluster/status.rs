@@ -245,7 +245,8 @@ impl Cluster {
                 total += 1;
                 if matches.len() < MATCHES_MAX {
                     let clustered = job.settings.clustered;
-                    let (url, labels) = (target.url(), target.labels.to_string());
+                    let (url, labels) =
+                        (target.masked_url(), config::SecretMask::default().apply(&target.labels.to_string()));
                     let owner = if clustered { owner(target.key) } else { None };
                     matches.push(Match { owner, clustered, job: job.id.clone(), url, labels });
                 }

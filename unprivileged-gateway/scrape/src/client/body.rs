@@ -30,8 +30,8 @@ const STEP_MAX: u64 = 256 << 10;
 const LARGE_SLOTS: usize = 2;
 /// Address space that a large body reserves at most, so that it is not copied as it grows. Unit: bytes.
 const RESERVE_MAX: u64 = 1 << 30;
-/// How much of an error's body is shown, and how long it is waited for.
-const EXCERPT_BYTES: usize = 256;
+/// How much of an error's body is read, and how long it is waited for.
+const EXCERPT_BYTES: usize = 4 << 10;
 const EXCERPT_WAIT: Duration = Duration::from_millis(500);
 
 /// What the bodies of all targets share.
@@ -105,7 +105,7 @@ pub(super) async fn excerpt(response: Response<Incoming>, deadline: Instant) -> 
         }
         _ => bytes.extend(first.iter().take(EXCERPT_BYTES)),
     }
-    let text = String::from_utf8_lossy(&bytes).replace(char::is_control, " ");
+    let text = String::from_utf8_lossy(&bytes).replace(model::visible::is_hidden, " ");
     Some(text.split_whitespace().collect::<Vec<_>>().join(" ")).filter(|text| !text.is_empty())
 }
 

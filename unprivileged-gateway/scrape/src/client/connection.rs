@@ -59,6 +59,8 @@ pub struct TargetConnection {
     pub(super) failed: bool,
     /// The last body was too large for the shared memory budget.
     pub(super) is_large: bool,
+    /// The credential of the request that is in progress.
+    pub(super) authorization: Option<http::HeaderValue>,
 }
 
 impl TargetConnection {

@@ -17,6 +17,7 @@ pub use body::Reservation;
 pub use connection::TargetConnection;
 
 use bytes::Bytes;
+use config::SecretMask;
 use connection::{HostPort, RequestPhase};
 use discovery::{Access, Settings, Target};
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -35,6 +36,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 const REDIRECTS_MAX: usize = 10;
 /// Most bytes of a response's head, and of what is read ahead of a body.
 const READ_AHEAD: usize = 64 << 10;
+/// The maximum length of an error's text.
+const ERROR_BYTES_MAX: usize = 512;
 const AGENT: &str = concat!("Bulkhead/", env!("CARGO_PKG_VERSION"));
 
 /// Scrapes targets. Cheap to clone; one serves the whole gateway.
@@ -58,6 +61,8 @@ pub struct ScrapeResponse {
     pub body: Bytes,
     /// The memory reserved for the body: drop it with the body.
     pub reservation: Reservation,
+    /// The credential that the request carried, which the body may repeat.
+    pub authorization: Option<HeaderValue>,
 }
 
 /// Why there is no usable response. Nothing of it was used.
@@ -77,6 +82,13 @@ impl FetchError {
 
     pub(crate) fn new(reason: &'static str, text: impl Into<String>) -> FetchError {
         FetchError { reason, text: text.into() }
+    }
+
+    /// Masks the secrets in the text, and only then shortens it, so that no part of a secret is left at its end.
+    pub(crate) fn masked(self, secrets: &SecretMask) -> FetchError {
+        let mut text = secrets.apply(&self.text);
+        text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
+        FetchError { text, ..self }
     }
 }
 
@@ -127,7 +139,11 @@ impl Client {
         let requested = until(deadline, self.follow(target, settings, accept, line, deadline)).await;
         let answer = requested.unwrap_or_else(|| Err(line.timeout_error(target.timeout)));
         line.failed = answer.is_err();
-        answer
+        let authorization = line.authorization.take();
+        match answer {
+            Ok(response) => Ok(ScrapeResponse { authorization, ..response }),
+            Err(fault) => Err(fault.masked(&secrets_of(target, settings, authorization.as_ref()))),
+        }
     }
 
     async fn follow(
@@ -159,6 +175,7 @@ impl Client {
                 Reply::Answer(answer) => return Ok(answer),
                 Reply::Elsewhere(to) if settings.follow_redirects => way = way.redirected(&to)?,
                 Reply::Elsewhere(to) => {
+                    let to = config::mask_url(&to);
                     return Err(FetchError::new(
                         "redirect",
                         format!("it sends us to {to:?}, and the job follows no redirects"),
@@ -183,6 +200,9 @@ impl Client {
             false => None,
         };
         let authorization = if way.same_host { self.0.authorizations.header(&way.access).await? } else { None };
+        if way.same_host {
+            line.authorization.clone_from(&authorization);
+        }
         if let Some(open) = line.reuse(&way.endpoint, keys.as_ref()) {
             line.step = RequestPhase::Answer;
             let request = way.request(accept, authorization.as_ref())?;
@@ -257,8 +277,19 @@ impl Client {
         }
         let content_type = text(header::CONTENT_TYPE).unwrap_or_default().to_owned();
         let (body, reservation) = body::read(response, settings.limits.body, &self.0.memory, line, deadline).await?;
-        Ok(Reply::Answer(ScrapeResponse { content_type, body, reservation }))
+        Ok(Reply::Answer(ScrapeResponse { content_type, body, reservation, authorization: None }))
     }
+}
+
+/// Returns the secrets that a target or its proxy has seen, and may repeat in a response.
+pub(crate) fn secrets_of(target: &Target, settings: &Settings, authorization: Option<&HeaderValue>) -> SecretMask {
+    let mut secrets = SecretMask::default();
+    secrets.add_url(&target.url());
+    settings.access.proxy.iter().for_each(|proxy| secrets.add_url(proxy));
+    if let Some(value) = authorization {
+        secrets.add_header("authorization", &String::from_utf8_lossy(value.as_bytes()));
+    }
+    secrets
 }
 
 /// The result of `work` by the deadline. A gateway that notices the deadline late first reads what has arrived meanwhile.
@@ -313,7 +344,9 @@ impl RequestTarget {
 
     /// Where `Location` points. No credentials are sent to another scheme, host or port.
     fn redirected(self, to: &str) -> Result<RequestTarget, FetchError> {
-        let bad = |why: &dyn std::fmt::Display| FetchError::new("redirect", format!("it sends us to {to:?}: {why}"));
+        let bad = |why: &dyn std::fmt::Display| {
+            FetchError::new("redirect", format!("it sends us to {:?}: {why}", config::mask_url(to)))
+        };
         let here = reqwest::Url::parse(&format!("{}{}", self.endpoint, self.path)).map_err(|e| bad(&e))?;
         let there = here.join(to).map_err(|e| bad(&e))?;
         let (https, host) = match (there.scheme(), there.host_str()) {

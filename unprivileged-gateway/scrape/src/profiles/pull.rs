@@ -82,7 +82,7 @@ impl<I: Intake> Puller<I> {
             items: 1,
             intake_meta: IntakeMetadata {
                 received_at: u64::try_from(scrape.at_ms).unwrap_or(0) * 1_000_000,
-                peer: target.url(),
+                peer: target.masked_url(),
                 enrichment: labels,
                 ..IntakeMetadata::default()
             },

@@ -208,14 +208,11 @@ impl Comparison {
 
 /// A URL without what may be a secret, and without signs that a terminal or Markdown obeys.
 fn shown(url: &str) -> String {
-    let (path, query) = url.split_once('?').unwrap_or((url, ""));
-    let harmless = |pair: &&str| !secret_like(pair.split('=').next().unwrap_or_default());
-    let query: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty()).filter(harmless).collect();
-    clean(&if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) })
+    clean(&config::mask_url(url))
 }
 
 fn clean(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+    text.chars().map(|c| if model::visible::is_hidden(c) { ' ' } else { c }).collect()
 }
 
 #[cfg(test)]
@@ -289,7 +286,7 @@ mod tests {
         assert_eq!(result.sum(), "scraped as before: 1, with other labels: 2, through monitors: 1, lost: 2, new: 1");
         let report = result.markdown("saved.json");
         let wanted = [
-            "- `node` (1): `http://gone:80/metrics`\n  *Do:* list them below `scrape.static`",
+            "- `node` (1): `http://gone:80/metrics?token=(secret)`\n  *Do:* list them below `scrape.static`",
             "- `pods` (1): `http://10.0.0.1:81/metrics`\n  *Do:* annotate the pods",
             "- `job` is `host` instead of `integrations/unix` (1): `http://alloy.internal",
             "- `job` is `prometheus.scrape.annotated_pods` instead of `pods` (1): `http://10.0.0.1:80/metrics`",

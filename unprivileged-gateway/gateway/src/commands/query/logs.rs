@@ -38,7 +38,7 @@ fn text(line: &Value, out: &mut dyn Write) -> io::Result<()> {
         .as_str()
         .unwrap_or_default()
         .trim_end()
-        .replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), " ");
+        .replace(|c: char| model::visible::is_hidden(c) && !matches!(c, '\n' | '\t'), " ");
     let (level, service) = (words(&line["level"], 8), words(&line["service"], 64));
     write!(
         out,

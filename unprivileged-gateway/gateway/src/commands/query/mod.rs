@@ -12,6 +12,7 @@ use crate::cli::query::{Listing, Query, Selection};
 use crate::commands::client::{Client, ClientError};
 use crate::commands::text::{each, escape, number};
 use config::Config;
+use model::visible::Escaping;
 use serde_json::Value;
 use std::io::{self, Write};
 use std::time::Duration;
@@ -33,11 +34,12 @@ pub(super) enum Failure {
 }
 
 pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
-    let out = &mut io::BufWriter::new(out);
+    let out = &mut Escaping(io::BufWriter::new(out));
     let result = Client::new(config).map_err(Failure::from).and_then(|client| match query {
         Query::Logs(query) => logs::show(&client, query, out, err),
         Query::Traces(query) => traces::show(&client, query, out, err),
-        Query::Profile(query) => profile::show(&client, query, out),
+        // pprof is binary. The other forms of a profile are escaped where they are made.
+        Query::Profile(query) => profile::show(&client, query, &mut out.0),
         Query::Services(query) => services::services(&client, query.format, out),
         Query::Usage { by, format } => services::usage(&client, by, *format, out),
         Query::Status => Ok(writeln!(out, "{:#}", client.api("status", TIMEOUT)?)?),

@@ -1,0 +1,137 @@
+//! Scenario: single requests of a few megabytes hold millions of tiny values, or use one long value many times.
+//! Guarantee: the local view, a search, an export and the preview of a configuration take little more memory than the
+//! request itself.
+
+use crate::shared;
+use e2e::gateway::{Gateway, Setup};
+use e2e::{binary, http, wait_for};
+use serde_json::json;
+use std::process::Command;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The limit for the whole gateway, whose view has 16 MiB.
+const MEMORY_MAX: u64 = 100 << 20;
+
+fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    let (mut bytes, mut length) = (vec![number << 3 | 2], content.len());
+    while length > 0x7f {
+        bytes.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    bytes.push(length as u8);
+    [&bytes, content].concat()
+}
+
+/// Encodes a request with one resource and one scope.
+fn request(resource: &[u8], records: &[u8]) -> Vec<u8> {
+    field(1, &[field(1, resource), field(2, records)].concat())
+}
+
+/// Encodes `count` attributes with different names and values of `bytes` each.
+fn attributes(number: u8, count: usize, bytes: usize) -> Vec<u8> {
+    let value = field(2, &field(1, &vec![b'v'; bytes]));
+    (0..count).flat_map(|at| field(number, &[field(1, at.to_string().as_bytes()), value.clone()].concat())).collect()
+}
+
+fn start() -> (Setup, Gateway) {
+    let setup = Setup { extra: "local_view: { max: 16MiB }\n".into(), ..Setup::default() };
+    let gateway = setup.start();
+    (setup, gateway)
+}
+
+fn assert_small(gateway: &Gateway, what: &str) {
+    let (_, peak) = gateway.data_memory();
+    assert!(peak < MEMORY_MAX, "{what} took {} MiB", peak >> 20);
+}
+
+/// Sends one request to a new gateway, waits until the view has read it, and requests the pages.
+fn check(what: &str, signal: &str, body: &[u8], pages: &[&str]) -> (Setup, Gateway) {
+    let (setup, gateway) = start();
+    let headers = [("Content-Type", "application/x-protobuf")];
+    let response = http::request(setup.otlp_http, "POST", &format!("/v1/{signal}"), &headers, body).expect(what);
+    assert_eq!(response.status, 200, "{what}: {}", response.text());
+    wait_for("the view has read the request", TIMEOUT, || {
+        (setup.metric("bulkhead_waiting_records", "")? == 0.0 && setup.metric("bulkhead_sent_records_total", "")? > 0.0)
+            .then_some(())
+    });
+    assert_small(&gateway, what);
+    for path in pages {
+        assert_eq!(http::get(setup.http, &format!("/api/v1/{path}")).expect(path).status, 200, "{what}: {path}");
+        assert_small(&gateway, &format!("{path} of {what}"));
+    }
+    (setup, gateway)
+}
+
+#[tokio::test]
+async fn logs_are_decoded_in_parts() {
+    let _guard = shared().await;
+    let (empty, pages) = (|number, count| field(number, &[]).repeat(count), ["logs?limit=1000", "stored/logs"]);
+    let (setup, _gateway) = check("many records", "logs", &request(&[], &empty(2, 1_000_000)), &pages);
+    let export = "ulimit -d 200000 && exec \"$0\" wal export -c \"$1\" >/dev/null";
+    let status = Command::new("sh").args(["-c", &export]).arg(binary("gateway")).arg(setup.write()).status();
+    assert!(status.expect("a shell").success(), "the export needs more than 200 MB");
+
+    for (what, body) in [
+        ("many attributes", request(&[], &field(2, &empty(6, 3_000_000)))),
+        ("a long list", request(&[], &field(2, &field(5, &field(5, &empty(1, 4_000_000)))))),
+        ("a large resource", request(&attributes(1, 60, 8_000), &empty(2, 1_000))),
+        ("many attributes of a resource", request(&empty(1, 3_000_000), &empty(2, 1))),
+        (
+            "many scopes",
+            field(1, &[field(1, &attributes(1, 10, 8_000)), field(2, &empty(2, 1)).repeat(4_000)].concat()),
+        ),
+    ] {
+        check(what, "logs", &body, &pages);
+    }
+}
+
+#[tokio::test]
+async fn spans_are_decoded_in_parts() {
+    let _guard = shared().await;
+    let ids = |trace: u128| [field(1, &trace.to_be_bytes()), field(2, &[1; 8])].concat();
+    let traces: Vec<u8> = (1..300_000).flat_map(|trace| field(2, &ids(trace))).collect();
+    check("many spans", "traces", &request(&[], &traces), &["traces", "stored/spans"]);
+    for (what, body) in [
+        ("many events", request(&[], &field(2, &[ids(1), field(11, &[]).repeat(3_000_000)].concat()))),
+        ("a large resource", request(&attributes(1, 10, 8_000), &field(2, &ids(1)).repeat(3_000))),
+    ] {
+        check(what, "traces", &body, &[&format!("traces/{:032x}", 1), "stored/spans"]);
+    }
+}
+
+#[tokio::test]
+async fn metrics_are_decoded_in_parts() {
+    let _guard = shared().await;
+    let summary = [field(1, b"m"), field(11, &field(1, &field(6, &[]).repeat(7_000_000)))].concat();
+    check("many quantiles", "metrics", &request(&[], &field(2, &summary)), &["series"]);
+}
+
+#[tokio::test]
+async fn a_configuration_is_limited_after_its_expansion() {
+    let _guard = shared().await;
+    let (setup, gateway) = start();
+    let long = "x".repeat(500_000);
+    let aliases = |count| format!("a: &a {long}\nb: [{}]\n", vec!["*a"; count].join(","));
+    let unknown_keys: String = (0..40_000).map(|at| format!("k{at}: 1, ")).collect();
+    let targets: Vec<String> = (0..1_000).map(|at| format!("host-{at}")).collect();
+    let job = json!({ "static": { "a": { "labels": { "a": long }, "targets": targets } } });
+    for (files, expected) in [
+        (vec![format!("local_view: {{}}\nscrape: {job}")], "a preview of its jobs"),
+        (vec![aliases(1_000)], "larger than 8 MiB"),
+        (vec![aliases(10); 3], "larger than 8 MiB"),
+        (vec![format!("a: {}", "${LONG}".repeat(1_000))], "larger than 8 MiB"),
+        (vec![format!("a:\n{}", "- ${LONG}\n".repeat(1_000))], "larger than 8 MiB"),
+        (vec![format!("a: {}{long}{}", "&n [".repeat(30), "]".repeat(30))], "larger than 8 MiB"),
+        (vec![format!("send:\n loki:\n  ? {long}\n  : {{ {unknown_keys} }}")], "key is longer"),
+        (vec![format!("{{ {unknown_keys} }}")], "only 200 errors"),
+        (vec!["[".repeat(1_000_000)], "not valid YAML"),
+        (vec!["[".repeat(60_000)], "not valid YAML"),
+    ] {
+        let files: Vec<_> = files.iter().map(|text| ("new.yaml", text)).collect();
+        let body = json!({ "files": files, "variables": { "LONG": long } }).to_string();
+        let response = http::request(setup.http, "POST", "/api/v1/config/diff", &[], body.as_bytes()).expect(expected);
+        assert!(response.status == 422 && response.text().contains(expected), "{expected}: {:.300}", response.text());
+        assert_small(&gateway, expected);
+    }
+}
