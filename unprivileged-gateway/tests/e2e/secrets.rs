@@ -133,9 +133,12 @@ async fn the_control_characters_of_a_sender_reach_no_terminal() {
     wait_for("the sender is counted and shown", TIMEOUT, || {
         ["/metrics", "/api/v1/logs"].iter().all(|path| page(&setup, path).contains("begin")).then_some(())
     });
-    let commands = ["logs", "logs --format json", "services", "services --format json"];
+    let commands = ["logs", "logs --format json", "services", "services --format json", "wal export"];
     let pages = ["/metrics", "/api/v1/logs"].map(|path| (path, page(&setup, path)));
-    for (place, shown) in commands.map(|words| (words, command(&setup, words))).into_iter().chain(pages) {
+    command(&setup, "wal export -o export.json");
+    let file =
+        ("the exported file", std::fs::read_to_string(setup.scratch.path().join("export.json")).expect("a file"));
+    for (place, shown) in commands.map(|words| (words, command(&setup, words))).into_iter().chain(pages).chain([file]) {
         let is_hidden = |c: char| text.contains(c) && !c.is_ascii_alphabetic();
         assert!(shown.contains("begin") && !shown.contains(is_hidden), "{place}: {shown:?}");
     }

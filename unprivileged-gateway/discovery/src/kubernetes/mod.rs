@@ -145,7 +145,7 @@ async fn connect(config: &Config, outputs: &WatchOutputs, pace: RetryDelays) -> 
                 return None;
             }
             Ok(ApiLocation::At(found)) => {
-                outputs.status.connecting(&found.cluster_url.to_string());
+                outputs.status.connecting(&config::mask_url(&found.cluster_url.to_string()));
                 match client::client(*found, pace.watches, outputs.opened()) {
                     Ok(client) => return Some(client),
                     Err(why) => why,

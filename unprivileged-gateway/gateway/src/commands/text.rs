@@ -3,7 +3,7 @@
 //! Control characters and bidirectional overrides in untrusted text are removed.
 //! Limitation: wide characters count as one column.
 
-use model::visible::{escape_string, is_hidden};
+use model::visible::is_hidden;
 use serde_json::Value;
 use std::io::{self, Write};
 use telemetry::now_ns;
@@ -322,7 +322,7 @@ pub fn piece(v: &Value, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "frame        {}", v["seq"])?;
     writeln!(out, "records      {}", v["records"])?;
     writeln!(out, "size         {}\n", size(&v["bytes"]))?;
-    writeln!(out, "{}", escape_string(format!("{:#}", v["payload"])))
+    writeln!(out, "{:#}", v["payload"])
 }
 
 fn since(ms: &Value) -> f64 {

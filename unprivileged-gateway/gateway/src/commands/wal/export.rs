@@ -6,6 +6,7 @@
 
 use super::{Answer, Client, Failure, SOON, Source, requested};
 use crate::cli::Exit;
+use model::visible::Escaping;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -81,7 +82,7 @@ fn export(
         Some(path) => {
             let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path);
             let failed = |e| Failure(Exit::Failed, format!("{} cannot be written: {e}", path.display()));
-            Some(BufWriter::new(opened.map_err(failed)?))
+            Some(Escaping(BufWriter::new(opened.map_err(failed)?)))
         }
     };
     let out: &mut dyn Write = match &mut file {

@@ -12,6 +12,7 @@ use crate::cli::{Exit, Format, QuarantineCommand, WalCommand};
 use crate::commands::client::{Client, ClientError};
 use config::Loaded;
 use forget::encoded;
+use model::visible::Escaping;
 use serde_json::{Value, json};
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
@@ -62,8 +63,8 @@ type Answer<T> = Result<T, CommandError>;
 
 /// Runs a verb; the answer goes to stdout, errors to stderr as one sentence each.
 pub fn run(loaded: &Loaded, verb: &WalCommand) -> ExitCode {
-    let mut out = BufWriter::new(io::stdout().lock());
-    answer(loaded, verb, &mut out, &mut io::stderr().lock()).into()
+    let mut out = Escaping(BufWriter::new(io::stdout().lock()));
+    answer(loaded, verb, &mut out, &mut Escaping(io::stderr().lock())).into()
 }
 
 /// The same, to any output.
