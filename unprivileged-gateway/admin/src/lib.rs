@@ -248,6 +248,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/wal/quarantine", get(wal::quarantine))
         .route("/wal/quarantine/{id}", get(wal::quarantined))
         .route("/wal/quarantine/replay", post(wal::replay_quarantine))
+        .route("/wal/quarantine/purge", post(wal::purge_quarantine))
         .route("/wal/replay/{kind}/{name}", post(wal::replay))
         .route("/wal/export/{log}", get(wal::export))
         .route("/wal/forget/{kind}/{name}", post(wal::forget))

@@ -7,12 +7,12 @@ use crate::query_string::{Query, decode};
 use crate::{App, blocking};
 use axum::extract::State;
 use axum::response::Response;
-use deliver::replay::quarantine::ReplayFilter;
 use deliver::replay::retained::TimeRange;
 use http::{StatusCode, Uri};
 use model::signal::Signal;
 use serde_json::Value;
 use std::sync::Arc;
+use store::quarantine::Selection;
 use telemetry::now_ns;
 use wal::DestinationId;
 
@@ -41,8 +41,13 @@ pub trait WalAdmin: Send + Sync + 'static {
         Err(closed())
     }
     /// Sends quarantined records to their destinations again. Slow. Errors: 409 while something else is sent again.
-    fn replay_quarantine(&self, request: &ReplayFilter) -> Result<Value, ApiError> {
-        let _ = request;
+    fn replay_quarantine(&self, selection: &Selection) -> Result<Value, ApiError> {
+        let _ = selection;
+        Err(closed())
+    }
+    /// Describes quarantined records, and deletes them if confirmed. Slow. Errors: 409 during a replay or a purge.
+    fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<Value, ApiError> {
+        let _ = (selection, is_confirmed);
         Err(closed())
     }
     /// Reads every record of every log. Slow.
@@ -112,7 +117,17 @@ pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> Answer {
 }
 
 pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+    let selection = selection(&Query::parse(uri.query()))?;
+    send_request(&app, move |service| service.replay_quarantine(&selection)).await
+}
+
+pub(super) async fn purge_quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let query = Query::parse(uri.query());
+    let (selection, is_confirmed) = (selection(&query)?, query.text("confirm") == "true");
+    send_request(&app, move |service| service.purge_quarantine(&selection, is_confirmed)).await
+}
+
+fn selection(query: &Query) -> Result<Selection, ApiError> {
     let destination = match query.text("destination") {
         "" => None,
         text => {
@@ -121,8 +136,7 @@ pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> 
             Some(DestinationId::new(kind, name))
         }
     };
-    let request = ReplayFilter { destination, id: query.number("id")? };
-    send_request(&app, move |service| service.replay_quarantine(&request)).await
+    Ok(Selection { destination, id: query.number("id")? })
 }
 
 /// A segment of the path, counted from its end.

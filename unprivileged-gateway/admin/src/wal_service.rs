@@ -1,9 +1,9 @@
-//! Serves `/api/v1/wal/*` from the running store. One replay runs at a time.
+//! Serves `/api/v1/wal/*` from the running store. One replay or purge runs at a time.
 
 use crate::{ApiError, WalAdmin};
 use arc_swap::ArcSwap;
 use config::Config;
-use deliver::replay::quarantine::{ReplayFilter, Row, replay};
+use deliver::replay::quarantine::{Row, replay};
 use deliver::replay::retained::{self, TimeRange};
 use http::StatusCode;
 use model::signal::Signal;
@@ -11,8 +11,10 @@ use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard};
 use store::Store;
 use store::operations::{FORGET_RULE, ForgetError, LookError, given, listed, signal_of};
+use store::quarantine::{Selection, preview_purge};
 use telemetry::{Suspects, Telemetry};
 use wal::DestinationId;
+use wal::inspect::LogView;
 
 /// One round of `replay` at a time: two would send every piece twice.
 type OneRound = Mutex<()>;
@@ -34,8 +36,14 @@ impl StoreAdmin {
         StoreAdmin { store, config, telemetry, replaying: OneRound::default() }
     }
 
+    /// A request just after the start may come before the store has applied `was` to the quarantine.
+    fn renamed_quarantine(&self, config: &Config) -> Result<LogView, ApiError> {
+        self.store.quarantine().follow_renames(config);
+        self.store.quarantine_view().map_err(failed)
+    }
+
     fn lock_replay(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
-        let busy = "something is being sent again already: wait for its end";
+        let busy = "a replay or a purge is in progress: wait for its end";
         self.replaying.try_lock().map_err(|_| ApiError::new(StatusCode::CONFLICT, busy))
     }
 }
@@ -69,7 +77,7 @@ impl WalAdmin for StoreAdmin {
             ApiError::new(status, e.to_string())
         })?;
         for given in &gone {
-            tracing::warn!(destination = %id, log = given.log, records = given.records, "forgotten at an operator's word");
+            tracing::warn!(destination = %id, log = given.log, records = given.records, "destination removed by `wal forget`; its backlog was deleted");
             if let Some(signal) = signal_of(&given.log) {
                 self.telemetry.dropped(signal, FORGET_RULE, given.records);
             }
@@ -120,11 +128,11 @@ impl WalAdmin for StoreAdmin {
         Ok(json!({ "destination": destination.as_str(), "signals": rows }))
     }
 
-    fn replay_quarantine(&self, request: &ReplayFilter) -> Result<Value, ApiError> {
+    fn replay_quarantine(&self, selection: &Selection) -> Result<Value, ApiError> {
         let _alone = self.lock_replay()?;
-        let view = self.store.quarantine_view().map_err(failed)?;
         let config = self.config.load_full();
-        let round = replay(&self.store, &config, &view, request);
+        let view = self.renamed_quarantine(&config)?;
+        let round = replay(&self.store, &config, &view, selection);
         let rows = tokio::runtime::Handle::current().block_on(round).map_err(|e| {
             let text = format!("{e}; what was sent since the last note will be sent again");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
@@ -133,6 +141,16 @@ impl WalAdmin for StoreAdmin {
             tracing::info!(destination, sent, records, refused, left, "pieces of quarantine sent again");
         }
         Ok(json!({ "destinations": rows }))
+    }
+
+    fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<Value, ApiError> {
+        let _alone = self.lock_replay()?;
+        let view = self.renamed_quarantine(&self.config.load_full())?;
+        if !is_confirmed {
+            return Ok(preview_purge(&view, selection));
+        }
+        let purged = self.store.quarantine().purge(&view, selection);
+        purged.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the purge is incomplete: {e}")))
     }
 
     fn verify(&self) -> Result<Value, ApiError> {

@@ -171,6 +171,7 @@ impl Store {
             }
         }
         watch::limit_backlogs(self, config);
+        self.quarantine().follow_renames(config);
         Ok(())
     }
 

@@ -8,7 +8,6 @@ use crate::frame_json::{EpochName, ExportedFrame, Payload, QuarantinedItem};
 use crate::quarantine::{self, Summary};
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 use wal::inspect::{
     DestinationView, Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable, Verified,
@@ -130,7 +129,7 @@ pub fn unreadable(log: &str, u: &Unreadable) -> Value {
     json!({"file": format!("{log}/{}", u.file), "from": u.from, "to": u.to, "was_synced": u.was_synced, "why": u.why})
 }
 
-/// The first sequence number of the quarantine: items below it were evicted or resolved.
+/// The first sequence number of the quarantine: items below it are resolved.
 pub fn quarantine_start(view: &LogView) -> u64 {
     view.cursor(&QuarantineLog::retaining_destination().id()).map_or(0, |cursor| cursor.seq)
 }
@@ -146,7 +145,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
         let from = end.saturating_sub(width).max(start);
         let pieces = frames(view, from).take_while(|frame| frame.seq < end);
         let mut older: Vec<Value> =
-            pieces.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame)).collect();
+            pieces.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame, summary)).collect();
         older.reverse();
         rows.append(&mut older);
         (end, width) = (from, width.saturating_mul(2));
@@ -156,18 +155,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     json!({"total": total.pieces, "bytes": total.bytes, "records": total.records, "items": rows})
 }
 
-/// Frames of the unresolved items, oldest first.
-pub fn quarantined(view: &LogView) -> impl Iterator<Item = Frame> {
-    let from = quarantine_start(view);
-    let handled: BTreeSet<u128> = frames(view, from)
-        .filter_map(|frame| Some(quarantine::resolved_hashes(&frame.payload)?.collect::<Vec<_>>()))
-        .flatten()
-        .collect();
-    frames(view, from)
-        .filter(move |frame| !handled.contains(&frame.hash) && quarantine::resolved_hashes(&frame.payload).is_none())
-}
-
-/// Every frame from this number on: items and resolution markers.
+/// Every frame from this number on: items and markers.
 pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
     view.walk(from).filter_map(|found| match found {
         Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(*frame),
@@ -175,8 +163,9 @@ pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
     })
 }
 
-fn row(frame: &Frame) -> Option<Value> {
+fn row(frame: &Frame, summary: &Summary) -> Option<Value> {
     let (header, bytes) = quarantine::open(&frame.payload)?;
+    let header = summary.markers().renamed(frame.seq, header);
     Some(head(frame.seq, &header, bytes.len() as u64, ROW_TEXT_BYTES_MAX))
 }
 
@@ -205,7 +194,8 @@ pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option
     let frame = frame.filter(|frame| frame.seq == id && !summary.is_handled(frame))?;
     let frame = ExportedFrame::new(QUARANTINE, frame);
     let fits = |item: &QuarantinedItem| serde_json::to_writer(TreeSize::default(), &item.payload).is_ok();
-    let item = frame.quarantined(DECODED_BYTES_MAX).filter(fits).or_else(|| frame.quarantined(0))?;
+    let mut item = frame.quarantined(DECODED_BYTES_MAX).filter(fits).or_else(|| frame.quarantined(0))?;
+    item.header = summary.markers().renamed(id, item.header);
     serde_json::to_value(piece(&item)).ok()
 }
 

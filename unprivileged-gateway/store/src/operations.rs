@@ -132,12 +132,14 @@ impl Store {
 
     /// The newest `limit` quarantined pieces older than `before`, newest first.
     pub fn quarantine_list(&self, limit: usize, before: Option<u64>) -> Result<Value, LookError> {
-        Ok(log_json::quarantine_list(&self.quarantine_view()?, &mut self.quarantine().summary(), limit, before))
+        let mut summary = self.quarantine().summary();
+        Ok(log_json::quarantine_list(&self.quarantine_view()?, &mut summary, limit, before))
     }
 
     /// One quarantined piece with its payload.
     pub fn quarantine_show(&self, id: u64) -> Result<Option<Value>, LookError> {
-        Ok(log_json::quarantine_show(&self.quarantine_view()?, &mut self.quarantine().summary(), id))
+        let mut summary = self.quarantine().summary();
+        Ok(log_json::quarantine_show(&self.quarantine_view()?, &mut summary, id))
     }
 
     /// One page of a log's frames from `from` on. `None`: there is no such log.

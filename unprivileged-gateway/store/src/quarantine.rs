@@ -1,21 +1,26 @@
 //! The quarantine: a fifth WAL with the records that backends rejected permanently.
 //!
-//! Invariant: an item is synced here before the cursor passes it. It holds 1/50 of `storage.max`; beyond that the oldest items are
-//! dropped and counted.
+//! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay or a purge. The
+//! quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new items with the reason [`FULL`].
 //!
 //! Payload of a frame: envelope (kind 7) | header length u32 LE | header (MessagePack map, [`Header`]) | the refused bytes.
-//!
-//! [`QuarantineLog::mark_resolved`] appends the hashes of resolved items. Their space is freed when all older ones are resolved too.
 
+mod markers;
+mod purge;
+mod resolve;
 mod summary;
 #[cfg(test)]
 mod tests;
 
+pub use markers::Markers;
+pub use purge::{PURGED, preview_purge};
+pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 pub use summary::Summary;
 
 use crate::Committer;
 use crate::intake::{Refusal, RefusalClass};
 use bytes::Bytes;
+use config::Config;
 use model::envelope::{self, IntakeMetadata, Kind};
 use model::signal::Signal;
 use serde::{Deserialize, Serialize};
@@ -29,17 +34,13 @@ use wal::{Appended, Codec, DestinationId, NewFrame, Outcome, QUARANTINE, Refused
 
 /// The only reader that holds quarantined items back from deletion: the operator.
 const OPERATOR_READER: (&str, &str) = ("operator", "keep");
-/// Amount evicted at a time when the quarantine is full. Unit: bytes.
-const EVICT_BYTES: usize = 1 << 20;
-/// Limit of evictions for one item, and of commits awaited for it.
-const EVICTIONS_MAX: u32 = 4;
 /// Pieces that are appended before their sync is awaited. Unit: bytes.
 const GROUP_BYTES: u64 = 4 << 20;
 /// A quarantine left by an earlier start is counted eagerly up to this size. Unit: bytes.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
 
-/// Format of a resolution marker, whose bytes are the hashes of the resolved frames.
-const NOTE: &str = "dealt_with";
+/// The reason of a refusal at the size limit. If the disk does not accept writes, the reason is `closed`.
+pub const FULL: &str = "full";
 
 const UNSYNCED: &str = "the quarantine log could not be synced";
 
@@ -141,15 +142,9 @@ impl QuarantineItem {
     }
 }
 
-/// Reads a quarantine frame's payload. None: invalid, or a resolution marker.
+/// Reads a quarantine frame's payload. None: invalid, or a marker.
 pub fn open(payload: &[u8]) -> Option<(Header, &[u8])> {
-    read(payload).filter(|(header, _)| header.format != NOTE)
-}
-
-/// Hashes of the frames that a resolution marker resolves. None: the payload is not a marker.
-pub fn resolved_hashes(payload: &[u8]) -> Option<impl Iterator<Item = u128>> {
-    let (_, hashes) = read(payload).filter(|(header, _)| header.format == NOTE)?;
-    Some(hashes.as_chunks().0.iter().map(|hash| u128::from_le_bytes(*hash)))
+    read(payload).filter(|(header, _)| header.format != markers::FORMAT)
 }
 
 fn read(payload: &[u8]) -> Option<(Header, &[u8])> {
@@ -162,6 +157,8 @@ fn read(payload: &[u8]) -> Option<(Header, &[u8])> {
 struct Inner {
     log: wal::Log,
     summary: Mutex<Summary>,
+    /// The operator's cursor at the last count, and the records after it that were resolved by then.
+    resolved: Mutex<(u64, u64)>,
     /// This gateway's `node.name`.
     node: String,
     committer: Committer,
@@ -173,16 +170,13 @@ struct Inner {
 pub struct QuarantineLog(Arc<Inner>);
 
 impl QuarantineLog {
-    pub(super) fn start(
-        log: wal::Log,
-        node: &str,
-        window: Duration,
-        telemetry: Telemetry,
-    ) -> std::io::Result<QuarantineLog> {
+    /// Starts the commit thread of `log`, in which [`QuarantineLog::retaining_destination`] must be registered.
+    pub fn start(log: wal::Log, node: &str, window: Duration, telemetry: Telemetry) -> std::io::Result<QuarantineLog> {
         let committer = Committer::start(QUARANTINE, log.clone(), window, telemetry.clone())?;
         Ok(QuarantineLog(Arc::new(Inner {
             log,
             summary: Mutex::default(),
+            resolved: Mutex::default(),
             node: node.to_owned(),
             committer,
             telemetry,
@@ -204,15 +198,15 @@ impl QuarantineLog {
         &self.0.log
     }
 
-    pub(super) fn stop(&self) {
+    pub fn stop(&self) {
         self.0.committer.stop();
     }
 
     /// Resolves when the item is synced.
     ///
-    /// Errors: the quarantine log is full even after evicting its oldest items, or its disk fails; the caller keeps the item.
+    /// Errors: the quarantine log is full, or its disk fails; the caller keeps the item.
     pub async fn store(&self, item: &QuarantineItem) -> Result<(), Refusal> {
-        let seq = self.append_item(item).await?;
+        let seq = self.append_item(item)?;
         self.wake();
         self.synced(seq).await
     }
@@ -228,7 +222,7 @@ impl QuarantineLog {
             while bytes < GROUP_BYTES
                 && let Some(item) = rest.next()
             {
-                match self.append_item(item).await {
+                match self.append_item(item) {
                     Ok(seq) => appended.push((item, seq)),
                     Err(refusal) => {
                         failed = Some(refusal);
@@ -251,11 +245,11 @@ impl QuarantineLog {
         Ok(())
     }
 
-    async fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {
+    fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {
         let header = Header { node: self.0.node.clone(), ..item.header.clone() };
         let items = u32::try_from(item.items).unwrap_or(u32::MAX);
         let head = head(&header)?;
-        self.append(frame(&[&head, &item.payload], items, item.header.at)).await
+        self.append(frame(&[&head, &item.payload], items, item.header.at))
     }
 
     /// Requests an immediate sync.
@@ -263,68 +257,56 @@ impl QuarantineLog {
         self.0.committer.wake(self.0.log.pending().bytes, true);
     }
 
-    /// Marks items as resolved by the hashes of their frames; returns when that is synced. Evicts nothing, since that would lose other items.
-    ///
-    /// Errors: the log is full, or its disk fails; the pieces are still there.
-    pub async fn mark_resolved(&self, frames: &[u128]) -> Result<(), Refusal> {
-        let now = now_ns();
-        let head = head(&Header { format: NOTE.into(), at: now, ..Header::default() })?;
-        let hashes: Vec<u8> = frames.iter().flat_map(|hash| hash.to_le_bytes()).collect();
-        let seq = match self.0.log.append(frame(&[&head, &hashes], 0, now)) {
-            Ok(Appended::New { seq } | Appended::Duplicate { seq }) => seq,
-            Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
-            Err(e) => return Err(refusal("full", e.to_string())),
-        };
-        self.summary().add_resolved(frames.iter().copied());
-        self.wake();
-        self.synced(seq).await
-    }
-
-    /// Everything below `seq` is resolved. Its space is freed in whole segments.
-    pub fn release_up_to(&self, seq: u64, items: u64) {
-        self.0.log.advance(&QuarantineLog::retaining_destination().id(), seq, items, seq);
-    }
-
-    /// Appends a frame, evicting the oldest ones if there is no space. Returns its number, or that of the stored duplicate.
-    pub async fn append_frames(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
-        // Another node's resolution markers arrive here.
-        if let Some(hashes) = frame.parts.first().and_then(|part| resolved_hashes(part)) {
-            self.summary().add_resolved(hashes);
-        }
-        let seq = self.append(frame).await?;
+    /// Appends a frame of another node. Returns its number, or that of the stored duplicate.
+    pub fn append_frames(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
+        let seq = self.append(frame)?;
         self.wake();
         Ok(seq)
     }
 
-    async fn append(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
-        let mut tries = 0;
-        loop {
-            match self.0.log.append(frame) {
-                Ok(Appended::New { seq } | Appended::Duplicate { seq }) => return Ok(seq),
-                Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
-                Err(Refused::Full { .. }) if tries < EVICTIONS_MAX => {
-                    tries += 1;
-                    let upto = self.evict_oldest();
-                    self.0.committer.wake(usize::MAX, true);
-                    self.passed(upto).await;
-                }
-                Err(e) => return Err(refusal("full", e.to_string())),
-            }
+    fn append(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
+        let log = &self.0.log;
+        let is_empty = || log.pending().frames == 0 && self.start_seq() >= log.stats().synced_seq;
+        match log.append(frame) {
+            // An item that is larger than the quarantine's share would otherwise stop its destination for ever.
+            Err(Refused::Full { .. } | Refused::TooLarge { .. }) if is_empty() => self.append_beyond_cap(frame),
+            appended => seq_of(appended),
         }
     }
 
-    /// Waits until the operator's cursor is synced at `upto`, which deletes what is below it, and nothing else waits for its sync: only synced pieces
-    /// can be dropped. Gives up after a few commits.
-    async fn passed(&self, upto: u64) {
-        let retaining_destination = QuarantineLog::retaining_destination().id();
-        for _ in 0..EVICTIONS_MAX {
-            // A commit that had begun before the cursor moved does not carry it.
-            let mut rounds = self.0.committer.rounds();
-            let is_synced = self.0.log.cursor_synced(&retaining_destination).is_some_and(|cursor| cursor.seq >= upto);
-            if is_synced && self.0.log.pending().frames == 0 {
-                return;
+    fn append_beyond_cap(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
+        seq_of(self.0.log.append_beyond_cap(frame))
+    }
+
+    /// Blocks until the marker is synced.
+    fn append_marker(&self, payload: &[u8]) -> Result<(), Refusal> {
+        self.sync_now([self.append_beyond_cap(frame(&[payload], 0, now_ns()))?])
+    }
+
+    /// Commits on the calling thread, and checks that the frames `seqs` are synced.
+    fn sync_now(&self, seqs: impl IntoIterator<Item = u64>) -> Result<(), Refusal> {
+        let _ = self.0.log.commit(now_ns()).map_err(|e| refusal("closed", e.to_string()))?;
+        let is_synced = seqs.into_iter().all(|seq| self.0.log.outcome(seq) == Outcome::Synced);
+        if is_synced { Ok(()) } else { Err(refusal("closed", UNSYNCED.into())) }
+    }
+
+    /// Gives the items of each destination that `config` renames with `was` to the new name, permanently. It blocks on
+    /// the disk, and writes nothing if no item has an old name.
+    pub fn follow_renames(&self, config: &Config) {
+        let id = |to: config::DestinationRef<'_>, name: &str| DestinationId::new(to.kind().name(), name);
+        let configured: Vec<DestinationId> = config.send.all().map(|(name, to)| id(to, name)).collect();
+        for (name, to) in config.send.all() {
+            let old = to.common().was.as_deref().map(|was| id(to, was)).filter(|old| !configured.contains(old));
+            let Some(old) = old.filter(|_| self.0.log.is_writable()) else { continue };
+            self.count();
+            if !self.summary().has_destination(old.as_str()) {
+                continue;
             }
-            let _ = rounds.changed().await;
+            let new = id(to, name);
+            match markers::rename(old.as_str(), new.as_str()).and_then(|marker| self.append_marker(&marker)) {
+                Ok(()) => tracing::info!(%old, %new, "quarantined records follow their renamed destination"),
+                Err(error) => tracing::debug!(%old, %new, %error, "the rename cannot be saved in the quarantine yet"),
+            }
         }
     }
 
@@ -351,16 +333,20 @@ impl QuarantineLog {
         }
     }
 
-    /// Unresolved items. Unit: records.
+    /// The records in unresolved items. Until the next count it may include some that were just resolved.
     pub fn kept(&self) -> u64 {
-        self.0
-            .log
-            .stats()
-            .destinations
-            .iter()
-            .map(|retaining_destination| retaining_destination.waiting.items)
-            .max()
-            .unwrap_or_default()
+        let id = QuarantineLog::retaining_destination().id();
+        let waiting = self.0.log.waiting(&id).items;
+        let (counted_at, resolved) = *self.resolved();
+        if counted_at == self.start_seq() { waiting.saturating_sub(resolved) } else { waiting }
+    }
+
+    fn start_seq(&self) -> u64 {
+        self.0.log.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default().seq
+    }
+
+    fn resolved(&self) -> MutexGuard<'_, (u64, u64)> {
+        self.0.resolved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Totals and resolved items, as far as they have been read.
@@ -370,11 +356,12 @@ impl QuarantineLog {
 
     /// Reads what was added since the last call, so that a later listing need not count it.
     pub fn count(&self) {
-        let counted = self.summary().upto();
-        if counted < self.0.log.stats().synced_seq
-            && let Ok(view) = LogView::live(&self.0.log)
-        {
-            self.summary().update(&view);
+        let mut summary = self.summary();
+        let is_current = summary.upto() >= self.0.log.stats().synced_seq && self.resolved().0 == self.start_seq();
+        if !is_current && let Ok(view) = LogView::live(&self.0.log) {
+            summary.update(&view);
+            let cursor = view.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default();
+            *self.resolved() = (cursor.seq, view.items.saturating_sub(cursor.items + summary.total().records));
         }
     }
 
@@ -385,29 +372,17 @@ impl QuarantineLog {
             self.count();
         }
     }
+}
 
-    /// The oldest items are evicted and counted as lost. Returns the number of the oldest one that stays.
-    fn evict_oldest(&self) -> u64 {
-        let id = DestinationId::new(OPERATOR_READER.0, OPERATOR_READER.1);
-        let from = self.0.log.cursor(&id).map_or(0, |c| c.seq);
-        let Ok(batch) = self.0.log.reader(from).read(EVICT_BYTES) else { return from };
-        let Some(last) = batch.frames.last() else { return from };
-        self.count();
-        let summary = self.summary();
-        for frame in batch.frames.iter().filter(|frame| !summary.is_handled(frame)) {
-            if let Some((header, _)) = open(&frame.payload) {
-                tracing::error!(
-                    destination = header.destination,
-                    seq = header.seq,
-                    "quarantine is full: its oldest item is dropped"
-                );
-                if let Some(signal) = Signal::ALL.into_iter().find(|s| s.name() == header.signal) {
-                    self.0.telemetry.dropped(signal, "quarantine_full", header.items);
-                }
-            }
+fn seq_of(appended: Result<Appended, Refused>) -> Result<u64, Refusal> {
+    match appended {
+        Ok(Appended::New { seq } | Appended::Duplicate { seq }) => Ok(seq),
+        Ok(other) => Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
+        Err(Refused::Full { .. } | Refused::TooLarge { .. }) => {
+            let advice = "run `gateway wal quarantine replay` or `gateway wal quarantine purge`";
+            Err(refusal(FULL, format!("the quarantine is full: {advice}")))
         }
-        self.0.log.advance(&id, last.seq + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), last.seq + 1);
-        last.seq + 1
+        Err(e) => Err(refusal("closed", e.to_string())),
     }
 }
 

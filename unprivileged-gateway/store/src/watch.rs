@@ -52,6 +52,8 @@ fn look(store: &Store, config: &Config, now: Instant) {
     for log in store.logs() {
         log.ledgers().values().for_each(|ledger| ledger.announce(now));
     }
+    // This covers a start, and a rename that the disk did not accept at the reload.
+    store.quarantine().follow_renames(config);
     store.quarantine().count_some();
 }
 

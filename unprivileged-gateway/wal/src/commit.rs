@@ -450,6 +450,16 @@ pub(crate) fn segment_header(
 }
 
 impl Log {
+    /// Commits into a new segment, and deletes the segments that are no longer needed.
+    pub fn roll(&self, now: u64) -> Result<(), CommitFailed> {
+        let _guard = AbortOnPanic;
+        let mut c = lock(&self.0.committer);
+        self.0.check_writable(&c)?;
+        let written = self.0.write_group(&mut c, now, true);
+        self.0.delete(&mut c, now);
+        written.map(drop)
+    }
+
     /// Whether commits reach the disk at the moment.
     pub fn is_writable(&self) -> bool {
         lock(&self.0.committer).dead.is_none()

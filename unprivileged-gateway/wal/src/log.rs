@@ -264,10 +264,20 @@ impl Log {
 
     /// Appends a frame to the group. Copies once; never waits for the disk.
     pub fn append(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
+        self.append_frame(frame, true)
+    }
+
+    /// Appends a frame regardless of the log's share of the space. The caller bounds the excess.
+    pub fn append_beyond_cap(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
+        self.append_frame(frame, false)
+    }
+
+    fn append_frame(&self, frame: NewFrame<'_>, is_capped: bool) -> Result<Appended, Refused> {
         let inner = &*self.0;
+        let max = if is_capped { inner.payload_max } else { PAYLOAD_BYTES_MAX };
         let payload: usize = frame.parts.iter().map(|p| p.len()).sum();
-        if payload > inner.payload_max || frame.parts.len() > u16::MAX as usize {
-            return Err(Refused::TooLarge { log: inner.name.clone(), bytes: payload, max: inner.payload_max });
+        if payload > max || frame.parts.len() > u16::MAX as usize {
+            return Err(Refused::TooLarge { log: inner.name.clone(), bytes: payload, max });
         }
         // Outside the lock, which all receiving threads share.
         let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
@@ -290,7 +300,7 @@ impl Log {
         if ext.len() > u16::MAX as usize {
             return Err(Refused::TooLarge { log: inner.name.clone(), bytes: ext.len(), max: u16::MAX as usize });
         }
-        inner.check_capacity(&intake, Group::cost(ext.len(), payload))?;
+        inner.check_capacity(&intake, Group::cost(ext.len(), payload), is_capped)?;
         let totals = intake.totals;
         let header = Header {
             kind: kind::FRAME,
@@ -538,13 +548,13 @@ impl Inner {
         lock(&self.shown).marks.get(&stream).is_some_and(|m| m.covers(from, to))
     }
 
-    fn check_capacity(&self, intake: &AppendState, cost: u64) -> Result<(), Refused> {
+    fn check_capacity(&self, intake: &AppendState, cost: u64, is_capped: bool) -> Result<(), Refused> {
         let held = intake.group.buf.len();
         if held + cost as usize > PENDING_BYTES_MAX {
             let why = format!("{held} bytes wait for the disk, which is slower than the senders");
             return Err(Refused::Closed { log: self.name.clone(), why });
         }
-        if self.space.fits(&self.name, held as u64 + cost) {
+        if !is_capped || self.space.fits(&self.name, held as u64 + cost) {
             return Ok(());
         }
         self.out_of_space.store(true, Release);

@@ -1,7 +1,6 @@
 //! `gateway wal quarantine replay`: sends quarantined records again, oldest first and one request each.
 //!
-//! Accepted ones are marked as resolved, others stay. Progress is persisted every [`NOTE_EVERY`], which bounds duplicates after an
-//! interruption. Ledgers do not change.
+//! Accepted ones are resolved, and the others stay. Ledgers do not change.
 
 use crate::replay_sender::{Outcome, ReplaySender};
 use bytes::Bytes;
@@ -9,30 +8,11 @@ use config::Config;
 use model::signal::Signal;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use store::Store;
 use store::intake::Refusal;
-use store::quarantine::{self, Header};
-use store::{QuarantineLog, Store, log_json};
+use store::quarantine::{Header, Resolver, Selection, unresolved};
+use wal::DestinationId;
 use wal::inspect::LogView;
-use wal::{DestinationId, Frame};
-
-/// How long sent items may stay unmarked as resolved.
-const NOTE_EVERY: Duration = Duration::from_secs(1);
-
-/// Selects the items to replay.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReplayFilter {
-    /// Only to this one.
-    pub destination: Option<DestinationId>,
-    /// Only this piece, by its number in the list.
-    pub id: Option<u64>,
-}
-
-impl ReplayFilter {
-    fn is_for(&self, seq: u64, piece: &Header) -> bool {
-        self.id.is_none_or(|id| id == seq) && self.destination.as_ref().is_none_or(|d| d.as_str() == piece.destination)
-    }
-}
 
 /// What became of a destination's pieces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -62,30 +42,23 @@ struct Round<'a> {
     rows: BTreeMap<String, Row>,
 }
 
-/// Tries every selected entry once. Errors: pieces were sent and cannot be marked as delivered.
+/// Tries every selected entry once. It blocks on the disk. Errors: pieces were sent and cannot be marked as delivered.
 pub async fn replay(
     store: &Store,
     config: &Config,
     view: &LogView,
-    request: &ReplayFilter,
+    selection: &Selection,
 ) -> Result<Vec<Row>, Refusal> {
     let mut round = Round { store, config, counters: BTreeMap::new(), rows: BTreeMap::new() };
-    let mut account =
-        ResolvedItems { quarantine: store.quarantine(), is_first: true, sent: Vec::new(), since: Instant::now() };
-    for frame in log_json::quarantined(view) {
-        let Some((piece, bytes)) = quarantine::open(&frame.payload) else {
-            // Written by another version, which alone can decode it.
-            account.is_first = false;
-            continue;
+    let mut resolver = Resolver::new(store.quarantine());
+    for item in unresolved(view) {
+        let is_taken = match selection.of(&item) {
+            Some((piece, bytes)) => round.take(piece, bytes).await,
+            None => false,
         };
-        let is_taken = request.is_for(frame.seq, &piece) && round.take(&piece, &frame.payload.slice_ref(bytes)).await;
-        account.note(&frame, is_taken).await?;
+        resolver.note(&item, is_taken)?;
     }
-    account.close().await?;
-    if account.is_first {
-        // Everything that was there at the beginning is resolved.
-        store.quarantine().release_up_to(view.next_seq, 0);
-    }
+    resolver.finish(view)?;
     Ok(round.rows.into_values().collect())
 }
 
@@ -136,36 +109,4 @@ fn open(config: &Config, store: &Store, piece: &Header) -> Result<ReplaySender, 
     let signal = Signal::ALL.into_iter().find(|signal| signal.name() == piece.signal);
     let signal = signal.ok_or_else(|| format!("{:?} is no signal that this version knows", piece.signal))?;
     ReplaySender::new(config, store, &id, signal).map_err(|e| e.to_string())
-}
-
-/// Tracks the resolved items.
-struct ResolvedItems<'a> {
-    quarantine: &'a QuarantineLog,
-    /// Everything so far is resolved, so the items are released and need no marker.
-    is_first: bool,
-    sent: Vec<u128>,
-    since: Instant,
-}
-
-impl ResolvedItems<'_> {
-    async fn note(&mut self, frame: &Frame, is_taken: bool) -> Result<(), Refusal> {
-        match (self.is_first, is_taken) {
-            (true, true) => self.quarantine.release_up_to(frame.seq + 1, frame.items.into()),
-            // This item stays; all before it are resolved.
-            (true, false) => self.quarantine.release_up_to(frame.seq, 0),
-            (false, true) => self.sent.push(frame.hash),
-            (false, false) => {}
-        }
-        self.is_first &= is_taken;
-        if self.since.elapsed() >= NOTE_EVERY { self.close().await } else { Ok(()) }
-    }
-
-    async fn close(&mut self) -> Result<(), Refusal> {
-        if !self.sent.is_empty() {
-            self.quarantine.mark_resolved(&self.sent).await?;
-            self.sent.clear();
-        }
-        self.since = Instant::now();
-        Ok(())
-    }
 }

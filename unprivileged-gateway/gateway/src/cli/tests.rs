@@ -51,6 +51,7 @@ fn every_verb_of_this_version_is_understood_and_no_other() {
         "wal replay otlp/tempo --since 6h --until 30m --signal traces",
         "wal quarantine replay",
         "wal quarantine replay loki/logs --id 7",
+        "wal quarantine purge loki/logs --id 7 --yes",
         "relabel rules.yaml",
         "relabel rules.yaml --labels {a=\"b\"} --format json",
         "targets --health down --search node --format json",

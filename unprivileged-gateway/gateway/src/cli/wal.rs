@@ -92,6 +92,18 @@ pub enum QuarantineCommand {
         #[arg(long, value_name = "ID", env = "BULKHEAD_ID", hide_env_values = true)]
         id: Option<u64>,
     },
+    /// Delete them permanently; without --yes, only show what would be deleted.
+    Purge {
+        /// Only the records of this destination, such as loki/logs.
+        #[arg(value_name = "KIND/NAME", value_parser = kind_and_name)]
+        destination: Option<String>,
+        /// Only the record with this number, as `list` shows it.
+        #[arg(long, value_name = "ID", env = "BULKHEAD_ID", hide_env_values = true)]
+        id: Option<u64>,
+        /// Confirm the deletion.
+        #[arg(long, env = "BULKHEAD_YES", hide_env_values = true)]
+        yes: bool,
+    },
 }
 
 fn ago(text: &str) -> Result<Duration, String> {

@@ -1,10 +1,10 @@
 //! Totals of the quarantine log, and which of its items are resolved.
 //!
 //! The totals cover the unresolved items from the operator's cursor to the end. An update reads only what was added since the last one; after a new
-//! resolution marker everything is counted again. Memory: one [`Count`] for each MiB or 1,024 items, and 16 bytes for each item resolved since
+//! marker everything is counted again. Memory: one [`Count`] for each MiB or 1,024 items, and 16 bytes for each item resolved since
 //! quarantine was last empty.
 
-use super::{open, resolved_hashes};
+use super::{Markers, open};
 use crate::log_json::{frames, quarantine_start};
 use std::collections::{BTreeSet, VecDeque};
 use wal::Frame;
@@ -39,9 +39,9 @@ pub struct Summary {
     /// Everything below this number has been read.
     upto: u64,
     counts: VecDeque<Count>,
-    handled: BTreeSet<u128>,
-    /// Items were resolved that may already have been counted.
-    is_stale: bool,
+    markers: Markers,
+    /// The present names of the items' destinations. A name may outlast its last item.
+    destinations: BTreeSet<String>,
 }
 
 impl Summary {
@@ -49,30 +49,32 @@ impl Summary {
     pub fn update(&mut self, view: &LogView) {
         let start = quarantine_start(view);
         if start >= view.next_seq {
-            // Resolution markers refer to earlier items.
-            (self.counts, self.handled) = Default::default();
+            // Markers refer to earlier items.
+            (self.counts, self.markers, self.destinations) = Default::default();
         }
         loop {
+            let known = self.markers.count();
             for frame in frames(view, self.upto.max(start)) {
                 self.add(&frame);
             }
-            if !std::mem::take(&mut self.is_stale) {
+            if self.markers.count() == known {
                 break;
             }
-            (self.upto, self.counts) = (0, VecDeque::new());
+            (self.upto, self.counts, self.destinations) = Default::default();
         }
         self.begin_at(start, view);
     }
 
-    /// Marks items as resolved, by the hashes of their frames.
-    pub fn add_resolved(&mut self, frames: impl IntoIterator<Item = u128>) {
-        for hash in frames {
-            self.is_stale |= self.handled.insert(hash);
-        }
+    pub fn markers(&self) -> &Markers {
+        &self.markers
+    }
+
+    pub(super) fn has_destination(&self, name: &str) -> bool {
+        self.destinations.contains(name)
     }
 
     pub fn is_handled(&self, frame: &Frame) -> bool {
-        self.handled.contains(&frame.hash)
+        self.markers.is_resolved(frame.hash)
     }
 
     /// Everything below this number has been read.
@@ -88,8 +90,8 @@ impl Summary {
 
     fn add(&mut self, frame: &Frame) {
         self.upto = frame.seq + 1;
-        if let Some(hashes) = resolved_hashes(&frame.payload) {
-            return self.add_resolved(hashes);
+        if self.markers.read(frame.seq, &frame.payload) {
+            return;
         }
         let one = self.count(frame);
         match self.counts.back_mut().filter(|last| last.pieces < PIECES_MAX && last.bytes < BYTES_MAX) {
@@ -98,10 +100,14 @@ impl Summary {
         }
     }
 
-    fn count(&self, frame: &Frame) -> Count {
+    fn count(&mut self, frame: &Frame) -> Count {
         let nothing = Count { from: frame.seq, ..Count::default() };
         match open(&frame.payload).filter(|_| !self.is_handled(frame)) {
-            Some((header, bytes)) => Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, ..nothing },
+            Some((header, bytes)) => {
+                let header = self.markers.renamed(frame.seq, header);
+                self.destinations.insert(header.destination);
+                Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, ..nothing }
+            }
             None => nothing,
         }
     }

@@ -1,4 +1,4 @@
-//! Storing, listing and evicting large numbers of quarantined items.
+//! Storing, listing and purging large numbers of quarantined items.
 
 use super::*;
 use crate::{Store, log_json};
@@ -18,7 +18,10 @@ impl Fixture {
     fn within(max: &str) -> Fixture {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("c.yaml");
-        let text = format!("storage: {{ path: '{}/s', max: {max}, commit_window: 5ms }}\n", dir.path().display());
+        let text = format!(
+            "storage: {{ path: '{}/s', max: {max}, commit_window: 5ms }}\nlocal_view: {{}}\n",
+            dir.path().display()
+        );
         std::fs::write(&file, text).expect("written");
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
@@ -45,7 +48,11 @@ impl Drop for Fixture {
 }
 
 fn piece(n: u64, bytes: usize) -> QuarantineItem {
-    let id = DestinationId::new("loki", "logs");
+    piece_of("logs", n, bytes)
+}
+
+fn piece_of(name: &str, n: u64, bytes: usize) -> QuarantineItem {
+    let id = DestinationId::new("loki", name);
     QuarantineItem::new(&id, Signal::Logs, n, "refused", "no", "line").with_payload(vec![7; bytes].into(), 1)
 }
 
@@ -94,7 +101,7 @@ async fn totals_and_pages_exclude_resolved_and_released_items() {
     assert_eq!(quarantined.list(2, None), (vec![3_000, 2_999], 3_000));
     assert_eq!(quarantined.list(2, Some(11)), (vec![10, 9], 3_000));
     let hashes: Vec<u128> = log_json::frames(&quarantined.view(), 2_990).take(10).map(|frame| frame.hash).collect();
-    quarantine.mark_resolved(&hashes).await.expect("there is space");
+    quarantine.mark_resolved(&hashes).expect("there is space");
     assert_eq!(quarantined.list(2, None), (vec![3_000, 2_989], 2_990));
     quarantine.release_up_to(1_501, 1_500);
     assert_eq!(quarantined.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
@@ -102,16 +109,75 @@ async fn totals_and_pages_exclude_resolved_and_released_items() {
     assert_eq!(quarantined.list(1, None), (vec![3_002], 1_491), "3,001 is the note");
     let reread = log_json::quarantine_list(&quarantined.view(), &mut Summary::default(), 1, None);
     assert_eq!((&reread["total"], &reread["records"]), (&json!(1_491), &json!(1_491)));
-    quarantine.release_up_to(3_003, 1_491);
+    quarantine.release_up_to(3_003, 3_001);
     assert_eq!(quarantined.list(2, None), (vec![], 0));
 }
 
+/// Stores items until the quarantine is full. The first and then every `rare`-th are for `loki/rare`.
+async fn fill(quarantine: &QuarantineLog, bytes: usize, rare: u64) -> u64 {
+    for n in 0..10_000 {
+        if let Err(refusal) = quarantine.store(&piece_of(if n % rare == 0 { "rare" } else { "flood" }, n, bytes)).await
+        {
+            assert_eq!(refusal.reason, FULL);
+            return n;
+        }
+    }
+    panic!("it is never full")
+}
+
+fn source_seqs(view: &LogView) -> Vec<u64> {
+    unresolved(view).filter_map(|item| Selection::default().of(&item).map(|(header, _)| header.seq)).collect()
+}
+
 #[tokio::test]
-async fn a_full_quarantine_evicts_the_oldest_items_and_accepts_all_new_ones() {
-    let quarantined = Fixture::within("64MiB");
+async fn a_full_quarantine_refuses_new_items_and_keeps_the_old_ones() {
+    let quarantined = Fixture::within("16MiB");
     let quarantine = quarantined.store.quarantine();
-    // The share of quarantine is a fiftieth, and what is free of the others'.
-    let pieces: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 500 << 10)).collect();
-    quarantine.keep_all(&pieces).await.expect("the oldest are evicted");
-    assert!((1..200).contains(&quarantine.kept()), "{} are kept", quarantine.kept());
+    let pieces: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 100 << 10)).collect();
+    assert_eq!(quarantine.keep_all(&pieces).await.map_err(|refusal| refusal.reason), Err(FULL));
+    let kept: Vec<u64> = (0..200).filter(|n| pieces[*n as usize].is_kept()).collect();
+    assert!((50..200).contains(&kept.len()), "{} are kept", kept.len());
+    assert_eq!((quarantine.kept(), source_seqs(&quarantined.view())), (kept.len() as u64, kept));
+    let handed_over = quarantine.append_frames(frame(&[&[7; 100 << 10]], 1, 1));
+    assert_eq!(handed_over.map_err(|refusal| refusal.reason), Err(FULL));
+}
+
+#[tokio::test]
+async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
+    // With the signals' WALs full, the quarantine has only its guarantee, which is less than one segment.
+    for is_crowded in [false, true] {
+        let quarantined = Fixture::within("16MiB");
+        let quarantine = quarantined.store.quarantine();
+        for log in quarantined.store.logs().filter(|_| is_crowded) {
+            log.log.register(&[wal::Destination::default()], 1).expect("the disk works");
+            while log.log.append(frame(&[&[7; 64 << 10]], 1, 1)).is_ok() {
+                let _ = log.log.commit(1).expect("the disk works");
+            }
+        }
+        let bytes = if is_crowded { 8 << 10 } else { 200 << 10 };
+        let stored = fill(quarantine, bytes, 4).await;
+        while quarantine.store(&piece_of("flood", 0, 0)).await.is_ok() && is_crowded {}
+        let (flood, before) = (DestinationId::new("loki", "flood"), quarantine.kept());
+        let selection = Selection { destination: Some(flood), id: None };
+        let response = quarantine.purge(&quarantined.view(), &selection).expect("a marker always fits");
+
+        let rare: Vec<u64> = (0..stored).step_by(4).collect();
+        let purged = before - rare.len() as u64;
+        assert_eq!((source_seqs(&quarantined.view()), quarantine.kept()), (rare.clone(), rare.len() as u64));
+        let dropped = quarantine.0.telemetry.dropped_by_rule(Signal::Logs, &Default::default());
+        assert_eq!((&response["destinations"][0]["records"], dropped[PURGED]), (&json!(purged), purged));
+        assert!(quarantined.view().verify().is_whole());
+        let again = fill(quarantine, bytes, 4).await;
+        assert!(again * 3 >= stored * 2, "{again} items fit after the purge, and {stored} before");
+    }
+}
+
+#[tokio::test]
+async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
+    let quarantined = Fixture::within("16MiB");
+    let (quarantine, large) = (quarantined.store.quarantine(), piece(2, 9 << 20));
+    quarantine.store(&piece(1, 10)).await.expect("there is space");
+    assert_eq!(quarantine.store(&large).await.map_err(|refusal| refusal.reason), Err(FULL));
+    quarantine.purge(&quarantined.view(), &Selection::default()).expect("the disk works");
+    quarantine.store(&large).await.expect("the quarantine is empty");
 }

@@ -8,7 +8,6 @@ use super::{Answer, Client, Failure, SOON, Source, requested};
 use crate::cli::Exit;
 use model::visible::Escaping;
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -16,7 +15,7 @@ use std::path::Path;
 use store::frame_json::ExportedFrame;
 use store::log_json;
 use store::operations::signal_of;
-use store::quarantine::resolved_hashes;
+use store::quarantine::Markers;
 use wal::QUARANTINE;
 use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
 
@@ -49,16 +48,19 @@ pub(super) fn quarantine(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Answer<Exit> {
-    // What is marked as delivered is behind it, so the log is read twice.
-    let mut handled = BTreeSet::new();
+    // A marker follows the items that it changes, so the log is read twice.
+    let mut markers = Markers::default();
     let mut notes = |stored: &ExportedFrame, _: &mut dyn Write| {
-        handled.extend(resolved_hashes(&stored.payload).into_iter().flatten());
+        markers.read(stored.seq, &stored.payload);
         Ok(())
     };
     export(source, &[QUARANTINE], None, &mut notes, &mut io::sink(), &mut io::sink())?;
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match stored.quarantined(usize::MAX) {
-        _ if resolved_hashes(&stored.payload).is_some() || handled.contains(&stored.hash()) => Ok(()),
-        Some(piece) => line(out, &log_json::piece(&piece)),
+        _ if markers.read(stored.seq, &stored.payload) || markers.is_resolved(stored.hash()) => Ok(()),
+        Some(mut piece) => {
+            piece.header = markers.renamed(piece.id, piece.header);
+            line(out, &log_json::piece(&piece))
+        }
         None => line(out, &stored.line()),
     };
     export(source, &[QUARANTINE], output, &mut line, out, err)

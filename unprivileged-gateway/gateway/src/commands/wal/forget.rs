@@ -66,25 +66,40 @@ fn unconfigured(
     }
 }
 
-/// With the real lock, which a gateway that starts meanwhile respects.
+/// The storage folder of a stopped gateway, under the real lock, which a gateway that starts meanwhile respects.
+pub(super) struct StoppedStorage {
+    folder: Folder,
+    space: Arc<Space>,
+}
+
+impl StoppedStorage {
+    /// `logs` are the names of all WALs in the folder.
+    pub(super) fn lock(config: &Config, logs: &[String]) -> Result<StoppedStorage, Failure> {
+        // A folder that exists on tmpfs was made there on purpose.
+        let options = FolderOptions { allow_volatile: true };
+        let folder =
+            Folder::open_with(&config.storage.path, options, &mut || fastrand::u64(..)).map_err(Failure::storage)?;
+        let names: Vec<&str> = logs.iter().map(String::as_str).collect();
+        Ok(StoppedStorage { folder, space: Space::new(config.storage.max, &names) })
+    }
+
+    pub(super) fn open(&self, name: &str) -> Result<Log, Failure> {
+        let disk = self.folder.disk(name).map_err(Failure::storage)?;
+        let nonce = Box::new(|| fastrand::u64(..));
+        let options = LogOptions::new(name, self.folder.node(), self.folder.epoch(), self.space.clone(), nonce);
+        Log::open(Arc::new(disk), options, now_ns()).map(|(log, _)| log).map_err(Failure::storage)
+    }
+}
+
 fn offline(
     config: &Config,
     all: &[String],
     logs: &[String],
     id: &DestinationId,
 ) -> Result<Vec<DroppedBacklog>, Failure> {
-    // A folder that exists on tmpfs was made there on purpose.
-    let options = FolderOptions { allow_volatile: true };
-    let folder =
-        Folder::open_with(&config.storage.path, options, &mut || fastrand::u64(..)).map_err(Failure::storage)?;
-    let names: Vec<&str> = all.iter().map(String::as_str).collect();
-    let space = Space::new(config.storage.max, &names);
-    let mut done = Vec::new();
+    let (storage, mut done) = (StoppedStorage::lock(config, all)?, Vec::new());
     for name in logs {
-        let disk = folder.disk(name).map_err(Failure::storage)?;
-        let nonce = Box::new(|| fastrand::u64(..));
-        let options = LogOptions::new(name, folder.node(), folder.epoch(), space.clone(), nonce);
-        let (log, _) = Log::open(Arc::new(disk), options, now_ns()).map_err(Failure::storage)?;
+        let log = storage.open(name)?;
         let gone = log.forget(id, now_ns()).map_err(Failure::storage)?;
         done.push(DroppedBacklog { log: name.clone(), records: gone.items, bytes: gone.bytes });
     }

@@ -1,10 +1,11 @@
 //! `gateway wal`: inspects the WALs, through the running gateway if one holds the folder's lock, else directly.
 //!
-//! Only `forget` writes. Limitation: a gateway on an address that this configuration does not name is not found, though its folder is
+//! Only `forget` and `purge` write. Limitation: a gateway on an address that this configuration does not name is not found, though its folder is
 //! seen to be held.
 
 mod export;
 mod forget;
+mod purge;
 #[cfg(test)]
 mod tests;
 
@@ -20,10 +21,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 use store::log_json;
 use store::operations::is_configured;
-use store::quarantine::Summary;
+use store::quarantine::{Selection, Summary};
 use telemetry::now_ns;
-use wal::QUARANTINE;
 use wal::inspect::{InspectError, Inspection, LockHolder, LogView, holder};
+use wal::{DestinationId, QUARANTINE};
 
 /// Rows of `wal quarantine list`; the API gives no more at a time.
 const ROWS_MAX: usize = 1_000;
@@ -125,7 +126,10 @@ fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dy
             export::quarantine(&source, output.as_deref(), out, err)?
         }
         WalCommand::Quarantine(QuarantineCommand::Replay { destination, id }) => {
-            replay_quarantine(&source, destination.as_deref(), *id, out)?
+            replay_quarantine(&source, &selection(destination.as_deref(), *id), out)?
+        }
+        WalCommand::Quarantine(QuarantineCommand::Purge { destination, id, yes }) => {
+            purge::purge(&source, &loaded.config, &selection(destination.as_deref(), *id), *yes, out)?
         }
     };
     if let Source::Folder(seen) = &source
@@ -156,10 +160,18 @@ fn replay(
     Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
 }
 
-fn replay_quarantine(source: &Source, destination: Option<&str>, id: Option<u64>, out: &mut dyn Write) -> Answer<Exit> {
-    let destination = destination.map(|name| format!("destination={}", encoded(name)));
-    let query: Vec<String> = destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect();
-    let value = source.replay(&format!("quarantine/replay?{}", query.join("&")))?;
+fn selection(destination: Option<&str>, id: Option<u64>) -> Selection {
+    let parts = destination.map(|text| text.split_once('/').unwrap_or((text, "")));
+    Selection { destination: parts.map(|(kind, name)| DestinationId::new(kind, name)), id }
+}
+
+fn selection_query(Selection { destination, id }: &Selection) -> String {
+    let destination = destination.as_ref().map(|name| format!("destination={}", encoded(name.as_str())));
+    destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect::<Vec<_>>().join("&")
+}
+
+fn replay_quarantine(source: &Source, selection: &Selection, out: &mut dyn Write) -> Answer<Exit> {
+    let value = source.replay(&format!("quarantine/replay?{}", selection_query(selection)))?;
     crate::commands::text::replayed(&value, out)?;
     let stays = |row: &Value| row["refused"] != 0 || row["left"] != 0;
     let is_incomplete = value["destinations"].as_array().is_some_and(|rows| rows.iter().any(stays));

@@ -1,6 +1,7 @@
 //! Receives the quarantined records of a leaving member into our quarantine.
 //!
-//! They are appended in order and acknowledged after each sync. A full quarantine drops its oldest records, of any origin.
+//! They are appended in order and acknowledged after each sync. A full quarantine refuses the rest, which the leaving
+//! member still holds.
 
 use super::super::message_reader::{MessageReader, ReceivedMessage};
 use super::super::wire::{Ack, Begin, Frame, Message, Reason, Refused};
@@ -73,7 +74,7 @@ async fn take(
                     appended_at: now_ns(),
                     ..NewFrame::default()
                 };
-                quarantine.append_frames(frame).await.map_err(|refusal| unavailable(refusal.message))?;
+                quarantine.append_frames(frame).map_err(|refusal| unavailable(refusal.message))?;
                 (next, open) = (seq + 1, open + payload.len());
             }
             Message::Gap(gap) if gap.from == next => {

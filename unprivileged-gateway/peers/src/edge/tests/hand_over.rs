@@ -86,7 +86,7 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
         leaving_node.store.quarantine().store(&refused(text)).await.unwrap_or_else(|e| panic!("{}", e.message));
     }
     let pieces = leaving_node.store.quarantine().log().reader(0).read(usize::MAX).expect("it can be read").frames;
-    leaving_node.store.quarantine().mark_resolved(&[pieces[1].hash]).await.unwrap_or_else(|e| panic!("{}", e.message));
+    leaving_node.store.quarantine().mark_resolved(&[pieces[1].hash]).unwrap_or_else(|e| panic!("{}", e.message));
     successor.store.quarantine().store(&refused("its own")).await.unwrap_or_else(|e| panic!("{}", e.message));
     // The next start knows only what was synced.
     let folder = tempfile::tempdir().expect("a temporary folder");

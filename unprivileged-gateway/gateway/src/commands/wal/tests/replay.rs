@@ -6,8 +6,6 @@ use loadgen::sink::fault::Fault;
 use loadgen::sink::series::identity;
 use loadgen::sink::{self, Sink};
 use std::io::Write as _;
-use store::log_json::quarantined;
-use wal::inspect::LogView;
 
 fn replay(destination: Option<&str>, id: Option<u64>) -> WalCommand {
     WalCommand::Quarantine(QuarantineCommand::Replay { destination: destination.map(str::to_owned), id })
@@ -142,32 +140,37 @@ async fn replay_delivers_pieces_that_are_now_accepted_and_keeps_the_rest() {
     store.close();
 }
 
+fn purge(destination: Option<&str>, id: Option<u64>, yes: bool) -> WalCommand {
+    WalCommand::Quarantine(QuarantineCommand::Purge { destination: destination.map(str::to_owned), id, yes })
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn handled_entries_are_hidden_and_free_their_space_with_the_older_ones() {
-    let fixture = TestGateway::new();
-    let store = fixture.fill().await;
-    let hashes = |store: &Store| -> Vec<u128> {
-        let view = LogView::live(store.quarantine().log()).unwrap();
-        quarantined(&view).map(|frame| frame.hash).collect()
+async fn a_purge_deletes_only_when_confirmed_with_and_without_a_gateway() {
+    let mut fixture = TestGateway::new();
+    fixture.filled().await;
+    let total = |fixture: &TestGateway| fixture.emit(NEW, &list()).json()["total"].as_u64().unwrap();
+    let purges = |fixture: &TestGateway, id, records: &str| {
+        let before = total(fixture);
+        let shown = fixture.emit(NEW, &purge(None, Some(id), false));
+        assert!(shown.out.contains(&format!("loki/logs: would delete {records} of logs")), "{shown:?}");
+        assert_eq!((shown.exit, total(fixture)), (Exit::Failed, before));
+        let other = fixture.emit(NEW, &purge(Some("loki/other"), None, true));
+        assert_eq!((other.exit, other.out.as_str()), (Exit::Success, "no quarantined record matches\n"));
+        let done = fixture.emit(NEW, &purge(Some("loki/logs"), Some(id), true));
+        assert!(done.out.contains(&format!("loki/logs: deleted {records} of logs")) && done.err.is_empty(), "{done:?}");
+        assert_eq!((done.exit, total(fixture)), (Exit::Success, before - 1));
+        assert_eq!(fixture.emit(NEW, &show(id)).exit, Exit::Failed);
+        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines().len() as u64, before - 1);
     };
-    let all = hashes(&store);
-    store.quarantine().mark_resolved(&all[1..2]).await.unwrap();
-    assert_eq!(hashes(&store), [all[0], all[2]]);
-    store.close();
-    drop(store);
     tokio::task::block_in_place(|| {
-        let value = fixture.emit(NEW, &list()).json();
-        assert_eq!((&value["total"], &value["records"]), (&json!(2), &json!(2)));
-        assert_eq!(fixture.emit(NEW, &show(2)).exit, Exit::Failed);
-        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines().len(), 2);
+        purges(&fixture, 2, "2 records");
         let outcome = fixture.emit(NEW, &replay(None, None));
         assert!(outcome.exit == Exit::Unavailable && outcome.err.contains("start it"), "{outcome:?}");
     });
-    let (store, _) = fixture.store(NEW);
-    store.quarantine().release_up_to(2, 1);
-    assert_eq!((hashes(&store), store.quarantine().kept()), (vec![all[2]], 3), "a note holds no record");
-    store.quarantine().release_up_to(4, 3);
-    assert_eq!(store.quarantine().kept(), 0);
+    let (store, telemetry, _open) = serving(&mut fixture, "", NEW).await;
+    tokio::task::block_in_place(|| purges(&fixture, 1, "1 record"));
+    let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
+    assert_eq!((dropped.get(store::quarantine::PURGED), store.quarantine().kept()), (Some(&1), 1));
     store.close();
 }
 
@@ -226,7 +229,7 @@ async fn once_everything_is_sent_nothing_is_kept_in_whatever_order_it_went() {
         let piece = aside("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
         store.quarantine().store(&piece).await.unwrap();
     }
-    for (id, kept) in [(Some(3), 3), (Some(1), 2), (None, 0)] {
+    for (id, kept) in [(Some(3), 2), (Some(1), 1), (None, 0)] {
         let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, id)));
         assert_eq!((outcome.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {outcome:?}");
     }
@@ -234,30 +237,46 @@ async fn once_everything_is_sent_nothing_is_kept_in_whatever_order_it_went() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_piece_that_was_sent_is_not_counted_as_dropped_when_space_is_needed() {
-    let fixture = TestGateway::new();
-    let (store, telemetry) = fixture.store(NEW);
-    let piece = |n: u64| {
-        let id = DestinationId::new("loki", "logs");
-        QuarantineItem::new(&id, Signal::Logs, n, "refused", "no", "line").with_payload(vec![7; 200 << 10].into(), 1)
+async fn items_follow_their_destination_through_renames_and_a_reuse_of_the_name() {
+    let (sink, _) = backends().await;
+    let url = format!("url: 'http://{}/loki/api/v1/push'", sink.loki.unwrap());
+    let loki = |name: &str, was: &str| format!("send: {{ loki: {{ {name}: {{ {url}, {was} }} }} }}\n");
+    let piece = |to: &str| aside(to, Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
+    let mut fixture = TestGateway::new();
+    let (store, _) = fixture.store(&loki("a", ""));
+    store.quarantine().store(&piece("loki/a")).await.unwrap();
+    store.reconfigure(&fixture.loaded(&loki("b", "was: a")).config).unwrap();
+    store.quarantine().store(&piece("loki/b")).await.unwrap();
+    store.reconfigure(&fixture.loaded(&loki("c", "was: b")).config).unwrap();
+    // The name is in use again, for another backend.
+    store.quarantine().store(&piece("loki/a")).await.unwrap();
+    store.quarantine().store(&piece("loki/flood").with_payload(vec![7; 100 << 10].into(), 1)).await.unwrap();
+    store.close();
+    drop(store);
+
+    let send = loki("c", "");
+    let names = |fixture: &TestGateway| {
+        let names = |items: &[Value]| items.iter().map(|item| item["destination"].to_string()).collect::<Vec<_>>();
+        let mut listed = names(fixture.emit(&send, &list()).json()["items"].as_array().unwrap());
+        listed.reverse();
+        assert_eq!(listed, names(&fixture.emit(&send, &export_quarantine()).lines()));
+        listed.join(" ").replace('"', "")
     };
-    store.quarantine().store(&piece(1)).await.unwrap();
-    store.quarantine().store(&piece(2)).await.unwrap();
-    let view = LogView::live(store.quarantine().log()).unwrap();
-    let second = quarantined(&view).nth(1).unwrap().hash;
-    store.quarantine().mark_resolved(&[second]).await.unwrap();
-    let dropped = || telemetry.dropped_by_rule(Signal::Logs, &Default::default()).get("quarantine_full").copied();
-    let mut appended = 2;
-    while dropped().is_none() {
-        appended += 1;
-        assert!(appended < 1_000, "it is never full");
-        store.quarantine().store(&piece(appended)).await.unwrap();
-    }
-    let view = LogView::live(store.quarantine().log()).unwrap();
-    assert_eq!(
-        dropped().unwrap() + quarantined(&view).count() as u64 + 1,
-        appended,
-        "each is dropped, kept, or was sent"
-    );
+    tokio::task::block_in_place(|| {
+        assert_eq!(names(&fixture), "loki/c loki/c loki/a loki/flood");
+        assert!(fixture.emit(&send, &show(1)).out.contains("loki/c"));
+        // This purge frees enough for the other items to be copied.
+        assert_eq!(fixture.emit(&send, &purge(Some("loki/flood"), None, true)).exit, Exit::Success);
+        assert_eq!(
+            (names(&fixture), fixture.emit(&send, &show(1)).exit),
+            ("loki/c loki/c loki/a".into(), Exit::Failed)
+        );
+    });
+    let send = loki("d", "was: c");
+    let (store, _, _open) = serving(&mut fixture, "", &send).await;
+    tokio::task::block_in_place(|| {
+        assert_eq!(fixture.emit(&send, &replay(Some("loki/d"), None)).out, "loki/d: 2 pieces sent, 2 records\n");
+        assert_eq!(fixture.emit(&send, &list()).json()["items"][0]["destination"], "loki/a");
+    });
     store.close();
 }

@@ -1,0 +1,67 @@
+//! Markers: frames of the quarantine that change earlier items.
+//!
+//! A resolution marker holds the hashes of the frames that were replayed or purged. A rename marker gives the items of
+//! one destination to another name; items that follow it keep the name that they were written with, so a name can be
+//! used again. Earlier versions read a rename marker as a resolution marker without hashes.
+//!
+//! Invariant: a marker follows the items that it changes, so releasing the beginning of the quarantine never revives one.
+
+use super::{Header, head, read};
+use crate::intake::Refusal;
+use std::collections::{BTreeMap, BTreeSet};
+use telemetry::now_ns;
+
+/// The `format` in the header of every marker.
+pub(super) const FORMAT: &str = "dealt_with";
+/// The `reason` of a rename marker. Its `destination` is the new name, and its `text` the old one.
+const RENAMED: &str = "renamed";
+
+pub(super) fn resolution(hashes: &[u128]) -> Result<Vec<u8>, Refusal> {
+    let mut payload = head(&Header { format: FORMAT.into(), at: now_ns(), ..Header::default() })?;
+    payload.extend(hashes.iter().flat_map(|hash| hash.to_le_bytes()));
+    Ok(payload)
+}
+
+pub(super) fn rename(old: &str, new: &str) -> Result<Vec<u8>, Refusal> {
+    let (format, reason, text, destination) = (FORMAT.into(), RENAMED.into(), old.into(), new.into());
+    head(&Header { format, reason, text, destination, at: now_ns(), ..Header::default() })
+}
+
+/// The markers that have been read. Each resolved item takes 16 bytes.
+#[derive(Debug, Default)]
+pub struct Markers {
+    resolved: BTreeSet<u128>,
+    /// The old and the new name, by the sequence number of their marker.
+    renames: BTreeMap<u64, (String, String)>,
+}
+
+impl Markers {
+    /// Takes note of a frame if it is a marker, and returns whether it is one. Reading it twice changes nothing.
+    pub fn read(&mut self, seq: u64, payload: &[u8]) -> bool {
+        let Some((header, hashes)) = read(payload).filter(|(header, _)| header.format == FORMAT) else { return false };
+        self.resolved.extend(hashes.as_chunks().0.iter().map(|hash| u128::from_le_bytes(*hash)));
+        if header.reason == RENAMED {
+            self.renames.insert(seq, (header.text, header.destination));
+        }
+        true
+    }
+
+    pub fn is_resolved(&self, hash: u128) -> bool {
+        self.resolved.contains(&hash)
+    }
+
+    /// Gives the header of item `seq` the present name of its destination.
+    pub fn renamed(&self, seq: u64, mut header: Header) -> Header {
+        for (old, new) in self.renames.range(seq..).map(|(_, names)| names) {
+            if header.destination == *old {
+                header.destination.clone_from(new);
+            }
+        }
+        header
+    }
+
+    /// Grows with every new resolution and rename.
+    pub(super) fn count(&self) -> usize {
+        self.resolved.len() + self.renames.len()
+    }
+}

@@ -1,0 +1,69 @@
+//! `gateway wal quarantine purge`: deletes quarantined items permanently, and counts them as dropped.
+
+use super::{Header, QuarantineLog, Resolver, Selection, unresolved};
+use crate::intake::Refusal;
+use model::signal::Signal;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use wal::inspect::LogView;
+
+/// Rule under which purged records are counted as dropped.
+pub const PURGED: &str = "purged";
+
+/// Items, records and bytes, by destination and signal.
+#[derive(Default)]
+struct Totals(BTreeMap<(String, String), [u64; 3]>);
+
+impl Totals {
+    fn add(&mut self, header: &Header, bytes: usize) {
+        let [items, records, size] = self.0.entry((header.destination.clone(), header.signal.clone())).or_default();
+        (*items, *records, *size) = (*items + 1, *records + header.items, *size + bytes as u64);
+    }
+
+    fn response(&self, is_purged: bool) -> Value {
+        let rows = self.0.iter().map(|((destination, signal), [pieces, records, bytes])| {
+            json!({"destination": destination, "signal": signal, "pieces": pieces, "records": records, "bytes": bytes})
+        });
+        json!({"purged": is_purged, "destinations": rows.collect::<Vec<_>>()})
+    }
+}
+
+/// Describes what [`QuarantineLog::purge`] would delete.
+pub fn preview_purge(view: &LogView, selection: &Selection) -> Value {
+    let mut totals = Totals::default();
+    for item in unresolved(view) {
+        if let Some((header, bytes)) = selection.of(&item) {
+            totals.add(header, bytes.len());
+        }
+    }
+    totals.response(false)
+}
+
+impl QuarantineLog {
+    /// Deletes the selected items of `view` and describes them. After an error, those that are gone are counted.
+    pub fn purge(&self, view: &LogView, selection: &Selection) -> Result<Value, Refusal> {
+        let (mut resolver, mut all, mut unsaved) = (Resolver::new(self), Totals::default(), Totals::default());
+        for item in unresolved(view) {
+            let selected = selection.of(&item);
+            if let Some((header, bytes)) = selected {
+                all.add(header, bytes.len());
+                unsaved.add(header, bytes.len());
+            }
+            if resolver.note(&item, selected.is_some())? {
+                self.report_purged(std::mem::take(&mut unsaved));
+            }
+        }
+        resolver.finish(view)?;
+        self.report_purged(unsaved);
+        Ok(all.response(true))
+    }
+
+    fn report_purged(&self, totals: Totals) {
+        for ((destination, signal), [_, records, bytes]) in totals.0 {
+            tracing::warn!(destination, signal, records, bytes, "records deleted by `wal quarantine purge`");
+            if let Some(signal) = Signal::ALL.into_iter().find(|known| known.name() == signal) {
+                self.0.telemetry.dropped(signal, PURGED, records);
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Resolves quarantined items for a replay or a purge, and frees their space.
+//!
+//! Resolved items at the beginning are released by moving the operator's cursor, and the others get a marker. A WAL is
+//! deleted from its beginning only, so if much is resolved behind an item that stays, the remaining items are copied to
+//! the end in their order, which gives them new numbers.
+//!
+//! Invariant: an item is released only after its copy is synced.
+//!
+//! Limitations: a crash or a disk failure while copying leaves up to [`COPY_BYTES`] of items there twice. Markers and
+//! copies may exceed the quarantine's share by a few segments until the copying ends. Everything here blocks on the
+//! disk, and only one [`Resolver`] may exist at a time.
+
+use super::{Header, Markers, QuarantineLog, frame, head, markers, open, refusal};
+use crate::intake::Refusal;
+use crate::log_json::{frames, quarantine_start};
+use bytes::Bytes;
+use std::time::{Duration, Instant};
+use telemetry::now_ns;
+use wal::inspect::LogView;
+use wal::{DestinationId, Frame, QUARANTINE};
+
+/// Progress is saved after this time or this many hashes, which bounds what an interrupted replay sends again.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+const HASHES_MAX: usize = 65_536;
+/// Items are copied if at least this many bytes, and one part in [`GARBAGE_OF`] of the quarantine, become free.
+const GARBAGE_BYTES_MIN: u64 = 64 << 10;
+const GARBAGE_OF: u64 = 16;
+/// Items that are copied for one sync.
+const COPY_BYTES: usize = 1 << 20;
+
+/// Selects quarantined items. The default selects all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// The present name of their destination.
+    pub destination: Option<DestinationId>,
+    /// The number of one item in the list.
+    pub id: Option<u64>,
+}
+
+impl Selection {
+    /// The header and the rejected bytes of an item, if it is selected.
+    pub fn of<'a>(&self, item: &'a StoredItem) -> Option<&'a (Header, Bytes)> {
+        let is_named = |header: &Header| self.destination.as_ref().is_none_or(|d| d.as_str() == header.destination);
+        item.content.as_ref().filter(|(header, _)| self.id.is_none_or(|id| id == item.frame.seq) && is_named(header))
+    }
+}
+
+/// An unresolved item.
+pub struct StoredItem {
+    frame: Frame,
+    /// The header has the destination's present name. It is `None` if only another version can decode the item.
+    content: Option<(Header, Bytes)>,
+}
+
+/// The unresolved items, oldest first.
+pub fn unresolved(view: &LogView) -> impl Iterator<Item = StoredItem> {
+    let (start, mut markers) = (quarantine_start(view), Markers::default());
+    for frame in frames(view, start) {
+        markers.read(frame.seq, &frame.payload);
+    }
+    frames(view, start).filter_map(move |frame| {
+        if markers.read(frame.seq, &frame.payload) || markers.is_resolved(frame.hash) {
+            return None;
+        }
+        let content = open(&frame.payload)
+            .map(|(header, bytes)| (markers.renamed(frame.seq, header), frame.payload.slice_ref(bytes)));
+        Some(StoredItem { frame, content })
+    })
+}
+
+/// Is told of each item of [`unresolved`], in order, whether it is resolved now.
+pub struct Resolver<'a> {
+    quarantine: &'a QuarantineLog,
+    /// The sequence number and the running total of records up to which everything is resolved.
+    released: (u64, u64),
+    has_kept_any: bool,
+    hashes: Vec<u128>,
+    saved_at: Instant,
+}
+
+impl<'a> Resolver<'a> {
+    pub fn new(quarantine: &'a QuarantineLog) -> Resolver<'a> {
+        Resolver { quarantine, released: (0, 0), has_kept_any: false, hashes: Vec::new(), saved_at: Instant::now() }
+    }
+
+    /// Returns whether everything so far has been saved.
+    pub fn note(&mut self, StoredItem { frame, .. }: &StoredItem, is_resolved: bool) -> Result<bool, Refusal> {
+        match (self.has_kept_any, is_resolved) {
+            (false, true) => self.released = (frame.seq + 1, frame.items_before + u64::from(frame.items)),
+            (false, false) => (self.released, self.has_kept_any) = ((frame.seq, frame.items_before), true),
+            (true, true) => self.hashes.push(frame.hash),
+            (true, false) => {}
+        }
+        let is_due = self.saved_at.elapsed() >= SAVE_EVERY || self.hashes.len() >= HASHES_MAX;
+        if is_due { self.save().map(|()| true) } else { Ok(false) }
+    }
+
+    /// Saves the rest, after the last item of `view`, and frees the space.
+    pub fn finish(mut self, view: &LogView) -> Result<(), Refusal> {
+        if !self.has_kept_any {
+            self.released = (view.next_seq, view.items);
+        }
+        self.save()?;
+        if let Err(error) = self.quarantine.compact() {
+            tracing::warn!(%error, "the space of resolved records cannot be freed yet; the next replay or purge retries");
+        }
+        self.quarantine.count();
+        Ok(())
+    }
+
+    fn save(&mut self) -> Result<(), Refusal> {
+        if !self.hashes.is_empty() {
+            self.quarantine.mark_resolved(&self.hashes)?;
+            self.hashes.clear();
+        }
+        self.quarantine.release_up_to(self.released.0, self.released.1);
+        self.saved_at = Instant::now();
+        Ok(())
+    }
+}
+
+impl QuarantineLog {
+    /// Marks items as resolved by the hashes of their frames, also in a full quarantine. It returns after the sync.
+    pub fn mark_resolved(&self, frames: &[u128]) -> Result<(), Refusal> {
+        self.append_marker(&markers::resolution(frames)?)
+    }
+
+    /// Moves the operator's cursor to `seq`, before which `items_before` records were ever appended.
+    pub(super) fn release_up_to(&self, seq: u64, items_before: u64) {
+        let id = QuarantineLog::retaining_destination().id();
+        let passed = self.log().cursor(&id).unwrap_or_default().items;
+        self.log().advance(&id, seq, items_before.saturating_sub(passed), seq);
+    }
+
+    fn compact(&self) -> Result<(), Refusal> {
+        let log = self.log();
+        let view =
+            LogView::live(log).map_err(|e| refusal("closed", format!("the {QUARANTINE} cannot be read: {e}")))?;
+        // The segment that holds the cursor is kept whole, including its released items.
+        let first_held = log.segment_of(quarantine_start(&view));
+        let held: u64 = frames(&view, first_held).map(|frame| frame.payload.len() as u64).sum();
+        let needed: u64 = unresolved(&view).map(|item| item.frame.payload.len() as u64).sum();
+        if held.saturating_sub(needed) < GARBAGE_BYTES_MIN.max(held / GARBAGE_OF) {
+            return Ok(());
+        }
+        let roll = || log.roll(now_ns()).map_err(|e| refusal("closed", e.to_string()));
+        // The copies must not share a segment with what is to be deleted.
+        roll()?;
+        let mut copies = Vec::new();
+        for item in unresolved(&view) {
+            copies.push(self.append_copy(&item)?);
+            if log.pending().bytes >= COPY_BYTES || copies.len() >= HASHES_MAX {
+                self.sync_now(copies.drain(..))?;
+                self.release_up_to(item.frame.seq + 1, item.frame.items_before + u64::from(item.frame.items));
+            }
+        }
+        self.sync_now(copies)?;
+        self.release_up_to(view.next_seq, view.items);
+        // A segment is deleted once two newer ones exist.
+        roll()
+    }
+
+    fn append_copy(&self, StoredItem { frame: stored, content }: &StoredItem) -> Result<u64, Refusal> {
+        // The copy follows the rename markers, so it needs the present name.
+        let (head, bytes) = match content {
+            Some((header, bytes)) => (head(header)?, bytes),
+            None => (Vec::new(), &stored.payload),
+        };
+        self.append_beyond_cap(frame(&[&head, bytes], stored.items, stored.appended_at))
+    }
+}
