@@ -77,7 +77,10 @@ impl WalAdmin for StoreAdmin {
             ApiError::new(status, e.to_string())
         })?;
         for given in &gone {
-            tracing::warn!(destination = %id, log = given.log, records = given.records, "destination removed by `wal forget`; its backlog was deleted");
+            tracing::warn!(
+                destination = %id, log = given.log, records = given.records,
+                "destination removed by `wal forget`; its backlog was deleted"
+            );
             if let Some(signal) = signal_of(&given.log) {
                 self.telemetry.dropped(signal, FORGET_RULE, given.records);
             }

@@ -1,10 +1,10 @@
 //! Deletes segments, oldest first.
 //!
-//! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two later snapshots are on the disk.
-//! Under pressure a delivered active segment is rolled so that it can be deleted, and `retain` and evictable destinations are ignored. A full disk's
-//! reserve is released for cursors and deletions; the intake reopens once it is reallocated. If even that is not enough,
-//! [`crate::full_disk`] takes over.
-//! Limitation: one destination that never advances retains everything from its cursor on; the status names it.
+//! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two
+//! later snapshots are on the disk. Under pressure a delivered active segment is rolled so that it can be deleted, and
+//! `retain` and evictable destinations are ignored. A full disk's reserve is released for cursors and deletions; the
+//! intake reopens once it is reallocated. If even that is not enough, [`crate::full_disk`] takes over. Limitation: one
+//! destination that never advances retains everything from its cursor on; the status names it.
 
 use crate::commit::{Committer, RESERVE};
 use crate::log::{Inner, lock};
@@ -44,7 +44,8 @@ impl Inner {
         if let Err(error) = self.disk.remove(&segment::name(n))
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(log = self.name, segment = segment::name(n), %error, "a delivered segment cannot be deleted");
+            let segment = segment::name(n);
+            tracing::warn!(log = self.name, segment, %error, "a delivered segment cannot be deleted");
             lock(&self.shown).count("undeletable");
             c.delete_failed = true;
             return false;

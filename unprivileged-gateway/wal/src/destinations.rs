@@ -1,8 +1,8 @@
 //! Registers, renames and removes destinations.
 //!
-//! Every change is written twice, and synced before or together with the next frame. `from: now|oldest` is applied at the first entry and never again; if
-//! any of the state was unreadable, an unknown destination starts at the oldest frame, because it may not be unknown at all. A
-//! destination is never removed for being idle.
+//! Every change is written twice, and synced before or together with the next frame. `from: now|oldest` is applied at
+//! the first entry and never again; if any of the state was unreadable, an unknown destination starts at the oldest
+//! frame, because it may not be unknown at all. A destination is never removed for being idle.
 
 use crate::commit::{AbortOnPanic, CommitFailed, Committer};
 use crate::log::{Inner, Log, lock};

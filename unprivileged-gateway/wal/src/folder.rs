@@ -39,7 +39,7 @@ pub enum FolderError {
         source: io::Error,
     },
     /// A new folder cannot be created for lack of space.
-    #[error("storage folder {} cannot be created: {source}: free some space, or choose another storage.path", path.display())]
+    #[error("storage folder {} cannot be created: {source}: free space or change storage.path", path.display())]
     Full {
         /// The folder or the file in it.
         path: PathBuf,

@@ -4,7 +4,8 @@
 //! one destination to another name; items that follow it keep the name that they were written with, so a name can be
 //! used again. Earlier versions read a rename marker as a resolution marker without hashes.
 //!
-//! Invariant: a marker follows the items that it changes, so releasing the beginning of the quarantine never revives one.
+//! Invariant: a marker follows the items that it changes, so releasing the beginning of the quarantine never revives
+//! one.
 
 use super::{Header, head, read};
 use crate::intake::Refusal;

@@ -102,7 +102,7 @@ impl<'a> Resolver<'a> {
         }
         self.save()?;
         if let Err(error) = self.quarantine.compact() {
-            tracing::warn!(%error, "the space of resolved records cannot be freed yet; the next replay or purge retries");
+            tracing::warn!(%error, "quarantine space cannot be freed yet; the next replay or purge retries");
         }
         self.quarantine.count();
         Ok(())

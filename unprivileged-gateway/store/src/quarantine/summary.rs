@@ -1,8 +1,8 @@
 //! Totals of the quarantine log, and which of its items are resolved.
 //!
-//! The totals cover the unresolved items from the operator's cursor to the end. An update reads only what was added since the last one; after a new
-//! marker everything is counted again. Memory: one [`Count`] for each MiB or 1,024 items, and 16 bytes for each item resolved since
-//! quarantine was last empty.
+//! The totals cover the unresolved items from the operator's cursor to the end. An update reads only what was added
+//! since the last one; after a new marker everything is counted again. Memory: one [`Count`] for each MiB or 1,024
+//! items, and 16 bytes for each item resolved since quarantine was last empty.
 
 use super::{Markers, open};
 use crate::log_json::{frames, quarantine_start};

@@ -1,7 +1,7 @@
 //! `gateway wal`: inspects the WALs, through the running gateway if one holds the folder's lock, else directly.
 //!
-//! Only `forget` and `purge` write. Limitation: a gateway on an address that this configuration does not name is not found, though its folder is
-//! seen to be held.
+//! Only `forget` and `purge` write. Limitation: a gateway on an address that this configuration does not name is not
+//! found, though its folder is seen to be held.
 
 mod export;
 mod forget;
