@@ -26,6 +26,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/peers
     ../unprivileged-gateway/pods
     ../unprivileged-gateway/receive
+    ../unprivileged-gateway/retry
     ../unprivileged-gateway/scrape
     ../unprivileged-gateway/store
     ../unprivileged-gateway/telemetry

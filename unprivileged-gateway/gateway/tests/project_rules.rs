@@ -35,7 +35,7 @@ fn pure_crates_know_no_runtime_no_network_and_no_clock_crate() {
         "jiff",
         "quinn",
     ];
-    for package in ["model", "wal", "cluster", "convert", "ipc"] {
+    for package in ["model", "wal", "cluster", "convert", "retry", "ipc"] {
         let found = tree(package);
         let forbidden: Vec<_> = FORBIDDEN.iter().filter(|s| found.contains(**s)).collect();
         assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
@@ -52,7 +52,7 @@ fn a_crate_uses_only_lower_layers() {
         &["store", "discovery"],
         &["net"],
         &["config", "telemetry", "pods"],
-        &["model", "wal", "cluster", "convert"],
+        &["model", "wal", "cluster", "convert", "retry"],
         &["ipc", "ebpf-abi"],
     ];
     for (depth, layer) in LAYERS.iter().enumerate() {

@@ -1,0 +1,195 @@
+//! The requests that the engine holds, in the order in which they were pushed, and the groups of isolated sources.
+//!
+//! Invariant: a part of a request keeps the request's position, whichever group it moves to. The records of a stream
+//! are therefore always in order.
+
+use crate::evidence::Failures;
+use crate::group::{Group, GroupId};
+use crate::{Options, Request};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Instant;
+
+/// No more requests are pushed while this many are held.
+pub(crate) const REQUESTS_MAX: usize = 4_096;
+
+/// The position of a request in the backlog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    /// The bytes that were pushed before the request that this one is a part of.
+    pub(crate) offset: u64,
+    /// Orders the parts. Parts with the same offset and place share no stream and may be sent at the same time.
+    pub(crate) place: u64,
+    id: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Entry<R> {
+    pub(crate) request: R,
+    pub(crate) group: Option<GroupId>,
+    /// The number of places from its own on that are reserved for its parts.
+    pub(crate) span: u64,
+    /// When its records began to wait: for the first time, and in their group.
+    pub(crate) waiting_since: Instant,
+    pub(crate) isolated_at: Option<Instant>,
+    pub(crate) failures: Failures,
+    /// When it, or the request that it is a part of, first failed, and the hash of its own last response.
+    pub(crate) failed_at: Option<Instant>,
+    pub(crate) response: Option<u64>,
+    /// It, or the request that it is a part of, has failed more often than chance explains.
+    pub(crate) is_suspect: bool,
+    /// Other requests were accepted between those failures, so its failures do not mean that the destination is down.
+    pub(crate) is_explained: bool,
+    /// It is known to have one record, or cannot be split.
+    pub(crate) is_single: bool,
+    /// When it is sent again if another request has been accepted since it failed, and when in any case.
+    pub(crate) retry_at: Option<(Instant, Instant)>,
+    pub(crate) is_in_flight: bool,
+    pub(crate) is_withdrawn: bool,
+}
+
+impl<R: Request> Entry<R> {
+    pub(crate) fn new(request: R, waiting_since: Instant) -> Entry<R> {
+        Entry {
+            request,
+            group: None,
+            span: u64::MAX,
+            waiting_since,
+            isolated_at: None,
+            failures: Failures::default(),
+            failed_at: None,
+            response: None,
+            is_suspect: false,
+            is_explained: false,
+            is_single: false,
+            retry_at: None,
+            is_in_flight: false,
+            is_withdrawn: false,
+        }
+    }
+
+    /// Returns the entry for a part of this request. The part has no failures of its own yet.
+    pub(crate) fn part(&self, request: R) -> Entry<R> {
+        let Entry { group, span, isolated_at, failed_at, is_suspect, is_explained, is_withdrawn, .. } = *self;
+        let new = Entry::new(request, self.waiting_since);
+        let mut part = Entry { group, span, isolated_at, failed_at, is_suspect, is_explained, is_withdrawn, ..new };
+        part.failures.follow(&self.failures);
+        part
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Backlog<R> {
+    pub(crate) entries: BTreeMap<Key, Entry<R>>,
+    pub(crate) groups: HashMap<GroupId, Group>,
+    /// The union of the groups' queues. Requests in other queues need not be searched for isolated records.
+    pub(crate) isolated_queues: HashSet<u64>,
+    pushed_bytes: u64,
+    next_id: u64,
+    /// The size of the requests outside of groups, and the size and number of those inside.
+    bytes: usize,
+    isolated_bytes: usize,
+    isolated_requests: usize,
+}
+
+impl<R: Request> Backlog<R> {
+    pub(crate) fn new() -> Backlog<R> {
+        Backlog {
+            entries: BTreeMap::new(),
+            groups: HashMap::new(),
+            isolated_queues: HashSet::new(),
+            pushed_bytes: 0,
+            next_id: 0,
+            bytes: 0,
+            isolated_bytes: 0,
+            isolated_requests: 0,
+        }
+    }
+
+    pub(crate) fn push(&mut self, entry: Entry<R>) {
+        let key = Key { offset: self.pushed_bytes, place: 0, id: 0 };
+        self.pushed_bytes += entry.request.bytes().max(1) as u64;
+        self.insert(key, entry);
+    }
+
+    /// Inserts an entry behind the others at the offset and place of `at`.
+    pub(crate) fn insert(&mut self, at: Key, entry: Entry<R>) {
+        let bytes = entry.request.bytes();
+        match entry.group.and_then(|id| self.groups.get_mut(&id)) {
+            Some(group) => {
+                (group.requests, group.bytes) = (group.requests + 1, group.bytes + bytes);
+                (self.isolated_requests, self.isolated_bytes) =
+                    (self.isolated_requests + 1, self.isolated_bytes + bytes);
+            }
+            None => self.bytes += bytes,
+        }
+        self.next_id += 1;
+        self.entries.insert(Key { id: self.next_id, ..at }, entry);
+    }
+
+    pub(crate) fn remove(&mut self, key: Key) -> Option<Entry<R>> {
+        let entry = self.entries.remove(&key)?;
+        let bytes = entry.request.bytes();
+        match entry.group.and_then(|id| self.groups.get_mut(&id)) {
+            Some(group) => {
+                (group.requests, group.bytes) = (group.requests - 1, group.bytes - bytes);
+                (self.isolated_requests, self.isolated_bytes) =
+                    (self.isolated_requests - 1, self.isolated_bytes - bytes);
+            }
+            None => self.bytes -= bytes,
+        }
+        Some(entry)
+    }
+
+    /// Whether any part of the request that was pushed at `offset` is held.
+    pub(crate) fn holds(&self, offset: u64) -> bool {
+        self.entries.range(Key { offset, place: 0, id: 0 }..).next().is_some_and(|(key, _)| key.offset == offset)
+    }
+
+    /// Assigns an entry that is not in the backlog to a group, which is created if necessary.
+    pub(crate) fn isolate(&mut self, entry: &mut Entry<R>, id: GroupId, now: Instant) -> &mut Group {
+        entry.group = Some(id);
+        entry.isolated_at.get_or_insert(now);
+        self.isolated_queues.extend(entry.request.queues());
+        let group = self.groups.entry(id).or_insert_with(|| Group::new(now));
+        group.queues.extend(entry.request.queues());
+        group
+    }
+
+    /// Dissolves the groups that are no longer needed; `only` limits this to one group.
+    pub(crate) fn tidy(&mut self, only: Option<GroupId>, now: Instant) {
+        let before = self.groups.len();
+        match only {
+            None => self.groups.retain(|id, group| group.tidy(*id, now)),
+            Some(id) if self.groups.get_mut(&id).is_some_and(|group| !group.tidy(id, now)) => {
+                self.groups.remove(&id);
+            }
+            Some(_) => {}
+        }
+        if self.groups.len() > REQUESTS_MAX * 4 {
+            self.groups.retain(|_, group| group.requests > 0);
+        }
+        if self.groups.len() < before && (only.is_none() || self.groups.is_empty()) {
+            self.isolated_queues = self.groups.values().flat_map(|group| group.queues.iter().copied()).collect();
+        }
+    }
+
+    pub(crate) fn has_capacity(&self, options: &Options) -> bool {
+        self.bytes < options.window_bytes
+            && self.isolated_bytes < 2 * options.window_bytes
+            && self.entries.len() < REQUESTS_MAX
+    }
+
+    /// Whether requests outside of groups are held.
+    pub(crate) fn has_ordinary_requests(&self) -> bool {
+        self.entries.len() > self.isolated_requests
+    }
+
+    /// Whether an isolated request must be settled soon, because it would otherwise stop the other sources.
+    pub(crate) fn is_overfull(&self, key: Key, group: &Group, options: &Options) -> bool {
+        group.bytes >= options.window_bytes / 2
+            || group.requests >= REQUESTS_MAX / 4
+            || self.isolated_bytes >= options.window_bytes * 3 / 2
+            || self.isolated_requests >= REQUESTS_MAX / 2
+            || self.pushed_bytes - key.offset >= options.lead_bytes
+    }
+}

@@ -1,0 +1,354 @@
+//! The engine's interface, and the choice of the next request. [`crate::outcome`] handles the responses.
+
+use crate::backlog::{Backlog, Entry, Key};
+use crate::evidence::Precedents;
+use crate::group::GroupId;
+use crate::health::{FIRST_PAUSE, Health, WORKING_FOR};
+use crate::trial::take_record;
+use crate::{Failure, Fate, Options, Order, Request, Settled};
+use fastrand::Rng;
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+/// The maximum number of concurrent requests of failing sources. They do not count against the concurrency of others.
+const SUSPECTS_IN_FLIGHT_MAX: usize = 4;
+/// An isolated request is overdue after this time, unless its failure is transient.
+const SEARCH_FOR: Duration = Duration::from_secs(60);
+/// While nothing is isolated, the search for the next request ends after this many that have to wait.
+const BLOCKED_MAX: usize = 64;
+/// While the destination is down, at most one trial in this many repeats an accepted record.
+const CONTROL_EVERY: u32 = 8;
+const TIDY_EVERY: Duration = Duration::from_secs(1);
+
+/// The requests to one destination, for one signal.
+#[derive(Debug)]
+pub struct Engine<R> {
+    pub(crate) options: Options,
+    pub(crate) backlog: Backlog<R>,
+    pub(crate) health: Health,
+    pub(crate) precedents: Precedents,
+    pub(crate) rng: Rng,
+    /// The last accepted request. If nothing else can show that the destination works, one of its records is repeated.
+    pub(crate) control: Option<R>,
+    /// The number of requests in flight, by [`Slot`].
+    pub(crate) in_flight: [usize; 3],
+    tidied_at: Option<Instant>,
+}
+
+/// What the caller has to do next.
+#[derive(Debug)]
+pub enum Next<R> {
+    /// Send [`Ticket::request`], and pass the ticket to [`Engine::respond`].
+    Send(Ticket<R>),
+    /// Ask again after a response, after a push, or at this time.
+    Wait(Option<Instant>),
+}
+
+/// A request in flight.
+#[derive(Debug)]
+pub struct Ticket<R> {
+    pub(crate) request: R,
+    pub(crate) purpose: Purpose<R>,
+    pub(crate) slot: Slot,
+    pub(crate) serial: u64,
+    pub(crate) sent_at: Instant,
+    retries: u32,
+}
+
+#[derive(Debug)]
+pub(crate) enum Purpose<R> {
+    Entry(Key),
+    /// It is one record of an entry. `rest` replaces the entry if that record is settled.
+    Trial {
+        key: Key,
+        rest: Option<R>,
+    },
+    Control,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Slot {
+    Ordinary,
+    Suspect,
+    Trial,
+}
+
+impl<R> Ticket<R> {
+    pub fn request(&self) -> &R {
+        &self.request
+    }
+
+    /// The number of failed attempts before this one.
+    pub fn retries(&self) -> u32 {
+        self.retries
+    }
+
+    /// Whether its record was accepted before, and is sent only to see whether the destination works.
+    pub fn is_control(&self) -> bool {
+        matches!(self.purpose, Purpose::Control)
+    }
+}
+
+/// The request that has failed for the longest time.
+#[derive(Debug)]
+pub struct Suspect<'a, R> {
+    pub request: &'a R,
+    pub since: Instant,
+    /// Whether the destination accepts other requests meanwhile.
+    pub others_accepted: bool,
+}
+
+/// What orders an entry against others.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Queue {
+    Ordinary(u64),
+    Group(GroupId),
+}
+
+impl<R: Request> Engine<R> {
+    pub fn new(options: Options, seed: u64) -> Engine<R> {
+        Engine {
+            options,
+            backlog: Backlog::new(),
+            health: Health::new(),
+            precedents: Precedents::default(),
+            rng: Rng::with_seed(seed),
+            control: None,
+            in_flight: [0; 3],
+            tidied_at: None,
+        }
+    }
+
+    /// Adds a request behind all others. The caller reads more only while [`Engine::has_capacity`].
+    pub fn push(&mut self, request: R, waiting_since: Instant) {
+        self.backlog.push(Entry::new(request, waiting_since));
+    }
+
+    pub fn has_capacity(&self) -> bool {
+        self.backlog.has_capacity(&self.options)
+    }
+
+    /// Every request that is held, whether it waits or is in flight.
+    pub fn requests(&self) -> impl Iterator<Item = &R> {
+        self.backlog.entries.values().map(|entry| &entry.request)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.backlog.entries.is_empty()
+    }
+
+    /// Whether requests of sources that do not fail are held.
+    pub fn is_busy(&self) -> bool {
+        self.backlog.has_ordinary_requests()
+    }
+
+    /// Whether the destination accepts nothing.
+    pub fn is_down(&self) -> bool {
+        self.health.is_down
+    }
+
+    /// The number of trials that have failed since the destination last worked.
+    pub fn failed_trials(&self) -> u32 {
+        self.health.trials
+    }
+
+    /// Whether a source is isolated. Requests that hold only its records need not be split.
+    pub fn is_isolated(&self, source: u64) -> bool {
+        self.backlog.groups.contains_key(&GroupId::Source(source))
+    }
+
+    pub fn set_concurrency(&mut self, concurrency: usize) {
+        self.options.concurrency = concurrency;
+    }
+
+    pub fn suspect(&self, now: Instant) -> Option<Suspect<'_, R>> {
+        let failing = self.backlog.entries.values().filter_map(|entry| Some((entry, entry.failed_at?)));
+        let (entry, since) = failing.min_by_key(|(entry, since)| (entry.group.is_none(), *since))?;
+        let others_accepted = entry.is_explained && self.health.has_worked_within(SEARCH_FOR, now);
+        Some(Suspect { request: &entry.request, since, others_accepted })
+    }
+
+    /// Returns the requests that `is_unwanted` selects. Those in flight stay.
+    pub fn withdraw(&mut self, is_unwanted: impl Fn(&R) -> bool) -> Vec<Settled<R>> {
+        self.withdraw_entries(|_, entry| is_unwanted(&entry.request))
+    }
+
+    /// Returns the requests that have failed. Those in flight are returned by [`Engine::respond`] if they fail again.
+    pub fn withdraw_failing(&mut self) -> Vec<Settled<R>> {
+        self.backlog.entries.values_mut().for_each(|entry| entry.is_withdrawn = entry.failed_at.is_some());
+        self.withdraw_entries(|_, entry| entry.is_withdrawn)
+    }
+
+    /// Returns the requests against which the proof is complete, without waiting for the patience to end.
+    pub fn withdraw_proven(&mut self, now: Instant) -> Vec<Settled<R>> {
+        self.withdraw_entries(|engine, entry| {
+            let Engine { backlog, health, .. } = engine;
+            let group = entry.group.map(|id| &backlog.groups[&id]).filter(|_| !health.is_down);
+            let is_proven = entry.is_single && entry.failures.confirmed >= health.noise.proof(false);
+            group.is_some_and(|group| is_proven || group.fails_entirely(&health.noise, now))
+        })
+    }
+
+    fn withdraw_entries(&mut self, is_chosen: impl Fn(&Self, &Entry<R>) -> bool) -> Vec<Settled<R>> {
+        let chosen = self.backlog.entries.iter().filter(|(_, entry)| !entry.is_in_flight && is_chosen(self, entry));
+        let keys: Vec<Key> = chosen.map(|(key, _)| *key).collect();
+        let withdraw = |key: Key| {
+            let request = self.backlog.remove(key)?.request;
+            Some(Settled { request, fate: Fate::Withdrawn, is_last: !self.backlog.holds(key.offset) })
+        };
+        keys.into_iter().filter_map(withdraw).collect()
+    }
+
+    pub fn next(&mut self, now: Instant) -> Next<R> {
+        if self.tidied_at.is_none_or(|at| now >= at + TIDY_EVERY) {
+            self.tidied_at = Some(now);
+            self.backlog.tidy(None, now);
+        }
+        if self.is_empty() {
+            return Next::Wait(None);
+        }
+        if let Some(until) = self.health.paused_until.filter(|until| *until > now) {
+            return Next::Wait(Some(until));
+        }
+        let mut wake = None;
+        while let Some((key, slot)) = self.choose(now, &mut wake) {
+            if !self.backlog.route(key, now) && !self.split_if_large(key) {
+                let entry = &self.backlog.entries[&key];
+                let (request, retries) = (entry.request.clone(), entry.failures.count);
+                return self.send(request, Purpose::Entry(key), slot, retries, now);
+            }
+        }
+        match self.trial_at(now) {
+            Some(at) if at <= now => self.trial(now).unwrap_or(Next::Wait(wake)),
+            Some(at) => Next::Wait(Some(wake.map_or(at, |wake| at.min(wake)))),
+            None => Next::Wait(wake),
+        }
+    }
+
+    /// Returns the first entry that may be sent now. `wake` is lowered to the times at which others may be sent.
+    fn choose(&mut self, now: Instant, wake: &mut Option<Instant>) -> Option<(Key, Slot)> {
+        let concurrency = self.options.concurrency.min(self.health.concurrency);
+        let has_slot = [self.in_flight[0] < concurrency, self.in_flight[1] < SUSPECTS_IN_FLIGHT_MAX];
+        let is_isolating = !self.backlog.groups.is_empty();
+        if self.health.is_down || !has_slot[0] && !is_isolating {
+            return None;
+        }
+        // The queues of earlier places, and those of the current place, whose entries do not wait for each other.
+        let (mut blocked, mut current, mut place) = (HashSet::new(), Vec::new(), (0, 0));
+        let (mut waiting, mut chosen) = (0, None);
+        for (key, entry) in &self.backlog.entries {
+            if std::mem::replace(&mut place, (key.offset, key.place)) != place {
+                blocked.extend(current.drain(..));
+            }
+            let own = current.len();
+            current.extend(self.queues(entry));
+            if entry.is_in_flight {
+                continue;
+            }
+            if current[own..].iter().any(|queue| blocked.contains(queue)) {
+                waiting += 1;
+                if waiting >= BLOCKED_MAX && !is_isolating {
+                    break;
+                }
+                continue;
+            }
+            let is_failing =
+                |id| entry.is_suspect || self.health.noise.explains(self.backlog.groups[&id].failures.confirmed);
+            let slot = if entry.group.is_some_and(is_failing) { Slot::Suspect } else { Slot::Ordinary };
+            match self.ready_at(*key, entry, now).filter(|at| *at > now) {
+                Some(at) => *wake = Some(wake.map_or(at, |wake| at.min(wake))),
+                None if has_slot[slot as usize] => {
+                    chosen = Some((*key, slot));
+                    break;
+                }
+                None => {}
+            }
+        }
+        chosen
+    }
+
+    fn queues<'a>(&self, entry: &'a Entry<R>) -> impl Iterator<Item = Queue> + 'a {
+        let is_ordered = match self.options.order {
+            Order::Strict => true,
+            Order::Within(_) => !(entry.is_single && entry.is_suspect),
+            Order::Any => false,
+        };
+        let ordinary = if is_ordered && entry.group.is_none() { entry.request.queues() } else { &[] };
+        ordinary.iter().copied().map(Queue::Ordinary).chain(entry.group.filter(|_| is_ordered).map(Queue::Group))
+    }
+
+    /// Returns the time before which an entry must not be sent.
+    fn ready_at(&self, key: Key, entry: &Entry<R>, now: Instant) -> Option<Instant> {
+        let can_confirm = entry.failures.can_confirm(self.health.serials);
+        let retry_at = entry.retry_at.map(|(soon, due)| if can_confirm { soon } else { due });
+        let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return retry_at };
+        // A throttled request that has waited too long is offered at once, so that it is either accepted or given up.
+        let paced = group.pace.as_ref().map(|pace| pace.due.min(entry.waiting_since + self.options.patience));
+        let affordable = group.affordable_at().filter(|_| !self.is_overdue(key, entry, now));
+        retry_at.max(paced).max(affordable)
+    }
+
+    /// Whether the time or the memory for searching an isolated entry is used up.
+    pub(crate) fn is_overdue(&self, key: Key, entry: &Entry<R>, now: Instant) -> bool {
+        let Some((id, since)) = entry.group.zip(entry.isolated_at) else { return false };
+        let group = &self.backlog.groups[&id];
+        let is_transient = group.last_failure.is_some_and(Failure::is_transient);
+        let limit = if is_transient { self.options.patience } else { SEARCH_FOR };
+        now >= since + limit || self.backlog.is_overfull(key, group, &self.options)
+    }
+
+    fn split_if_large(&mut self, key: Key) -> bool {
+        let entry = &self.backlog.entries[&key];
+        let pace = entry.group.and_then(|id| self.backlog.groups[&id].pace.as_ref());
+        let limit = self.health.request_bytes(&self.options).min(pace.map_or(usize::MAX, |pace| pace.request_bytes));
+        if entry.is_single || entry.request.bytes() <= limit {
+            return false;
+        }
+        let Some(entry) = self.backlog.remove(key) else { return false };
+        let records = entry.request.records();
+        self.backlog.insert_halves(key, entry, &records);
+        true
+    }
+
+    /// Returns when the next trial is due, if one is needed.
+    fn trial_at(&self, now: Instant) -> Option<Instant> {
+        let Health { is_down, awaits_proof, trial_at, worked_at, .. } = self.health;
+        // The search for a trial record reads the whole backlog, so ordinary traffic gets time to give the proof first.
+        let idle = match self.control {
+            _ if is_down => Duration::ZERO,
+            Some(_) if !self.has_capacity() => Duration::ZERO,
+            Some(_) if self.options.is_idempotent => FIRST_PAUSE,
+            _ => WORKING_FOR,
+        };
+        let is_needed = (is_down || awaits_proof) && self.in_flight[Slot::Trial as usize] == 0;
+        is_needed.then(|| trial_at.or(worked_at.map(|at| at + idle)).unwrap_or(now))
+    }
+
+    fn trial(&mut self, now: Instant) -> Option<Next<R>> {
+        let Health { is_down, trials, last_failure, .. } = self.health;
+        // A repeated record may be stored twice, so that is the last resort unless the destination ignores it.
+        let may_repeat = self.options.is_idempotent || !self.has_capacity();
+        let is_turn = match is_down {
+            true => !last_failure.is_transient() && trials % CONTROL_EVERY == CONTROL_EVERY - 1,
+            false => trials % 2 == 0,
+        };
+        if let Some(control) = self.control.take_if(|_| may_repeat && is_turn) {
+            let (request, _) = take_record(&control, control.records().len().saturating_sub(1));
+            return Some(self.send(request, Purpose::Control, Slot::Trial, trials, now));
+        }
+        let (key, index) = self.backlog.choose_trial(trials, last_failure, self.options.order, &mut self.rng)?;
+        let (request, rest) = take_record(&self.backlog.entries[&key].request, index);
+        Some(self.send(request, Purpose::Trial { key, rest }, Slot::Trial, trials + 1, now))
+    }
+
+    fn send(&mut self, request: R, purpose: Purpose<R>, slot: Slot, retries: u32, now: Instant) -> Next<R> {
+        if let Purpose::Entry(key) | Purpose::Trial { key, .. } = &purpose
+            && let Some(entry) = self.backlog.entries.get_mut(key)
+        {
+            entry.is_in_flight = true;
+        }
+        self.in_flight[slot as usize] += 1;
+        self.health.serials.sent += 1;
+        Next::Send(Ticket { request, purpose, slot, serial: self.health.serials.sent, sent_at: now, retries })
+    }
+}

@@ -1,0 +1,134 @@
+//! The proof that a request fails because of its records.
+//!
+//! A failure is *confirmed* if the destination has accepted another request that was sent after the previous failure.
+//! An outage confirms nothing. A destination that fails at random confirms failures by chance, so the number that
+//! counts as proof grows with the share of requests that failed and were then accepted unchanged ([`Noise`]).
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+/// The confirmed failures that are proof while no request fails by chance. When random failures have just begun, each
+/// of them has a probability of at most 1/4, because the request in between must succeed at its first attempt.
+const PROOF_MIN: u32 = 12;
+/// The proof against further records of a source, once one was rejected for the same response.
+const PROOF_AGAIN_MIN: u32 = 2;
+/// With noise, a proof is a run of failures whose chance is 2 to the power of minus these. The estimate of the noise is
+/// low at first, so the first one is much larger than would otherwise be needed.
+const PROOF_BITS: f64 = 80.0;
+const PROOF_AGAIN_BITS: f64 = 12.0;
+/// A request becomes a suspect after a run of failures with this chance.
+const SUSPECT_CHANCE: f64 = 0.02;
+/// A part of a suspect is split after a run with this chance. It is below a half, so noise cannot sustain a search.
+const SPLIT_CHANCE: f64 = 0.2;
+/// The number of accepted requests over which the noise is averaged.
+const NOISE_WINDOW: f64 = 32.0;
+/// An accepted request counts with at most this many failures, so that an outage is soon forgotten.
+const NOISE_SAMPLE_MAX: u32 = 12;
+const PRECEDENT_FOR: Duration = Duration::from_secs(600);
+const PRECEDENTS_MAX: usize = 10_000;
+
+/// Requests are numbered from 1 in the order in which they are sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Serials {
+    pub(crate) sent: u64,
+    /// The highest number of an accepted request.
+    pub(crate) accepted: u64,
+}
+
+/// The failures of a request, or of a source, since it was last accepted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Failures {
+    pub(crate) count: u32,
+    pub(crate) confirmed: u32,
+    /// The failures since the last confirmed one.
+    pub(crate) unconfirmed: u32,
+    /// The value of [`Serials::sent`] at the previous failure.
+    previous: Option<u64>,
+}
+
+impl Failures {
+    /// Records a failure, and returns whether it is confirmed.
+    pub(crate) fn add(&mut self, serials: Serials) -> bool {
+        let is_confirmed = self.can_confirm(serials);
+        self.count = self.count.saturating_add(1);
+        self.confirmed += u32::from(is_confirmed);
+        self.unconfirmed = if is_confirmed { 0 } else { self.unconfirmed.saturating_add(1) };
+        self.previous = Some(serials.sent);
+        is_confirmed
+    }
+
+    /// Whether another failure would be confirmed.
+    pub(crate) fn can_confirm(&self, serials: Serials) -> bool {
+        self.previous.is_some_and(|previous| serials.accepted > previous)
+    }
+
+    /// Lets the first failure of a request be confirmed by what was accepted since a related request failed.
+    pub(crate) fn follow(&mut self, related: &Failures) {
+        self.previous = self.previous.or(related.previous);
+    }
+}
+
+/// Estimates the share of requests that fail whatever they hold.
+#[derive(Debug, Default)]
+pub(crate) struct Noise {
+    failures_per_accepted: f64,
+}
+
+impl Noise {
+    /// Records that a request was accepted after it had failed `failures` times.
+    pub(crate) fn accepted(&mut self, failures: u32) {
+        let sample = f64::from(failures.min(NOISE_SAMPLE_MAX));
+        self.failures_per_accepted += (sample - self.failures_per_accepted) / NOISE_WINDOW;
+    }
+
+    fn share(&self) -> f64 {
+        self.failures_per_accepted / (1.0 + self.failures_per_accepted)
+    }
+
+    /// The shortest run of failures whose chance is at most 2 to the power of `-bits`.
+    fn run(&self, bits: f64) -> u32 {
+        (bits / -self.share().log2()).ceil() as u32
+    }
+
+    /// The number of failures in a row after which a request is searched for the cause.
+    pub(crate) fn unlikely_run(&self, is_suspect: bool) -> u32 {
+        // A request is retried unchanged at least once, because those retries measure the noise.
+        if is_suspect { self.run(-SPLIT_CHANCE.log2()).max(1) } else { self.run(-SUSPECT_CHANCE.log2()).max(2) }
+    }
+
+    /// Whether so many confirmed failures make the records a more likely cause than the destination.
+    pub(crate) fn explains(&self, confirmed: u32) -> bool {
+        confirmed + 1 >= self.unlikely_run(false)
+    }
+
+    /// The number of confirmed failures that is proof.
+    pub(crate) fn proof(&self, has_precedent: bool) -> u32 {
+        if has_precedent {
+            self.run(PROOF_AGAIN_BITS).max(PROOF_AGAIN_MIN)
+        } else {
+            self.run(PROOF_BITS).max(PROOF_MIN)
+        }
+    }
+}
+
+/// Remembers for each source the response for which one of its records was last rejected.
+#[derive(Debug, Default)]
+pub(crate) struct Precedents(HashMap<u64, (u64, Instant)>);
+
+impl Precedents {
+    pub(crate) fn add(&mut self, source: u64, response: u64, now: Instant) {
+        if self.0.len() >= PRECEDENTS_MAX {
+            self.0.clear();
+        }
+        self.0.insert(source, (response, now));
+    }
+
+    pub(crate) fn contains(&self, source: u64, response: u64, now: Instant) -> bool {
+        self.0.get(&source).is_some_and(|(known, at)| *known == response && now < *at + PRECEDENT_FOR)
+    }
+
+    /// A request that got this response was accepted later, so the response proves nothing.
+    pub(crate) fn overrule(&mut self, response: u64) {
+        self.0.retain(|_, (known, _)| *known != response);
+    }
+}

@@ -1,0 +1,161 @@
+//! An isolated source: the evidence against it, its budget of failed requests, and its rate limit.
+//!
+//! A source with series has up to two groups. The first holds all of its records while a failing series is searched for.
+//! The second holds only the series that have failed alone, so that the others can travel with other sources again.
+
+use crate::evidence::{Failures, Noise};
+use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, backoff, requested_pause};
+use crate::{Failure, Throttle};
+use fastrand::Rng;
+use std::collections::{HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+/// A group may cause this many failed requests at once, and [`BUDGET_PER_S`] more each second.
+const BUDGET_MAX: f64 = 256.0;
+const BUDGET_PER_S: f64 = 10.0;
+/// An accepted request pays for this many failed ones, so a search that finds good records is not slowed.
+const BUDGET_PER_ACCEPTED: f64 = 4.0;
+/// A failure costs one more for each of these periods that it took.
+const COST_PERIOD: Duration = Duration::from_millis(50);
+/// A failure with a known reason needs no proof, so the search is sure to end and may be longer.
+const COST_OF_INVALID: f64 = 0.125;
+/// This many single records must have failed before the whole source counts as failing.
+pub(crate) const SAMPLES: usize = 32;
+/// A group without requests is kept this long after a failure, because its next records are likely to fail too.
+const REMEMBER_FOR: Duration = Duration::from_secs(600);
+/// A source is paced for this long after the last refusal, and then tried at full speed again.
+const THROTTLE_FOR: Duration = Duration::from_secs(15);
+/// The maximum number of series in a group.
+const STREAMS_MAX: usize = 50_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum GroupId {
+    Source(u64),
+    Streams(u64),
+}
+
+#[derive(Debug)]
+pub(crate) struct Group {
+    /// The number and size of its requests, which [`crate::backlog::Backlog`] maintains.
+    pub(crate) requests: usize,
+    pub(crate) bytes: usize,
+    /// The queues in which its records have come.
+    pub(crate) queues: HashSet<u64>,
+    /// The series of a [`GroupId::Streams`], and whether each has been accepted since it failed.
+    pub(crate) streams: HashMap<u64, bool>,
+    pub(crate) failures: Failures,
+    /// The failures of single records among them.
+    pub(crate) failed_singles: usize,
+    /// It is `None` for a response with a known reason.
+    pub(crate) last_failure: Option<Failure>,
+    failed_at: Instant,
+    accepted_at: Option<Instant>,
+    /// Other requests were accepted between its failures, so they do not mean that the destination is down.
+    pub(crate) is_explained: bool,
+    pub(crate) is_sampled: bool,
+    budget: f64,
+    budget_at: Instant,
+    pub(crate) pace: Option<Pace>,
+}
+
+/// The pace of a source that the destination throttles.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    pub(crate) due: Instant,
+    /// It is halved by each refusal, because a request above the burst, which is not stated, is never accepted.
+    pub(crate) request_bytes: usize,
+    bytes_per_s: Option<u64>,
+    refusals: u32,
+    until: Instant,
+}
+
+impl Group {
+    pub(crate) fn new(now: Instant) -> Group {
+        Group {
+            requests: 0,
+            bytes: 0,
+            queues: HashSet::new(),
+            streams: HashMap::new(),
+            failures: Failures::default(),
+            failed_singles: 0,
+            last_failure: None,
+            failed_at: now,
+            accepted_at: None,
+            is_explained: false,
+            is_sampled: false,
+            budget: BUDGET_MAX,
+            budget_at: now,
+            pace: None,
+        }
+    }
+
+    pub(crate) fn has_room_for_streams(&self) -> bool {
+        self.streams.len() < STREAMS_MAX
+    }
+
+    /// Adds the budget that has accrued. It gets none for an overdue request, so the search soon ends.
+    pub(crate) fn refill(&mut self, is_overdue: bool, now: Instant) {
+        let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.budget_at, now));
+        if !is_overdue {
+            self.budget = (self.budget + elapsed.as_secs_f64() * BUDGET_PER_S).min(BUDGET_MAX);
+        }
+    }
+
+    /// Returns when the group can pay for another failure, or `None` if it can now.
+    pub(crate) fn affordable_at(&self) -> Option<Instant> {
+        (self.budget < 1.0).then(|| self.budget_at + Duration::from_secs_f64((1.001 - self.budget) / BUDGET_PER_S))
+    }
+
+    /// Records a failure that took `took`. The caller has added it to [`Group::failures`].
+    pub(crate) fn failed(&mut self, failure: Option<Failure>, is_single: bool, took: Duration, now: Instant) {
+        let cost = failure.map_or(COST_OF_INVALID, |_| 1.0 + took.div_duration_f64(COST_PERIOD));
+        self.budget = (self.budget - cost).max(0.0);
+        self.failed_singles += usize::from(is_single);
+        (self.last_failure, self.failed_at) = (failure, now);
+    }
+
+    pub(crate) fn accepted(&mut self, bytes: usize, is_overdue: bool, now: Instant) {
+        (self.failures, self.failed_singles, self.accepted_at) = (Failures::default(), 0, Some(now));
+        self.budget = (self.budget + if is_overdue { 0.0 } else { BUDGET_PER_ACCEPTED }).clamp(1.0, BUDGET_MAX);
+        if let Some(pace) = &mut self.pace {
+            let pause = pace.bytes_per_s.map_or(0.0, |rate| bytes as f64 / rate.max(1) as f64);
+            (pace.due, pace.refusals) = (now + Duration::from_secs_f64(pause), 0);
+        }
+    }
+
+    /// Whether it is proven that all records of the group fail, so that its requests need not be split.
+    pub(crate) fn fails_entirely(&self, noise: &Noise, now: Instant) -> bool {
+        self.accepted_at.is_none_or(|at| now >= at + REMEMBER_FOR)
+            && self.failed_singles >= SAMPLES
+            && (self.last_failure.is_none() || self.failures.confirmed >= noise.proof(false))
+    }
+
+    /// Records that the destination has refused `bytes` of this source for its rate.
+    pub(crate) fn throttle(&mut self, throttle: Throttle, bytes: usize, now: Instant, rng: &mut Rng) {
+        let first = Pace { due: now, request_bytes: usize::MAX, bytes_per_s: None, refusals: 0, until: now };
+        let pace = self.pace.get_or_insert(first);
+        pace.refusals += 1;
+        pace.bytes_per_s = throttle.bytes_per_s.or(pace.bytes_per_s);
+        let halved = if pace.refusals > 1 { (bytes / 2).max(LEARNT_BYTES_MIN) } else { usize::MAX };
+        let one_second = pace.bytes_per_s.and_then(|rate| usize::try_from(rate).ok()).unwrap_or(usize::MAX);
+        pace.request_bytes = pace.request_bytes.min(halved).min(one_second);
+        let usual = backoff(FIRST_PAUSE * 4, pace.refusals, rng);
+        pace.due = now + requested_pause(throttle.retry_after, rng).unwrap_or(usual);
+        pace.until = pace.due + THROTTLE_FOR;
+    }
+
+    /// Forgets what is outdated, and returns whether the group is still needed.
+    pub(crate) fn tidy(&mut self, id: GroupId, now: Instant) -> bool {
+        self.pace.take_if(|pace| now >= pace.until);
+        if self.requests > 0 {
+            return true;
+        }
+        // A series may leave only while none of its records waits here, or later ones would overtake them.
+        self.streams.retain(|_, is_accepted| !*is_accepted);
+        let is_failing = match id {
+            GroupId::Source(_) => self.failures.count > 0,
+            GroupId::Streams(_) => !self.streams.is_empty() && self.has_room_for_streams(),
+        };
+        self.pace.is_some() || is_failing && now < self.failed_at + REMEMBER_FOR
+    }
+}

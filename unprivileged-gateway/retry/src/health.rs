@@ -1,0 +1,138 @@
+//! Whether the destination is up, how long to pause, and how many and how large the requests may be.
+
+use crate::evidence::{Noise, Serials};
+use crate::{Failed, Failure, Options};
+use fastrand::Rng;
+use std::time::{Duration, Instant};
+
+/// Trials without a real pause. They find a good record if the failures are caused by other records.
+const QUICK_TRIALS: u32 = 24;
+const QUICK_TRIALS_FEW: u32 = 4;
+pub(crate) const QUICK_PAUSE: Duration = Duration::from_millis(4);
+pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// A destination that returns is noticed within this time.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The longest pause that a destination may ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
+/// No smaller size limit is learnt, because a failure that looks like a limit may have another cause.
+pub(crate) const LEARNT_BYTES_MIN: usize = 32 << 10;
+/// A learnt size limit is doubled after this many accepted requests, in case the destination's limit was raised.
+const RAISE_AFTER: u32 = 64;
+/// A destination that has responded this recently counts as working.
+pub(crate) const WORKING_FOR: Duration = Duration::from_secs(1);
+
+/// Returns a pause that doubles with each attempt up to [`PAUSE_MAX`], less up to a half at random.
+pub(crate) fn backoff(first: Duration, attempt: u32, rng: &mut Rng) -> Duration {
+    let ceiling = first.saturating_mul(1 << attempt.saturating_sub(1).min(16)).min(PAUSE_MAX);
+    ceiling.mul_f64(0.5 + rng.f64() / 2.0)
+}
+
+/// Returns the pause that a destination has asked for, and a little more, so that gateways do not retry together.
+pub(crate) fn requested_pause(retry_after: Option<Duration>, rng: &mut Rng) -> Option<Duration> {
+    retry_after.map(|after| after.min(RETRY_AFTER_MAX) + FIRST_PAUSE.mul_f64(5.0 * rng.f64()))
+}
+
+#[derive(Debug)]
+pub(crate) struct Health {
+    pub(crate) serials: Serials,
+    pub(crate) noise: Noise,
+    pub(crate) is_down: bool,
+    /// Nothing is sent before this time.
+    pub(crate) paused_until: Option<Instant>,
+    /// A suspect has failed, and nothing has been accepted since.
+    pub(crate) awaits_proof: bool,
+    /// No trial is sent before this time.
+    pub(crate) trial_at: Option<Instant>,
+    /// The failed trials since the destination last worked.
+    pub(crate) trials: u32,
+    pub(crate) last_failure: Failure,
+    pub(crate) worked_at: Option<Instant>,
+    /// The failures in a row that no isolated source explains, and [`Serials::sent`] at the last of them.
+    run: (u32, u64),
+    /// After an outage the concurrency begins at one, so that many gateways do not overload the destination together.
+    pub(crate) concurrency: usize,
+    /// The learnt size limit, and the requests that were accepted since it last changed.
+    learnt_bytes: (usize, u32),
+}
+
+impl Health {
+    pub(crate) fn new() -> Health {
+        Health {
+            serials: Serials::default(),
+            noise: Noise::default(),
+            is_down: false,
+            paused_until: None,
+            awaits_proof: false,
+            trial_at: None,
+            trials: 0,
+            last_failure: Failure::Unreachable,
+            worked_at: None,
+            run: (0, 0),
+            concurrency: usize::MAX,
+            learnt_bytes: (usize::MAX, 0),
+        }
+    }
+
+    /// Records a response that shows that the destination reads the records.
+    pub(crate) fn works(&mut self, now: Instant) {
+        if std::mem::take(&mut self.is_down) {
+            self.concurrency = 1;
+        }
+        (self.trial_at, self.trials, self.run.0, self.worked_at) = (None, 0, 0, Some(now));
+        self.awaits_proof = false;
+    }
+
+    pub(crate) fn failures_in_a_row(&self) -> u32 {
+        self.run.0
+    }
+
+    pub(crate) fn has_worked_within(&self, period: Duration, now: Instant) -> bool {
+        !self.is_down && self.worked_at.is_some_and(|at| now < at + period)
+    }
+
+    /// Records that request number `serial` was accepted after it had failed `failures` times.
+    pub(crate) fn accepted(&mut self, serial: u64, failures: u32, now: Instant) {
+        self.concurrency = self.concurrency.saturating_mul(2);
+        self.works(now);
+        self.serials.accepted = self.serials.accepted.max(serial);
+        self.noise.accepted(failures);
+        let (bytes, accepted) = self.learnt_bytes;
+        self.learnt_bytes = if accepted < RAISE_AFTER { (bytes, accepted + 1) } else { (bytes.saturating_mul(2), 0) };
+    }
+
+    /// Records a failure of request number `serial` that no isolated source explains.
+    pub(crate) fn failed(&mut self, serial: u64, failed: Failed, now: Instant, rng: &mut Rng) {
+        // Requests that were sent together fail together, which is one failure.
+        if serial > self.run.1.max(self.serials.accepted) {
+            self.run = (self.run.0 + 1, self.serials.sent);
+        }
+        let limited = (failed.failure == Failure::Limited).then(|| backoff(FIRST_PAUSE, self.run.0, rng));
+        let pause = requested_pause(failed.retry_after, rng).or(limited);
+        self.paused_until = self.paused_until.max(pause.map(|pause| now + pause));
+        self.is_down |= self.run.0 > self.noise.unlikely_run(false);
+    }
+
+    pub(crate) fn trial_failed(&mut self, failed: Failed, now: Instant, rng: &mut Rng) {
+        self.trials = self.trials.saturating_add(1);
+        let quick = match failed.failure {
+            Failure::Unreachable | Failure::Limited => 0,
+            Failure::TooLarge | Failure::Refused | Failure::ServerError if self.is_down => QUICK_TRIALS,
+            _ => QUICK_TRIALS_FEW,
+        };
+        let usual = if self.trials <= quick { QUICK_PAUSE } else { backoff(FIRST_PAUSE, self.trials - quick, rng) };
+        self.trial_at = Some(now + requested_pause(failed.retry_after, rng).unwrap_or(usual));
+        if failed.failure == Failure::TooLarge {
+            // Even one record is too large, so the size was not the cause.
+            self.learnt_bytes = (usize::MAX, 0);
+        }
+    }
+
+    /// Records that a request of this size was too large.
+    pub(crate) fn learn_limit(&mut self, bytes: usize) {
+        self.learnt_bytes = (self.learnt_bytes.0.min(bytes / 2).max(LEARNT_BYTES_MIN), 0);
+    }
+
+    pub(crate) fn request_bytes(&self, options: &Options) -> usize {
+        self.learnt_bytes.0.min(options.request_bytes)
+    }
+}

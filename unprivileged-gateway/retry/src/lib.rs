@@ -1,0 +1,181 @@
+//! Decides which request goes to a destination next, and what follows from its response: a retry, a split or the
+//! quarantine. One [`Engine`] serves every protocol. It has no I/O, and time and randomness are arguments.
+//!
+//! The destination is up or down:
+//!
+//! ```text
+//!            several requests in a row fail
+//!     up  ----------------------------------->  down: one trial at a time, with growing pauses.
+//!         <-----------------------------------        A trial is one record, of each source in turn.
+//!                 a trial is accepted                 Nothing is split or rejected.
+//! ```
+//!
+//! While it is up, a request goes through these states:
+//!
+//! ```text
+//!                +------------ fails: retry -----------+
+//!                v                                     |
+//!     push -> waiting ------------------------------> sent ---- accepted ----> STORED
+//!              ^   ^                                   |
+//!              |   +-- two halves <-- several sources -+  fails again, or the response
+//!              |                                       |  gives a known reason
+//!              +-- isolated, two halves <- one source -+
+//!                                                      |
+//!                        one record, and proof --------+---------------------> REJECTED
+//! ```
+//!
+//! An isolated source has a queue of its own, and its records are taken out of all later requests, so it delays no
+//! other source. [`evidence`] defines the proof, and [`group`] limits what a failing source may cost.
+//!
+//! Invariants (ADR 24):
+//! - A request is [`Fate::Stored`] only after the verdict that it was stored.
+//! - A record is [`Fate::Rejected`] only if the response gives a known reason, or if it fails alone while the
+//!   destination accepts others. A source that fails faster than it can be split is rejected in whole requests.
+//! - Every record that was pushed is either held or has been returned, exactly once.
+//! - The records of a stream are sent in the [`Order`] that the protocol needs.
+//!
+//! Limit: the engine sees only the requests in its memory. If all of their records fail and the destination has
+//! accepted nothing since the start, that cannot be told from an outage, and it is waited for.
+
+mod backlog;
+mod engine;
+mod evidence;
+mod group;
+mod health;
+mod outcome;
+mod split;
+mod status;
+mod trial;
+
+pub use engine::{Engine, Next, Suspect, Ticket};
+pub use status::{ERRORS, Meaning, Override, Status};
+
+use std::time::Duration;
+
+/// A request with one or more records. Clones share their bytes.
+pub trait Request: Clone {
+    /// The size that counts against the engine's memory and against a limit of the destination.
+    fn bytes(&self) -> usize;
+    /// Two requests that share a queue are sent one after the other. The records of a stream always have the same queue.
+    fn queues(&self) -> &[u64];
+    /// Lists the records in order. This may be slow, because it is called only when requests fail.
+    fn records(&self) -> Vec<Record>;
+    /// Returns `parts` requests, where record `i` is in request `part_of[i]`. Each part gets at least one record.
+    fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Self>>;
+}
+
+/// What the engine knows of a record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Record {
+    /// Identifies the program, target or Loki stream that the record comes from.
+    pub source: u64,
+    /// Identifies its series within the source. It equals `source` for records that have no series.
+    pub stream: u64,
+    /// Only [`Order::Within`] uses the time.
+    pub time_s: u64,
+}
+
+/// The order in which a destination needs the records of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// A record that arrives after a later one is refused.
+    Strict,
+    /// A record may be this much older than the newest one. Only records that fail are overtaken.
+    Within(Duration),
+    Any,
+}
+
+/// The properties of a destination.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    pub order: Order,
+    /// Whether the destination ignores a record that it gets twice.
+    pub is_idempotent: bool,
+    /// The maximum number of concurrent requests, not counting those of sources that fail.
+    pub concurrency: usize,
+    /// The configured maximum size of a request.
+    pub request_bytes: usize,
+    /// The size of the requests that are held in memory. Isolated sources may hold twice as much in addition.
+    pub window_bytes: usize,
+    /// How many bytes may be pushed behind a request that fails. It keeps them in the WAL, and a crash repeats them.
+    pub lead_bytes: u64,
+    /// How long a source is retried that gets [`Failure::Unavailable`], [`Failure::Limited`] or a [`Throttle`].
+    pub patience: Duration,
+}
+
+/// What a response means.
+#[derive(Clone, Debug)]
+pub enum Verdict<R> {
+    Stored,
+    /// The response names the records that were not stored. `again` holds those that are to be sent again, and the
+    /// caller deals with the others.
+    PartlyStored {
+        is_any_stored: bool,
+        again: Vec<(R, Option<Throttle>)>,
+    },
+    /// The response gives a known reason that lies in the records, but does not say in which.
+    Invalid,
+    Failed(Failed),
+}
+
+/// A failure that says nothing certain about the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failed {
+    pub failure: Failure,
+    /// The pause that the destination asks for.
+    pub retry_after: Option<Duration>,
+    /// A hash that is equal for responses that differ only in their numbers.
+    pub response: u64,
+}
+
+/// The kind of a failure. It decides about pauses, and never by itself about a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// No request was sent, so its records cannot be the cause.
+    Unreachable,
+    /// The destination is down or busy, or the response was lost.
+    Unavailable,
+    /// The destination limits the rate.
+    Limited,
+    TooLarge,
+    /// The destination, or a proxy before it, does not accept the request.
+    Refused,
+    /// The destination failed without a known reason.
+    ServerError,
+}
+
+impl Failure {
+    /// Whether such a failure usually ends by itself.
+    fn is_transient(self) -> bool {
+        matches!(self, Failure::Unreachable | Failure::Unavailable | Failure::Limited)
+    }
+}
+
+/// The destination limits the rate of the sources that it names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Throttle {
+    pub bytes_per_s: Option<u64>,
+    pub retry_after: Option<Duration>,
+}
+
+/// A request, or a part of one, that the engine no longer holds.
+#[derive(Debug)]
+pub struct Settled<R> {
+    pub request: R,
+    pub fate: Fate,
+    /// Whether this was the last part of a request that was pushed.
+    pub is_last: bool,
+}
+
+/// Why the engine no longer holds a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// The destination has stored it, apart from what the verdict named.
+    Stored,
+    /// It belongs in quarantine, with the response that was just handled.
+    Rejected,
+    /// It belongs in quarantine, because its source was throttled for longer than [`Options::patience`].
+    OverLimit,
+    /// The caller has asked for it.
+    Withdrawn,
+}

@@ -1,0 +1,315 @@
+//! Decides what follows from a response: the request is stored, retried, split or rejected.
+
+use crate::backlog::{Entry, Key, REQUESTS_MAX};
+use crate::engine::Purpose;
+use crate::group::GroupId;
+use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, QUICK_PAUSE, WORKING_FOR, backoff, requested_pause};
+use crate::split::number;
+use crate::{Engine, Failed, Failure, Fate, Order, Record, Request, Settled, Throttle, Ticket, Verdict};
+use std::time::{Duration, Instant};
+
+/// A source's series are sampled after this many failures in a row: the request and both of its halves.
+const SAMPLE_AFTER: u32 = 3;
+/// A request that gets [`Failure::Limited`] this often may be above the destination's burst.
+const ABOVE_BURST_AFTER: u32 = 3;
+/// For this long after an accepted request, the failures of a source that is known to fail are put down to its records.
+const EXPLAINED_FOR: Duration = Duration::from_secs(10);
+
+/// What happens to a request that has failed.
+enum Step {
+    Retry,
+    Split,
+    Reject,
+}
+
+/// A response that is not a success.
+#[derive(Clone, Copy)]
+struct Response {
+    /// It is `None` for [`Verdict::Invalid`].
+    failed: Option<Failed>,
+    took: Duration,
+    is_overdue: bool,
+}
+
+impl Response {
+    fn failure(self) -> Option<Failure> {
+        self.failed.map(|failed| failed.failure)
+    }
+
+    fn hash(self) -> u64 {
+        self.failed.map_or(0, |failed| failed.response)
+    }
+}
+
+impl<R: Request> Engine<R> {
+    /// Handles the response to a request, and returns the requests that the engine no longer holds.
+    pub fn respond(&mut self, ticket: Ticket<R>, verdict: Verdict<R>, now: Instant) -> Vec<Settled<R>> {
+        let Ticket { request, purpose, slot, serial, sent_at, .. } = ticket;
+        self.in_flight[slot as usize] -= 1;
+        let is_trial = !matches!(purpose, Purpose::Entry(_));
+        // The trials that have failed since the destination went down are noise too, as far as anyone can tell.
+        let failed_trials = if is_trial && self.health.is_down { self.health.trials } else { 0 };
+        if let Verdict::Failed(failed) = verdict {
+            self.health.last_failure = failed.failure;
+        }
+        let (key, rest) = match (purpose, &verdict) {
+            (Purpose::Entry(key), _) => (key, None),
+            (Purpose::Trial { key, rest }, _) => (key, rest),
+            (Purpose::Control, _) => {
+                self.control_responded(request, serial, &verdict, now);
+                return Vec::new();
+            }
+        };
+        // The entry still counts against its group's memory here.
+        let is_overdue = self.backlog.entries.get(&key).is_some_and(|entry| self.is_overdue(key, entry, now));
+        let Some(mut entry) = self.backlog.remove(key) else { return Vec::new() };
+        entry.is_in_flight = false;
+        entry.is_explained |= entry.group.is_some_and(|id| self.backlog.groups[&id].is_explained);
+        if let Some(rest) = rest.filter(|_| !matches!(verdict, Verdict::Failed(_))) {
+            let record = entry.part(request);
+            self.backlog.insert(key, Entry { request: rest, ..entry });
+            entry = record;
+        }
+        let (group, took) = (entry.group, now.saturating_duration_since(sent_at));
+        let failures = entry.failures.count.max(failed_trials);
+        let response = |failed| Response { failed, took, is_overdue };
+        let mut settled = Vec::new();
+        match verdict {
+            Verdict::Stored => {
+                self.accepted(&entry, (serial, failures), is_overdue, now);
+                self.control = Some(entry.request.clone());
+                settled.push((entry.request, Fate::Stored));
+            }
+            Verdict::PartlyStored { is_any_stored, again } => {
+                match is_any_stored {
+                    true => self.accepted(&entry, (serial, failures), is_overdue, now),
+                    false => self.health.works(now),
+                }
+                for (request, throttle) in again {
+                    let part = Entry { span: entry.span, ..Entry::new(request, entry.waiting_since) };
+                    match throttle {
+                        Some(throttle) => settled.extend(self.throttle(key, part, throttle, now)),
+                        None => self.backlog.insert(key, part),
+                    }
+                }
+                settled.push((entry.request, Fate::Stored));
+            }
+            Verdict::Invalid => {
+                self.health.works(now);
+                settled.extend(self.failed(key, entry, response(None), now));
+            }
+            Verdict::Failed(failed) if is_trial => {
+                self.health.trial_failed(failed, now, &mut self.rng);
+                if !entry.is_explained || failed.failure == Failure::Unreachable {
+                    self.health.failed(serial, failed, now, &mut self.rng);
+                }
+                settled.extend(self.put_back(key, entry));
+            }
+            Verdict::Failed(failed) => {
+                let confirmed = entry.failures.confirmed + u32::from(entry.failures.can_confirm(self.health.serials));
+                entry.is_explained |= entry.is_suspect && self.health.noise.explains(confirmed);
+                if !entry.is_explained || failed.failure == Failure::Unreachable {
+                    self.health.failed(serial, failed, now, &mut self.rng);
+                }
+                settled.extend(self.failed(key, entry, response(Some(failed)), now));
+            }
+        }
+        if group.is_some() {
+            self.backlog.tidy(group, now);
+        }
+        let (last, is_done) = (settled.len().saturating_sub(1), !self.backlog.holds(key.offset));
+        let settle = |(i, (request, fate))| Settled { request, fate, is_last: is_done && i == last };
+        settled.into_iter().enumerate().map(settle).collect()
+    }
+
+    fn control_responded(&mut self, request: R, serial: u64, verdict: &Verdict<R>, now: Instant) {
+        match *verdict {
+            Verdict::Stored => self.health.accepted(serial, self.health.failures_in_a_row(), now),
+            Verdict::Failed(failed) => {
+                self.health.trial_failed(failed, now, &mut self.rng);
+                self.health.failed(serial, failed, now, &mut self.rng);
+            }
+            // The record has become too old.
+            Verdict::PartlyStored { .. } | Verdict::Invalid => return,
+        }
+        self.control.get_or_insert(request);
+    }
+
+    fn accepted(&mut self, entry: &Entry<R>, (serial, failures): (u64, u32), is_overdue: bool, now: Instant) {
+        self.health.accepted(serial, failures, now);
+        if let Some(response) = entry.response {
+            self.precedents.overrule(response);
+        }
+        let Some(id) = entry.group else { return };
+        let Some(group) = self.backlog.groups.get_mut(&id) else { return };
+        group.accepted(entry.request.bytes(), is_overdue, now);
+        if let GroupId::Streams(_) = id {
+            for record in entry.request.records() {
+                group.streams.entry(record.stream).and_modify(|is_accepted| *is_accepted = true);
+            }
+        }
+    }
+
+    /// Isolates the sources of a request that were refused for their rate. Returns the request if it has waited too long.
+    fn throttle(&mut self, key: Key, entry: Entry<R>, throttle: Throttle, now: Instant) -> Option<(R, Fate)> {
+        if now >= entry.waiting_since + self.options.patience {
+            return Some((entry.request, Fate::OverLimit));
+        }
+        let (part_of, sources) = number(entry.request.records().iter().map(|record| record.source));
+        let parts = (sources.len() > 1).then(|| entry.request.partition(&part_of, sources.len())).flatten();
+        let parts = parts.unwrap_or_else(|| vec![entry.request.clone()]);
+        for (request, source) in parts.into_iter().zip(sources.into_iter().chain([0])) {
+            let (bytes, mut part) = (request.bytes(), entry.part(request));
+            self.backlog.isolate(&mut part, GroupId::Source(source), now).throttle(throttle, bytes, now, &mut self.rng);
+            self.backlog.insert(key, part);
+        }
+        None
+    }
+
+    /// Puts an entry back, or returns it if the caller has asked for it meanwhile.
+    fn put_back(&mut self, key: Key, entry: Entry<R>) -> Option<(R, Fate)> {
+        if entry.is_withdrawn {
+            return Some((entry.request, Fate::Withdrawn));
+        }
+        self.backlog.insert(key, entry);
+        None
+    }
+
+    fn failed(&mut self, key: Key, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
+        entry.failed_at.get_or_insert(now);
+        let failure = response.failure();
+        if self.health.is_down || failure == Some(Failure::Unreachable) || entry.is_withdrawn {
+            entry.failures.count += 1;
+            entry.retry_at = self.retry_at(&entry, response, now);
+            return self.put_back(key, entry);
+        }
+        if let Some(id) = entry.group {
+            entry.failures.follow(&self.backlog.groups[&id].failures);
+        }
+        let is_confirmed = entry.failures.add(self.health.serials);
+        entry.response = response.failed.map(|failed| failed.response);
+        let bytes = entry.request.bytes();
+        let is_large = !entry.is_single && !entry.is_explained && bytes > LEARNT_BYTES_MIN;
+        let is_above_burst = failure == Some(Failure::Limited) && entry.failures.count >= ABOVE_BURST_AFTER;
+        if is_large && (failure == Some(Failure::TooLarge) || is_above_burst) {
+            self.health.learn_limit(bytes);
+            return self.put_back(key, entry);
+        }
+        let working_for = if entry.is_explained { EXPLAINED_FOR } else { WORKING_FOR };
+        let is_unlikely = entry.failures.count
+            >= self.health.noise.unlikely_run(entry.is_suspect || entry.is_explained)
+            && (is_confirmed || self.health.has_worked_within(working_for, now));
+        let is_suspect = failure.is_none() || is_unlikely;
+        let records = if is_suspect || entry.group.is_some() { entry.request.records() } else { Vec::new() };
+        entry.is_single |= is_suspect && records.len() <= 1;
+        self.charge(&entry, response, now);
+        let step = if is_suspect {
+            entry.is_suspect = true;
+            entry.is_explained |= failure.is_none() || self.health.noise.explains(entry.failures.confirmed);
+            self.isolate(&mut entry, &records, response, now);
+            self.decide(&entry, &records, response, now)
+        } else {
+            Step::Retry
+        };
+        self.health.awaits_proof |= (entry.is_suspect || entry.is_explained) && matches!(step, Step::Retry);
+        match step {
+            Step::Reject => {
+                self.precedents.add(records.first().map_or(0, |record| record.source), response.hash(), now);
+                return Some((entry.request, Fate::Rejected));
+            }
+            Step::Split if self.begin_sampling(&entry) => self.backlog.insert_samples(key, entry, &records),
+            Step::Split => self.backlog.insert_halves(key, entry, &records),
+            Step::Retry => {
+                entry.retry_at = self.retry_at(&entry, response, now);
+                self.backlog.insert(key, entry);
+            }
+        }
+        None
+    }
+
+    /// Counts a failure against the entry's group.
+    fn charge(&mut self, entry: &Entry<R>, response: Response, now: Instant) {
+        let Some(group) = entry.group.and_then(|id| self.backlog.groups.get_mut(&id)) else { return };
+        group.refill(response.is_overdue, now);
+        group.failures.add(self.health.serials);
+        group.is_explained |= self.health.noise.explains(group.failures.confirmed);
+        group.failed(response.failure(), entry.is_single, response.took, now);
+    }
+
+    /// Moves a suspect entry that has only one source, or only one series, into the group for it.
+    fn isolate(&mut self, entry: &mut Entry<R>, records: &[Record], response: Response, now: Instant) {
+        let first = records.first().copied().unwrap_or_default();
+        if !entry.is_single && records.iter().any(|record| record.source != first.source) {
+            return;
+        }
+        let streams = GroupId::Streams(first.source);
+        let is_series = self.options.order == Order::Strict
+            && records.iter().all(|record| record.stream == first.stream)
+            && self.backlog.groups.get(&streams).is_none_or(|group| group.has_room_for_streams());
+        let id = if is_series { streams } else { entry.group.unwrap_or(GroupId::Source(first.source)) };
+        let is_new = entry.group != Some(id);
+        let group = self.backlog.isolate(entry, id, now);
+        if is_series {
+            group.streams.insert(first.stream, false);
+        }
+        if is_new {
+            self.charge(entry, response, now);
+        }
+    }
+
+    fn decide(&self, entry: &Entry<R>, records: &[Record], response: Response, now: Instant) -> Step {
+        let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return Step::Split };
+        let (noise, failure, is_overdue) = (&self.health.noise, response.failure(), response.is_overdue);
+        let source = records.first().map_or(0, |record| record.source);
+        let has_precedent = self.precedents.contains(source, response.hash(), now);
+        let fails_entirely = group.fails_entirely(noise, now) && (is_overdue || failure.is_none());
+        let is_exhausted = group.affordable_at().is_some() || self.backlog.entries.len() >= 2 * REQUESTS_MAX;
+        let is_flood = fails_entirely || is_overdue && is_exhausted;
+        if !entry.is_single && !fails_entirely {
+            let awaits_precedent = group.failed_singles > 0 && entry.failures.confirmed < noise.proof(false);
+            match failure {
+                _ if !is_flood => return Step::Split,
+                // Without a precedent the request may fail for its size, and then its parts would be accepted.
+                Some(_) if !has_precedent && awaits_precedent => return Step::Retry,
+                _ if !has_precedent || failure == Some(Failure::TooLarge) => return Step::Split,
+                _ => {}
+            }
+        }
+        let is_proven = entry.failures.confirmed >= noise.proof(has_precedent || fails_entirely)
+            || is_flood && has_precedent && self.health.has_worked_within(EXPLAINED_FOR, now);
+        match failure {
+            Some(failure) if !is_proven || failure.is_transient() && !is_overdue => Step::Retry,
+            _ => Step::Reject,
+        }
+    }
+
+    fn begin_sampling(&mut self, entry: &Entry<R>) -> bool {
+        let group = entry.group.and_then(|id| self.backlog.groups.get_mut(&id));
+        group.is_some_and(|group| {
+            group.failures.count >= SAMPLE_AFTER && !std::mem::replace(&mut group.is_sampled, true)
+        })
+    }
+
+    /// Returns when to retry if another request is accepted meanwhile, and when in any case.
+    fn retry_at(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> Option<(Instant, Instant)> {
+        let failed = response.failed?;
+        if let Some(pause) = requested_pause(failed.retry_after, &mut self.rng) {
+            return Some((now + pause, now + pause));
+        }
+        let is_limited = failed.failure == Failure::Limited;
+        let first = match (entry.is_explained && self.health.noise.explains(entry.failures.count), is_limited) {
+            (true, _) => WORKING_FOR,
+            (false, true) => FIRST_PAUSE,
+            (false, false) => QUICK_PAUSE,
+        };
+        let due = backoff(first, entry.failures.unconfirmed, &mut self.rng);
+        let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof(false));
+        let soon = match entry.failures.count % 3 {
+            _ if is_limited || beyond_proof > 0 => backoff(FIRST_PAUSE, beyond_proof, &mut self.rng),
+            // Two attempts in a row break the rhythm of a balancer that sends every second request to a broken replica.
+            0 => return None,
+            _ => QUICK_PAUSE,
+        };
+        Some((now + soon, now + due.max(soon)))
+    }
+}

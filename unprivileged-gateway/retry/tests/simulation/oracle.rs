@@ -1,0 +1,136 @@
+//! Checks the four rules and the ledger against what the backend really did.
+
+use crate::backend::{Backend, Response};
+use crate::request::{Item, Request};
+use crate::scenario::{BAD_SOURCE, Fault, Hated, Scenario};
+use retry::{Engine, Fate, Settled};
+use std::collections::HashSet;
+use std::time::Duration;
+
+/// Good records arrive within this time once the faults are over. It covers the longest pause and the backlog.
+const PROMPT: Duration = Duration::from_secs(40);
+
+pub(crate) type Checked = Result<(), String>;
+
+/// Why the engine has returned requests.
+pub(crate) enum Cause<'a> {
+    Response(&'a Response),
+    Reload,
+    OperatorsRule,
+}
+
+#[derive(Default)]
+pub(crate) struct Oracle {
+    /// The records that the current engine was given and has not returned.
+    held: HashSet<usize>,
+    pub(crate) quarantined: HashSet<usize>,
+    pub(crate) dropped: HashSet<usize>,
+    /// When a request with a record of [`BAD_SOURCE`] first failed, and when a request was last accepted.
+    first_failure: Option<Duration>,
+    last_accepted: Option<Duration>,
+    /// The longest time for which a record of a good source was delayed, not counting faults.
+    pub(crate) worst_delay: Duration,
+}
+
+fn require(holds: bool, violation: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { Err(violation()) }
+}
+
+impl Oracle {
+    pub(crate) fn pushed(&mut self, request: &Request) {
+        self.held.extend(request.items.iter().map(|item| item.id));
+    }
+
+    pub(crate) fn restarted(&mut self) {
+        self.held.clear();
+    }
+
+    pub(crate) fn responded(&mut self, request: &Request, response: &Response, now: Duration) {
+        if response.is_success() || response.throttled.is_some() {
+            self.last_accepted = Some(now);
+        } else if request.items.iter().any(|item| item.source == BAD_SOURCE) {
+            self.first_failure.get_or_insert(now);
+        }
+    }
+
+    pub(crate) fn settled(
+        &mut self,
+        Settled { request, fate, .. }: &Settled<Request>,
+        cause: &Cause<'_>,
+        (scenario, backend, now): (&Scenario, &Backend, Duration),
+    ) -> Checked {
+        let throttled = match (cause, fate) {
+            (Cause::Response(Response { throttled: Some((again, _)), .. }), Fate::Stored) => again.items.first(),
+            _ => None,
+        };
+        for item in request.items.iter().filter(|item| throttled.is_none_or(|of| of.source != item.source)) {
+            require(self.held.remove(&item.id), || format!("ledger: {item:?} was returned twice"))?;
+            match (fate, cause) {
+                (Fate::Stored, _) => {
+                    require(backend.stored.contains(&item.id), || format!("rule 1: {item:?} counts as sent"))?;
+                    self.check_delay(item, scenario, now)?;
+                }
+                (Fate::Withdrawn, Cause::OperatorsRule) => drop(self.dropped.insert(item.id)),
+                (Fate::Rejected | Fate::OverLimit | Fate::Withdrawn, _) => {
+                    self.check_rejection(item, request, cause, scenario, backend)?;
+                    self.quarantined.insert(item.id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_rejection(
+        &self,
+        item: &Item,
+        request: &Request,
+        cause: &Cause<'_>,
+        scenario: &Scenario,
+        backend: &Backend,
+    ) -> Checked {
+        let violation = |why: &str| format!("rule 2: {item:?} was rejected, one of {}, {why}", request.items.len());
+        require(request.items.iter().all(|other| other.source == item.source), || violation("with another source"))?;
+        let gives_reason = matches!(cause, Cause::Response(response) if response.gives_reason());
+        // Samples that are sent again after a restart are refused as out of order, and take their source's others along.
+        let is_repeat = |item: &Item| backend.stored.contains(&item.id) || self.quarantined.contains(&item.id);
+        let is_old = |item: &Item| scenario.restarts.iter().any(|(at, _)| item.arrival <= *at);
+        if request.items.iter().any(|item| is_old(item) && is_repeat(item))
+            && (gives_reason || matches!(cause, Cause::Reload))
+        {
+            return Ok(());
+        }
+        require(item.source == BAD_SOURCE && scenario.hated != Hated::None, || violation("but its source is good"))?;
+        let others_accepted = self.first_failure.is_some() && self.last_accepted > self.first_failure;
+        require(gives_reason || others_accepted, || violation("while nothing was accepted"))?;
+        // Good records of the failing source may be taken along only by a flood, or if a fault gives the same response.
+        let is_searchable =
+            matches!(scenario.hated, Hated::Few) && scenario.faults.iter().all(|(_, fault)| *fault == Fault::None);
+        require(item.is_hated || !is_searchable, || violation("but it is good"))
+    }
+
+    fn check_delay(&mut self, item: &Item, scenario: &Scenario, now: Duration) -> Checked {
+        if item.source == BAD_SOURCE && scenario.hated != Hated::None {
+            return Ok(());
+        }
+        let begins = std::iter::once(Duration::ZERO).chain(scenario.faults.iter().map(|(until, _)| *until));
+        let faults = begins.zip(&scenario.faults).filter(|(begin, (_, fault))| *begin <= now && *fault != Fault::None);
+        let free_since = faults.map(|(_, (until, _))| *until).fold(item.arrival, Duration::max);
+        let restarted = scenario.restarts.iter().map(|(at, _)| *at).filter(|at| *at <= now);
+        let delay = now.saturating_sub(restarted.fold(free_since, Duration::max));
+        self.worst_delay = self.worst_delay.max(delay);
+        require(delay <= PROMPT, || format!("rule 4: {item:?} was delayed by {delay:?}"))
+    }
+
+    /// The engine holds exactly the records that it was given and has not returned.
+    pub(crate) fn check_ledger(&self, engine: &Engine<Request>) -> Checked {
+        let held: usize = engine.requests().map(|request| request.items.len()).sum();
+        require(held == self.held.len(), || format!("ledger: {held} records are held instead of {}", self.held.len()))
+    }
+
+    /// The cursor passes a request, so the WAL deletes it.
+    pub(crate) fn check_deleted(&self, request: &Request, backend: &Backend) -> Checked {
+        let is_safe = |id| backend.stored.contains(id) || self.quarantined.contains(id) || self.dropped.contains(id);
+        let lost = request.items.iter().find(|item| !is_safe(&item.id));
+        require(lost.is_none(), || format!("rule 3: {lost:?} was deleted undelivered"))
+    }
+}

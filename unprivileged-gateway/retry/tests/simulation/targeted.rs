@@ -1,0 +1,90 @@
+//! Single faults, with bounds on what they may cost.
+
+use crate::request::Protocol;
+use crate::scenario::{Fault, Hated, Scenario};
+use crate::world::{Run, World};
+use retry::Status;
+use std::time::Duration;
+
+fn run(scenario: Scenario) -> Run {
+    World::new(scenario).run().unwrap_or_else(|violation| panic!("{violation}"))
+}
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+#[test]
+fn one_status_for_everything_costs_only_time() {
+    for status in 200..600 {
+        let status = if status < 300 { Status::WebPage(status) } else { Status::Http(status) };
+        for protocol in Protocol::ALL {
+            let faults = vec![(seconds(1), Fault::None), (seconds(10), Fault::Everything(status))];
+            let run = run(Scenario { faults, records: (1, 1), ..Scenario::healthy(protocol) });
+            let repeats = if protocol == Protocol::RemoteWrite { 0 } else { run.repeats };
+            assert_eq!((run.rejected, repeats), (0, 0), "{protocol:?} {status:?}");
+            assert!(run.worst_delay < seconds(6), "{protocol:?} {status:?} {run:?}");
+        }
+    }
+}
+
+#[test]
+fn an_outage_of_an_hour_costs_a_request_every_few_seconds() {
+    let faults = vec![(seconds(3_600), Fault::Everything(Status::Http(503)))];
+    let scenario =
+        Scenario { faults, sources: 1, records: (1, 1), window_bytes: 10_000, ..Scenario::healthy(Protocol::Loki) };
+    let run = run(Scenario { latency: Duration::from_micros(100), ..scenario });
+    let trials = run.requests - run.stored as u64;
+    assert!((720..1_500).contains(&trials), "{run:?}");
+}
+
+#[test]
+fn a_thousand_failing_records_a_second_do_not_delay_the_others() {
+    for protocol in [Protocol::Loki, Protocol::Otlp, Protocol::RemoteWrite] {
+        for status in [400, 403, 413, 429, 500, 503] {
+            let run = run(Scenario {
+                records: (5, 250),
+                hated: Hated::Share(1.0),
+                hatred: (Status::Http(status), false),
+                ..Scenario::healthy(protocol)
+            });
+            let limit = if status == 429 { seconds(3) } else { Duration::from_millis(500) };
+            assert!(run.worst_delay < limit && run.rejected == 30_000, "{protocol:?} {status} {run:?}");
+            assert!(run.requests < 10_000, "{protocol:?} {status} {run:?}");
+        }
+    }
+}
+
+#[test]
+fn a_flood_while_the_others_are_silent_does_not_block_them() {
+    for protocol in Protocol::ALL {
+        let night = (Duration::from_millis(300), seconds(25));
+        let scenario = Scenario { records: (1, 40), night, window_bytes: 60_000, ..Scenario::healthy(protocol) };
+        let run = run(Scenario { hated: Hated::Share(1.0), ..scenario });
+        assert!(run.worst_delay < seconds(6), "{protocol:?} {run:?}");
+    }
+}
+
+#[test]
+fn a_backend_that_fails_half_of_the_requests_gets_everything_at_about_twice_the_requests() {
+    for protocol in Protocol::ALL {
+        let healthy = run(Scenario { faults: vec![(seconds(120), Fault::None)], ..Scenario::healthy(protocol) });
+        for fault in [Fault::Random(0.5, Status::Http(500)), Fault::RoundRobin(2, Status::Http(400))] {
+            let run = run(Scenario { faults: vec![(seconds(120), fault)], ..Scenario::healthy(protocol) });
+            assert!(run.rejected == 0 && run.behind < run.stored / 20, "{protocol:?} {fault:?} {run:?}");
+            assert!(run.requests < 3 * healthy.requests, "{protocol:?} {fault:?} {run:?} {healthy:?}");
+        }
+    }
+}
+
+#[test]
+fn a_few_hated_records_take_no_good_one_along() {
+    for protocol in Protocol::ALL {
+        for (hated, gives_reason) in [(Hated::Few, false), (Hated::OneSeries, false), (Hated::OneSeries, true)] {
+            let hatred = (Status::Http(500), gives_reason);
+            let run = run(Scenario { records: (5, 100), hated, hatred, ..Scenario::healthy(protocol) });
+            assert!(run.rejected > 0 && run.rejected_good == 0, "{protocol:?} {hated:?} {run:?}");
+            assert!(run.behind < run.stored / 20, "{protocol:?} {hated:?} {run:?}");
+        }
+    }
+}
