@@ -297,6 +297,11 @@ fn external_labels<'a>(checker: &mut Checker<'_>, path: &str, names: impl Iterat
 
 fn otlp_rules(checker: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
     endpoint(checker, path, otlp);
+    if let Some(end) = crate::destination::signal_path_in(&otlp.endpoint).filter(|_| otlp.protocol == Protocol::Http) {
+        let at = join(path, "endpoint");
+        let message = format!("`{at}` ends in `{end}`, and the path of each signal is added to it");
+        checker.warning(&at, message, format!("remove `{end}`"));
+    }
     checker.at_least(&join(path, "limits.request"), otlp.limits.request, 1 << 10);
     let at = join(path, "signals");
     if otlp.signals.is_empty() {

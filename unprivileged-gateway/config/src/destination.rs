@@ -445,5 +445,17 @@ pub const PATH: &str = "/push.v1.PusherService/Push";
 
 /// Where profiles are pushed to.
 pub fn push_url(config: &Pyroscope) -> String {
-    format!("{}{PATH}", config.url.trim_end_matches('/'))
+    with_path(&config.url, PATH)
+}
+
+/// Returns the path of a signal, such as `/v1/traces`, if an OTLP endpoint ends in one.
+pub(crate) fn signal_path_in(endpoint: &str) -> Option<&'static str> {
+    let path = endpoint.split('?').next().unwrap_or_default().trim_end_matches('/');
+    ["/v1/logs", "/v1/traces", "/v1/metrics", "/v1development/profiles"].into_iter().find(|end| path.ends_with(end))
+}
+
+/// Appends `path` to the path of a URL, before its query.
+pub fn with_path(url: &str, path: &str) -> String {
+    let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+    format!("{}{path}{query}", base.trim_end_matches('/'))
 }

@@ -1,22 +1,23 @@
 //! Delivers records from the WALs to backends, and advances each destination's cursor.
 //!
-//! [`run`] is the delivery loop, [`dispatch`] retries and splits pushes, [`exporter`] lists the protocols: [`loki`], [`otlp`],
-//! [`pyroscope`]. [`remote_write`] has a loop of its own. [`response`] classifies answers; [`replay`] sends retained and quarantined
-//! records again.
+//! [`run`] is the delivery loop of every protocol. It turns frames into pushes with an [`encoding`], lets the engine of
+//! the crate `retry` decide what is sent when, sends with a [`sender`], and accounts for the [`response`]. What is
+//! particular to a backend is in [`loki`], [`otlp`], [`pyroscope`] and [`remote_write`]. [`replay`] sends retained and
+//! quarantined records again, and [`check`] tries a destination without records.
 
-mod dispatch;
-pub mod evidence;
-mod exporter;
-mod limited;
+pub mod check;
+mod encoding;
+mod grpc;
 pub mod loki;
-pub mod otlp;
-pub mod pyroscope;
+mod otlp;
+mod push;
+mod pyroscope;
 mod pyroscope_ingest;
-pub mod raw_codec;
 pub mod remote_write;
 pub mod replay;
 pub mod replay_sender;
-pub mod response;
-pub mod run;
+mod response;
+mod run;
+mod sender;
 pub mod start;
 mod transform;

@@ -1,14 +1,15 @@
-//! Pushes to Loki, and which streams get a push of their own.
+//! What is particular to Loki: which streams get a push of their own, and what follows for entries that it names.
 //!
 //! Loki's response covers only the last stream of a push: in the others, entries that exceed a stream limit are dropped silently. So a stream that
 //! may be limited, or whose entries may be too old, is sent in a push of its own ([`StreamRates`]).
 
-use crate::response::{SendResult, retry_after};
-use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use crate::push::{Form, Push};
+use crate::response::Response;
 use model::chunk::FileLabels;
-use model::loki::{Encoder, Filled, Options, push_response};
-use net::http::{HttpClient, SetupError, one_line};
+use model::loki::push_response::{self, NO_METADATA, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};
+use model::loki::pushed::{Change, Pushed};
+use model::loki::{Encoder, Filled, Options};
+use retry::{Failure, Meaning, Override, Status, Throttle};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Large enough to be efficient, and small enough for Loki's limits: those of a request, of a message between its components (4 MiB), and of a burst.
 /// Unit: bytes before compression.
-pub(super) const PUSH_BYTES: usize = 1 << 20;
+pub(crate) const PUSH_BYTES: usize = 1 << 20;
 /// Rates are those of about the last second.
 const RATE_OVER: Duration = Duration::from_secs(1);
 /// A stream with less than this in a push does not get one of its own for its rate. Unit: bytes.
@@ -30,14 +31,20 @@ const OLD_PROVEN_FOR: Duration = Duration::from_secs(60);
 /// Streams that are remembered.
 const STREAMS_MAX: usize = 20_000;
 
-/// One Loki.
-pub struct LokiExporter {
-    client: HttpClient,
-}
+/// The label of entries that were too far behind the others of their stream. Its value is this gateway's node.
+const LATE: &str = "late";
+
+pub(crate) const OVERRIDES: &[Override] = &[
+    // Loki discards everything while its operator blocks ingestion, by default with status 260.
+    Override(260..=260, "", Meaning::Failed(Failure::Refused)),
+    Override(200..=299, "ingestion blocked", Meaning::Failed(Failure::Refused)),
+    Override(500..=500, "normalization for label name", Meaning::Invalid("server_error")),
+    Override(500..=500, "label name is empty", Meaning::Invalid("server_error")),
+];
 
 /// How busy the streams of one Loki are.
 #[derive(Default)]
-pub(super) struct StreamRates {
+pub(crate) struct StreamRates {
     streams: HashMap<u64, StreamRate>,
     /// Bytes a second that this Loki allows a stream, once it has reported the limit.
     limit: Option<f64>,
@@ -52,16 +59,16 @@ struct StreamRate {
 }
 
 impl StreamRates {
-    pub(super) fn new(shards: usize) -> StreamRates {
+    pub(crate) fn new(shards: usize) -> StreamRates {
         StreamRates { other_shards: shards.saturating_sub(1), ..StreamRates::default() }
     }
 
-    pub(super) fn limit(&mut self, rate: u64) {
+    pub(crate) fn limit(&mut self, rate: u64) {
         self.limit = Some(rate as f64);
     }
 
     /// Records what a stream sends, and returns whether it needs a push of its own. `now_ns`: unix nanoseconds.
-    pub(super) fn is_alone(&mut self, stream: Filled<'_>, now: Instant, now_ns: u64) -> bool {
+    pub(crate) fn is_alone(&mut self, stream: Filled<'_>, now: Instant, now_ns: u64) -> bool {
         if self.streams.len() >= STREAMS_MAX {
             self.streams.retain(|_, known| now.duration_since(known.at) < OLD_PROVEN_FOR);
         }
@@ -87,49 +94,61 @@ impl StreamRates {
     }
 }
 
-impl LokiExporter {
-    pub fn new(name: &str, config: &config::Loki) -> Result<LokiExporter, SetupError> {
-        let destination = format!("loki/{name}");
-        let mut headers = HeaderMap::new();
-        headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
-        headers.insert(http::header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
-        if let Some(tenant) = &config.tenant {
-            let value = HeaderValue::from_str(tenant).map_err(|_| SetupError::Other {
-                destination: destination.clone(),
-                why: format!("tenant {tenant:?} cannot be sent in a header: use visible ASCII"),
-            })?;
-            headers.insert(HeaderName::from_static("x-scope-orgid"), value);
-        }
-        let client = HttpClient::new(&destination, &config.url, headers, &config.common)?;
-        Ok(LokiExporter { client })
-    }
+/// Entries that Loki has not stored, for one reason.
+pub(crate) struct Named {
+    /// It holds them as they are to be sent again, or as they were sent if there is no remedy.
+    pub(crate) push: Push,
+    pub(crate) remedy: Remedy,
+    pub(crate) reason: &'static str,
+    /// The part of the response that is about them. It is not masked.
+    pub(crate) text: String,
+}
 
-    pub async fn send(&self, body: Bytes) -> SendResult {
-        let reply = match self.client.post(body).await {
-            Ok(reply) => reply,
-            Err(text) => return SendResult::Retry { status: -1, after: None, text },
-        };
-        let text = format!("HTTP {}: {}", reply.status, one_line(&reply.body));
-        let (status, after) = (i32::from(reply.status), retry_after(&reply.headers));
-        let reported = String::from_utf8_lossy(&reply.body).into_owned();
-        match push_response::classify_response(reply.status, &reported) {
-            push_response::PushResponse::Stored => SendResult::Stored { rejected: 0, text },
-            push_response::PushResponse::Blocked { .. } => SendResult::Discarded { text },
-            push_response::PushResponse::PartlyStored { .. } => SendResult::PartlyStored { reported, text },
-            push_response::PushResponse::Retry { streams, .. } if streams.is_empty() => {
-                SendResult::Retry { status, after, text }
+pub(crate) enum Remedy {
+    None,
+    OtherStream,
+    WithoutMetadata,
+    Slower(Throttle),
+}
+
+/// Returns the entries that a response names, which means that Loki has stored the others. Returns `None` if it names none.
+pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Option<Vec<Named>> {
+    let (Form::Loki { is_late }, Status::Http(status @ (400 | 429))) = (&push.form, response.status) else {
+        return None;
+    };
+    let pushed = Pushed::read(&push.body)?;
+    let mut named = Vec::new();
+    for push_response::Rejected { reason, text, entries } in push_response::rejected(&pushed, &response.message) {
+        let select = |change: Change<'_>| pushed.select(change, |number| entries.contains(&number));
+        let (mut entries, mut remedy) = (select(Change::default())?, Remedy::None);
+        match reason {
+            STREAM_RATE | STREAM_LIMIT => {
+                let bytes_per_s = push_response::stream_rate(&response.message);
+                remedy = Remedy::Slower(Throttle { bytes_per_s, retry_after: response.retry_after });
             }
-            push_response::PushResponse::Retry { streams, .. } => {
-                SendResult::RetryStreams { streams, after, reported, text }
+            // Any other 429 is the limit of the tenant, whatever streams it mentions.
+            _ if status == 429 => return None,
+            TOO_FAR_BEHIND if !is_late => {
+                (entries, remedy) =
+                    (select(Change { label: Some((LATE, node)), ..Change::default() })?, Remedy::OtherStream);
             }
-            push_response::PushResponse::Split { .. } => SendResult::TooLarge { text },
-            push_response::PushResponse::Refused { .. } => SendResult::Refused { status, reason: "refused", text },
+            NO_METADATA => {
+                let without = select(Change { without_metadata: true, ..Change::default() })?;
+                if without.raw_bytes < entries.raw_bytes {
+                    (entries, remedy) = (without, Remedy::WithoutMetadata);
+                }
+            }
+            _ => {}
         }
+        let push = push.with_entries(entries, *is_late || matches!(remedy, Remedy::OtherStream));
+        // Loki writes a line for each entry.
+        named.push(Named { push, remedy, reason, text: text.lines().next().unwrap_or_default().to_owned() });
     }
+    Some(named).filter(|named| !named.is_empty())
 }
 
 /// The encoder of a Loki destination.
-pub(super) fn encoder(config: &config::Loki, files: Arc<FileLabels>) -> Encoder {
+pub(crate) fn encoder(config: &config::Loki, files: Arc<FileLabels>) -> Encoder {
     let mut encoder = Encoder::new(options(config, files));
     encoder.set_push_bytes(PUSH_BYTES);
     encoder

@@ -5,17 +5,11 @@
 //!
 //! Limitation: Pyroscope ignores the id, so a profile that arrives twice counts twice. Delivery is at least once.
 
-use crate::pyroscope_ingest;
-use crate::response::{SendResult, is_away, retry_after};
-use bytes::Bytes;
-use config::destination::push_url;
-use http::{HeaderMap, HeaderName, HeaderValue};
 use model::wire::{len_key, put_bytes, put_varint, varint_len};
-use net::http::{HttpClient, Reply, SetupError, one_line};
+use retry::{ERRORS, Failure, Meaning, Override};
 use std::collections::BTreeMap;
 use wal::{Frame, NodeId};
 
-const TENANT: HeaderName = HeaderName::from_static("x-scope-orgid");
 /// An id as text: 32 hexadecimal digits in five groups. Unit: bytes.
 const ID_BYTES: usize = 36;
 /// A gzip member ends with the length of its contents, four bytes; header and checksum take the rest. Unit: bytes.
@@ -23,14 +17,17 @@ const GZIP_BYTES_MIN: usize = 18;
 /// Names that begin with two underscores are private to the collector, but for these.
 const PRIVATE_KEPT: [&str; 2] = ["__name__", "__delta__"];
 
-/// One Pyroscope.
-pub struct PyroscopeExporter {
-    client: HttpClient,
-    /// As configured, without a path of ours.
-    url: String,
-    tenant: Option<HeaderValue>,
-    packer: Packer,
-}
+const INVALID: Meaning = Meaning::Invalid("refused");
+pub(crate) const OVERRIDES: &[Override] = &[
+    Override(ERRORS, "larger than configured max", Meaning::Failed(Failure::TooLarge)),
+    // `/ingest` responds with 422 to every error, and has the cause only in its text.
+    Override(422..=422, "resource_exhausted", Meaning::Failed(Failure::Limited)),
+    Override(422..=422, "parsing ingestinput", INVALID),
+    Override(400..=422, "profile with labels", INVALID),
+    Override(400..=422, "outside of ingestion window", INVALID),
+    Override(400..=422, "size exceeds", INVALID),
+    Override(ERRORS, "wrong wiretype", INVALID),
+];
 
 /// Encodes records as requests, without I/O.
 pub(super) struct Packer {
@@ -46,53 +43,11 @@ pub(super) struct LimitViolation {
     pub(super) detail: String,
 }
 
-impl PyroscopeExporter {
-    pub fn new(name: &str, config: &config::Pyroscope, node: NodeId) -> Result<PyroscopeExporter, SetupError> {
-        let destination = format!("pyroscope/{name}");
-        let mut headers = HeaderMap::new();
-        headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/proto"));
-        headers.insert(HeaderName::from_static("connect-protocol-version"), HeaderValue::from_static("1"));
-        let value = |tenant: &String| {
-            HeaderValue::from_str(tenant).map_err(|_| SetupError::Other {
-                destination: destination.clone(),
-                why: format!("tenant {tenant:?} cannot be sent in a header: use visible ASCII"),
-            })
-        };
-        let tenant = config.tenant.as_ref().map(value).transpose()?;
-        headers.extend(tenant.clone().map(|tenant| (TENANT, tenant)));
-        let client = HttpClient::new(&destination, &push_url(config), headers, &config.common)?;
-        let packer = Packer { node, external: config.external_labels.clone(), limits: config.limits.clone() };
-        Ok(PyroscopeExporter { client, url: config.url.clone(), tenant, packer })
-    }
-
-    pub(super) fn packer(&self) -> &Packer {
-        &self.packer
-    }
-
-    pub async fn send(&self, body: Bytes) -> SendResult {
-        let reply = match pyroscope_ingest::decode(&body) {
-            Some(decoded) => self.forward(decoded).await,
-            None => self.client.post(body).await,
-        };
-        match reply {
-            Ok(reply) => evaluate(reply.status, &reply.headers, &reply.body),
-            Err(text) => SendResult::Retry { status: -1, after: None, text },
-        }
-    }
-}
-
-impl PyroscopeExporter {
-    /// A profile received on `/ingest` is sent to `/ingest`.
-    async fn forward(&self, decoded: pyroscope_ingest::IngestBody) -> Result<Reply, String> {
-        let url = pyroscope_ingest::url(&self.url, &decoded.query, &self.packer.external)?;
-        let mut headers: HeaderMap = self.tenant.clone().map(|tenant| (TENANT, tenant)).into_iter().collect();
-        headers
-            .extend(HeaderValue::from_str(&decoded.content_type).ok().map(|kind| (http::header::CONTENT_TYPE, kind)));
-        self.client.post_to(url.as_str(), headers, decoded.body).await
-    }
-}
-
 impl Packer {
+    pub(super) fn new(config: &config::Pyroscope, node: NodeId) -> Packer {
+        Packer { node, external: config.external_labels.clone(), limits: config.limits.clone() }
+    }
+
     /// Size of a profile before compression, as Pyroscope counts it.
     pub(super) fn length(raw: &[u8]) -> usize {
         length_inside(raw).map_or(raw.len(), |length| length as usize)
@@ -182,41 +137,15 @@ fn length_inside(gzip: &[u8]) -> Option<u64> {
     gzip.last_chunk().map(|length| u32::from_le_bytes(*length).into())
 }
 
-/// What a Connect answer means: by its code where there is one, else by its status.
-fn evaluate(status: u16, headers: &HeaderMap, body: &[u8]) -> SendResult {
+/// Returns the code and the message of a Connect error.
+pub(crate) fn error_message(body: &[u8]) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct Error {
         code: String,
         #[serde(default)]
         message: String,
     }
-    if (200..300).contains(&status) {
-        return SendResult::Stored { rejected: 0, text: String::new() };
-    }
-    let error: Option<Error> = serde_json::from_slice(body).ok();
-    let reported =
-        error.as_ref().map_or_else(|| one_line(body), |e| format!("{}: {}", e.code, one_line(e.message.as_bytes())));
-    let text = format!("HTTP {status}: {reported}");
-    let retry = |text| SendResult::Retry { status: status.into(), after: retry_after(headers), text };
-    let refused = |text| SendResult::Refused { status: status.into(), reason: "refused", text };
-    match (error.as_ref().map(|e| e.code.as_str()), status) {
-        // `/ingest` returns this for any error of its parser or its internal push; the cause is in the text.
-        (Some("unknown"), 422) if text.contains("resource_exhausted") => {
-            SendResult::Retry { status: 429, after: retry_after(headers), text }
-        }
-        (Some("unknown"), 422) if is_away(&text) => {
-            SendResult::Retry { status: 503, after: retry_after(headers), text }
-        }
-        (Some("unknown"), 422) => refused(text),
-        // The server's own limit on messages has no other sign than its text.
-        (Some("resource_exhausted"), _) if text.contains("larger than configured max") => SendResult::TooLarge { text },
-        (Some("invalid_argument" | "failed_precondition" | "out_of_range" | "already_exists"), _) => refused(text),
-        (None, 413) => SendResult::TooLarge { text },
-        // A wrong setting, not wrong data: it waits until the operator fixes the setting. So does what is down or busy.
-        (Some(_), _) | (None, 401 | 403 | 404 | 405 | 408 | 415 | 429 | 300..=399 | 500..) => retry(text),
-        (None, 400..=499) => refused(text),
-        (None, _) => retry(text),
-    }
+    serde_json::from_slice(body).ok().map(|Error { code, message }| format!("{code}: {message}"))
 }
 
 #[cfg(test)]
@@ -236,7 +165,7 @@ mod tests {
             done: Vec::new(),
             items_before: 0,
             hash: 0,
-            payload: Bytes::new(),
+            payload: bytes::Bytes::new(),
         }
     }
 
@@ -339,50 +268,5 @@ mod tests {
         assert_eq!(why(&pairs(&[("n", &"v".repeat(2049))]), &fine), Some("label_value_too_long"));
         assert_eq!(why(&[], &gzip((4 << 20) + 1)), Some("profile_too_large"));
         assert_eq!(why(&[], b"no gzip at all, whatever it is"), Some("malformed"));
-    }
-
-    #[test]
-    fn a_response_distinguishes_wrong_data_from_a_wrong_setting() {
-        let headers = HeaderMap::new();
-        let of = |status, body: &str| evaluate(status, &headers, body.as_bytes());
-        assert!(matches!(of(200, "{}"), SendResult::Stored { rejected: 0, .. }));
-        for (status, code) in [
-            (504, "deadline_exceeded"),
-            (500, "unknown"),
-            (429, "resource_exhausted"),
-            (500, "internal"),
-            (503, "unavailable"),
-            (500, "data_loss"),
-            (409, "aborted"),
-            (401, "unauthenticated"),
-            (403, "permission_denied"),
-            (404, "not_found"),
-            (501, "unimplemented"),
-        ] {
-            let answer = of(status, &format!("{{\"code\":\"{code}\",\"message\":\"m\"}}"));
-            assert!(matches!(&answer, SendResult::Retry { text, .. } if text.contains(code)), "{code}: {answer:?}");
-        }
-        for status in [408, 429, 500, 502, 503, 401, 403, 404, 302] {
-            assert!(matches!(of(status, "<html>"), SendResult::Retry { .. }), "{status}");
-        }
-        let refused = of(400, r#"{"code":"invalid_argument","message":"profile is too old"}"#);
-        assert!(
-            matches!(&refused, SendResult::Refused { text, .. } if text.contains("profile is too old")),
-            "{refused:?}"
-        );
-        assert!(matches!(of(400, "no"), SendResult::Refused { .. }));
-        assert!(matches!(of(413, "no"), SendResult::TooLarge { .. }));
-        let ingest = |message: &str| {
-            of(422, &format!(r#"{{"code":"unknown","message":"pushing IngestInput-pprof failed {message}"}}"#))
-        };
-        assert!(matches!(ingest("invalid_argument: outside of ingestion window"), SendResult::Refused { .. }));
-        let away = "push series with index 0 and id  failed: unknown: rpc error: code = Unavailable desc = service is unavailable";
-        assert!(matches!(ingest(away), SendResult::Retry { status: 503, .. }));
-        assert!(matches!(
-            ingest("resource_exhausted: push rate limit exceeded"),
-            SendResult::Retry { status: 429, .. }
-        ));
-        let large = r#"{"code":"resource_exhausted","message":"message size 9 is larger than configured max 8"}"#;
-        assert!(matches!(of(429, large), SendResult::TooLarge { .. }));
     }
 }

@@ -53,8 +53,8 @@ pub(super) fn decode(sealed: &Bytes) -> Option<IngestBody> {
 
 /// Where it is sent: `base` is the configured URL. `labels` override those in the sender's `name`, as they do for every profile.
 pub(super) fn url(base: &str, query: &str, labels: &BTreeMap<String, String>) -> Result<Url, String> {
-    let mut url = Url::parse(&format!("{}/ingest", base.trim_end_matches('/'))).map_err(|e| e.to_string())?;
-    url.set_query(Some(query));
+    let mut url = Url::parse(&config::destination::with_path(base, "/ingest")).map_err(|e| e.to_string())?;
+    url.set_query(Some(&url.query().map_or(query.to_owned(), |own| format!("{own}&{query}"))));
     if labels.is_empty() {
         return Ok(url);
     }

@@ -3,13 +3,12 @@
 //! A request that the backend rejected is sent unchanged; a record that exceeded one of our limits is encoded with the current limits.
 //! Points that give no series, and frames for another gateway, cannot be replayed.
 
-use crate::exporter::Exporter;
-use crate::remote_write::SeriesReplay as SeriesAgain;
-use crate::response::SendResult;
-use crate::start::protocol;
-use crate::transform::{EncodePosition, Part, RecipientFilter};
+use crate::encoding::{Encoding, line_assembler};
+use crate::response::Response;
+use crate::sender::Sender;
+use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter};
 use bytes::Bytes;
-use config::Config;
+use config::{Config, DestinationRef};
 use model::chunk::FileLabels;
 use model::chunk::join::LineAssembler;
 use model::envelope::{self, IntakeMetadata, Kind};
@@ -17,6 +16,7 @@ use model::labels::Labels;
 use model::signal::Signal;
 use model::wire::{self, WireError};
 use net::http::SetupError;
+use retry::{Failure, Meaning};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -51,48 +51,47 @@ pub struct ReplayCounts {
 pub struct ReplaySender {
     id: DestinationId,
     signal: Signal,
-    way: ReplayTransport,
-}
-
-enum ReplayTransport {
-    Out { out: Exporter, files: Arc<FileLabels>, joiner: LineAssembler },
-    Series(Box<SeriesAgain>),
+    sender: Sender,
+    /// Remote write has none: its quarantined series are sent as they are.
+    encoding: Option<Encoding>,
+    files: Arc<FileLabels>,
+    joiner: LineAssembler,
 }
 
 impl ReplaySender {
     /// Errors: it is not in the configuration, or cannot be set up.
     pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<ReplaySender, SetupError> {
-        let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
-        let way = match config.send.remote_write.get(name).filter(|_| kind == "remote_write") {
-            Some(to) => ReplayTransport::Series(Box::new(SeriesAgain::new(id, to)?)),
-            None => {
-                let (out, _, line_bytes) = protocol(config, store, kind, name, signal)?;
-                ReplayTransport::Out {
-                    out,
-                    files: file_lines::labels(config),
-                    joiner: file_lines::joiner(config, line_bytes),
-                }
+        let unknown =
+            || SetupError::Other { destination: id.to_string(), why: "it is not in the configuration".into() };
+        let to = config.send.find(id.as_str()).ok_or_else(unknown)?;
+        let sender = match to {
+            // The quarantine holds requests of protocol 1, which every receiver supports.
+            DestinationRef::RemoteWrite(to) => {
+                let to = config::RemoteWrite { protocol: 1, ..to.clone() };
+                Sender::new(id.as_str(), DestinationRef::RemoteWrite(&to), signal)?
             }
+            _ => Sender::new(id.as_str(), to, signal)?,
         };
-        Ok(ReplaySender { id: id.clone(), signal, way })
+        let (encoding, files) = (Encoding::stateless(config, store, to, signal), file_lines::labels(config));
+        Ok(ReplaySender { id: id.clone(), signal, sender, encoding, files, joiner: line_assembler(config, to) })
     }
 
     /// Frames of the signal's log, in their order. A request is tried until it is settled, or for `timeout`.
     pub async fn batch(&mut self, frames: &[Frame], timeout: Duration) -> ReplayCounts {
         let mut given = ReplayCounts::default();
-        let ReplayTransport::Out { out, files, joiner } = &mut self.way else {
+        let ReplaySender { id, signal, sender, encoding: Some(encoding), files, joiner } = self else {
             given.closed = Some("series do not go this way".to_owned());
             return given;
         };
-        let reader = RecipientFilter { id: &self.id, signal: self.signal, files };
+        let reader = RecipientFilter { id, signal: *signal, files };
         let mut walk = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, joiner.clone());
-        while let Some(round) = out.round(reader, frames, &mut walk, &BTreeSet::new()) {
+        while let Some(round) = round(encoding, reader, frames, &mut walk) {
             for bad in round.rejected {
                 given.refused += bad.items;
                 given.why.get_or_insert_with(|| format!("{}: {}", bad.reason, bad.text()));
             }
             for push in round.pushes {
-                match retry_for(out, push.body, timeout).await {
+                match retry_for(sender, push.body, timeout).await {
                     Outcome::Taken => given.taken += push.items,
                     Outcome::Refused(why) => {
                         given.refused += push.items;
@@ -111,20 +110,22 @@ impl ReplaySender {
 
     /// One piece of quarantine.
     pub async fn send(&mut self, piece: &Header, bytes: &Bytes) -> Outcome {
-        let (out, files, joiner) = match (&mut self.way, piece.format.as_str()) {
-            (ReplayTransport::Series(to), "series") => return outcome(to.send(bytes).await),
-            (ReplayTransport::Series(_), _) => {
-                return Outcome::Refused("it holds no series that could be sent".to_owned());
-            }
-            (ReplayTransport::Out { out, files, joiner }, _) => (out, files, joiner),
+        let ReplaySender { id, signal, sender, encoding, files, joiner } = self;
+        let send = async |request: Bytes| outcome(sender.send(request, piece.items, 0).await.0);
+        let out = match (encoding, piece.format.as_str()) {
+            (None, "remote_write") => return send(bytes.clone()).await,
+            (None, "series") => match snap::raw::Encoder::new().compress_vec(bytes) {
+                Ok(request) => return send(request.into()).await,
+                Err(e) => return Outcome::Refused(e.to_string()),
+            },
+            (None, _) => return Outcome::Refused("it holds no series that could be sent".to_owned()),
+            (Some(encoding), format) if format == encoding.format() => return send(bytes.clone()).await,
+            (Some(encoding), _) => encoding,
         };
-        if piece.format == out.format() {
-            return outcome(out.send(bytes.clone()).await);
-        }
         let Some(frame) = frame(piece, bytes) else {
-            return Outcome::Refused(format!("a piece of the form {:?} cannot be sent to {}", piece.format, self.id));
+            return Outcome::Refused(format!("a piece of the form {:?} cannot be sent to {id}", piece.format));
         };
-        let reader = RecipientFilter { id: &self.id, signal: self.signal, files };
+        let reader = RecipientFilter { id, signal: *signal, files };
         let requests = match requests(out, reader, frame, joiner.new_empty()) {
             Ok(requests) => requests,
             Err(why) => return Outcome::Refused(why),
@@ -139,7 +140,7 @@ impl ReplaySender {
                 },
                 _ => request,
             };
-            match outcome(out.send(request).await) {
+            match send(request).await {
                 Outcome::Taken => {}
                 other => return other,
             }
@@ -148,32 +149,40 @@ impl ReplaySender {
     }
 }
 
-async fn retry_for(out: &mut Exporter, request: Bytes, timeout: Duration) -> Outcome {
+fn round(
+    out: &mut Encoding,
+    reader: RecipientFilter<'_>,
+    frames: &[Frame],
+    walk: &mut EncodePosition,
+) -> Option<PushBatch> {
+    out.round(reader, frames, walk, (&BTreeSet::new(), &|_| false))
+}
+
+async fn retry_for(sender: &Sender, request: Bytes, timeout: Duration) -> Outcome {
     let (begun, mut backoff) = (Instant::now(), Backoff::default());
     loop {
-        let answer = out.send(request.clone()).await;
-        let after = match &answer {
-            SendResult::Retry { after, .. } | SendResult::RetryStreams { after, .. } => *after,
-            _ => return outcome(answer),
-        };
-        let pause = backoff.next(fastrand::f64(), after);
-        if begun.elapsed() + pause > timeout {
-            return outcome(answer);
+        let (response, _) = sender.send(request.clone(), 0, backoff.tries()).await;
+        let pause = backoff.next(fastrand::f64(), response.retry_after);
+        let is_server_error = response.meaning == Meaning::Failed(Failure::ServerError);
+        match outcome(response) {
+            Outcome::Refused(text) if !is_server_error => return Outcome::Refused(text),
+            Outcome::Refused(text) | Outcome::Closed(text) if begun.elapsed() + pause > timeout => {
+                return Outcome::Closed(text);
+            }
+            Outcome::Refused(_) | Outcome::Closed(_) => tokio::time::sleep(pause).await,
+            Outcome::Taken => return Outcome::Taken,
         }
-        // The pause that the backend requested, or exponential backoff.
-        tokio::time::sleep(pause).await;
     }
 }
 
-fn outcome(answer: SendResult) -> Outcome {
-    match answer {
-        SendResult::Stored { rejected: 0, .. } => Outcome::Taken,
-        SendResult::Stored { text, .. }
-        | SendResult::Discarded { text }
-        | SendResult::PartlyStored { text, .. }
-        | SendResult::TooLarge { text }
-        | SendResult::Refused { text, .. } => Outcome::Refused(text),
-        SendResult::Retry { text, .. } | SendResult::RetryStreams { text, .. } => Outcome::Closed(text),
+/// A failure that its records may have caused does not end a replay, or one such item would block all later ones.
+fn outcome(response: Response) -> Outcome {
+    match response.meaning {
+        _ if response.is_plain_success() => Outcome::Taken,
+        Meaning::Failed(Failure::Unreachable | Failure::Unavailable | Failure::Limited) => {
+            Outcome::Closed(response.text)
+        }
+        _ => Outcome::Refused(response.text),
     }
 }
 
@@ -212,7 +221,7 @@ fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
 
 /// The requests that a frame becomes. Errors: something in it is still over a limit, or malformed; a sentence.
 fn requests(
-    out: &mut Exporter,
+    out: &mut Encoding,
     reader: RecipientFilter<'_>,
     frame: Frame,
     joiner: LineAssembler,
@@ -220,7 +229,7 @@ fn requests(
     let frames = [frame];
     let mut walk = EncodePosition::new(Part { frames: 0..1, streams: None }, joiner);
     let mut requests = Vec::new();
-    while let Some(round) = out.round(reader, &frames, &mut walk, &BTreeSet::new()) {
+    while let Some(round) = round(out, reader, &frames, &mut walk) {
         if let Some(bad) = round.rejected.first() {
             return Err(format!("{}: {}", bad.reason, bad.text()));
         }

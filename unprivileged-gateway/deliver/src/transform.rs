@@ -5,6 +5,7 @@
 
 use crate::loki::StreamRates;
 use crate::otlp::REQUEST_BYTES;
+use crate::push::Push;
 use crate::pyroscope::Packer;
 use crate::pyroscope_ingest;
 use bytes::Bytes;
@@ -18,12 +19,13 @@ use model::loki::{Encoder, Filled, LineAdded, Packing, ResumePoint};
 use model::otlp;
 use model::signal::Signal;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Instant;
 use store::QuarantineItem;
 use store::frame_codec::{self, DecodedFrame};
 use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
+use telemetry::destination::NOT_OTLP;
 use telemetry::now_ns;
 use wal::{DestinationId, Frame};
 
@@ -43,29 +45,6 @@ pub(super) struct Part {
     pub(super) streams: Option<BTreeSet<String>>,
 }
 
-/// A request: its bytes, and which part of the batch it was made of.
-#[derive(Clone, Debug)]
-pub(super) struct Push {
-    pub(super) body: Bytes,
-    /// Size before compression.
-    pub(super) raw_bytes: usize,
-    pub(super) items: u64,
-    /// Label text of each stream; empty for OTLP.
-    pub(super) streams: Vec<String>,
-    pub(super) frames: Range<usize>,
-}
-
-impl Push {
-    pub(super) fn bytes(&self) -> u64 {
-        self.body.len() as u64
-    }
-
-    pub(super) fn from_loki(push: model::loki::Push, frames: Range<usize>) -> Push {
-        let model::loki::Push { body, entries, raw_bytes, streams } = push;
-        Push { body: body.into(), raw_bytes, items: entries.into(), streams, frames }
-    }
-}
-
 /// One round of a part: its pushes hold different streams and may go concurrently; the next round comes after them.
 #[derive(Debug, Default)]
 pub(super) struct PushBatch {
@@ -76,8 +55,8 @@ pub(super) struct PushBatch {
     pub(super) skipped_deferred: BTreeSet<String>,
     /// Lines whose end was cut off.
     pub(super) cut: u64,
-    /// Samples of scraped series, which OTLP backends do not get.
-    pub(super) series: u64,
+    /// The numbers of records that the protocol cannot carry or that a rule leaves out, by rule.
+    pub(super) dropped: BTreeMap<&'static str, u64>,
 }
 
 /// How far a part has been made into rounds. A part is walked once; only one round of it is in memory at a time.
@@ -105,6 +84,12 @@ impl EncodePosition {
         self.joiner
     }
 
+    /// Returns the frames that are left, if there are any, and moves behind them.
+    pub(super) fn take_rest(&mut self) -> Option<Range<usize>> {
+        let end = self.part.frames.end;
+        Some(std::mem::replace(&mut self.at, end)..end).filter(|rest| !rest.is_empty())
+    }
+
     /// Whether the frame is not yet used up; if it is, the next one comes.
     fn step(&mut self, more: bool) {
         if !more {
@@ -129,7 +114,7 @@ impl RecipientFilter<'_> {
         frames.iter().filter(is_left_out).map(|f| u64::from(f.items)).sum()
     }
 
-    fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
+    pub(super) fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
         QuarantineItem::new(self.id, self.signal, frame.seq, "malformed", why, "frame")
             .with_payload(frame_codec::raw_payload(frame), u64::from(frame.items))
     }
@@ -151,22 +136,22 @@ impl RecipientFilter<'_> {
         let mut out = PushBatch::default();
         let (mut open, mut size, mut made) = (Vec::new(), 0, 0);
         while walk.at < walk.part.frames.end && made < PUSH_BYTES {
-            let (i, frame) = (walk.at, &frames[walk.at]);
+            let frame = &frames[walk.at];
             let mut parts = Vec::new();
             let more = !frame.is_done(self.id) && self.requests(frame, walk, &mut parts, &mut out);
             // Of a frame that `process` has emptied there is nothing to send.
             for (body, items) in parts.into_iter().filter(|(body, _)| !body.is_empty()) {
                 made += body.len();
                 if !open.is_empty() && size + body.len() > REQUEST_BYTES {
-                    out.pushes.extend(joined(std::mem::take(&mut open)));
+                    out.pushes.extend(joined(self.kind(), std::mem::take(&mut open)));
                     size = 0;
                 }
                 size += body.len();
-                open.push(Push { raw_bytes: body.len(), body, items, streams: Vec::new(), frames: i..i + 1 });
+                open.push((body, items, frame.seq));
             }
             walk.step(more);
         }
-        out.pushes.extend(joined(open));
+        out.pushes.extend(joined(self.kind(), open));
         Some(out)
     }
 
@@ -181,7 +166,7 @@ impl RecipientFilter<'_> {
         match frame_codec::open(frame) {
             Ok(DecodedFrame { kind: Kind::OtlpLogs | Kind::LogChunk, .. }) if self.signal == Signal::Logs => {}
             Ok(DecodedFrame { kind: Kind::Series, .. }) => {
-                out.series += u64::from(frame.items);
+                *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
                 return false;
             }
             Ok(DecodedFrame { intake_meta, raw, .. }) => {
@@ -237,27 +222,25 @@ impl RecipientFilter<'_> {
             }
             made += body.len();
             let whole = from == attributes::ResumePoint::default() && place.is_none();
-            let items = if whole { frame.items } else { self.count(&body) };
+            let items =
+                if whole { frame.items } else { otlp::check(self.kind(), &body).map_or(0, |counts| counts.items) };
             parts.push((body.into(), u64::from(items)));
         }
         walk.resource = place.unwrap_or_default();
         place.is_some()
     }
 
-    /// Records in a piece of a request.
-    fn count(self, request: &[u8]) -> u32 {
-        let kind = match self.signal {
+    fn kind(self) -> otlp::RequestKind {
+        match self.signal {
             Signal::Traces => otlp::RequestKind::Traces,
             Signal::Metrics => otlp::RequestKind::Metrics,
             Signal::Logs | Signal::Profiles => otlp::RequestKind::Logs,
-        };
-        otlp::check(kind, request).map_or(0, |counts| counts.items)
+        }
     }
 
     /// OTLP: a push for each profile, since each has its own dictionary. None: the part is done.
     pub(super) fn otlp_profiles(self, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
-        let at = walk.at;
-        let frame = frames[..walk.part.frames.end].get(at)?;
+        let frame = frames[..walk.part.frames.end].get(walk.at)?;
         walk.at += 1;
         let mut out = PushBatch::default();
         if frame.is_done(self.id) {
@@ -266,19 +249,18 @@ impl RecipientFilter<'_> {
         let converted =
             frame_codec::open(frame).map_err(|e| e.to_string()).and_then(|decoded| match decoded.kind {
                 Kind::Pprof => {
-                    store::profiles::to_otlp(&decoded.intake_meta.enrichment, &decoded.raw).map_err(|e| e.to_string())
+                    let labels = &decoded.intake_meta.enrichment;
+                    let body = store::profiles::to_otlp(labels, &decoded.raw).map_err(|e| e.to_string())?;
+                    Ok((body, Labels::new(labels.iter().map(|(name, value)| (&name[..], &value[..]))).to_string()))
                 }
                 _ => Err("it was pushed to /ingest, and only a destination below `send.pyroscope` understands that"
                     .to_owned()),
             });
         match converted {
-            Ok(body) => out.pushes.push(Push {
-                raw_bytes: body.len(),
-                body: body.into(),
-                items: frame.items.into(),
-                streams: Vec::new(),
-                frames: at..at + 1,
-            }),
+            Ok((body, labels)) => {
+                let bytes = body.len();
+                out.pushes.push(Push::profile(body, bytes, labels, frame));
+            }
             Err(why) => out.rejected.push(self.malformed(frame, &why)),
         }
         Some(out)
@@ -288,31 +270,15 @@ impl RecipientFilter<'_> {
     ///
     /// Of a push with several profiles Pyroscope stores the good ones and rejects the whole; sent again, they would count twice.
     pub(super) fn pyroscope(self, to: &Packer, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
-        let range = walk.at..walk.part.frames.end;
-        walk.at = range.end;
-        if range.is_empty() {
-            return None;
-        }
         let mut out = PushBatch::default();
-        for i in range.filter(|i| !frames[*i].is_done(self.id)) {
-            let frame = &frames[i];
+        for frame in frames[walk.take_rest()?].iter().filter(|frame| !frame.is_done(self.id)) {
             let items = u64::from(frame.items);
-            let push = |body: Vec<u8>, raw_bytes, streams| Push {
-                body: body.into(),
-                raw_bytes,
-                items,
-                streams,
-                frames: i..i + 1,
-            };
             let DecodedFrame { intake_meta, raw, .. } = match frame_codec::open(frame) {
                 Ok(decoded) if decoded.kind == Kind::Pprof => decoded,
                 Ok(DecodedFrame { kind: Kind::PyroscopeIngest, intake_meta, raw }) => {
                     let body = pyroscope_ingest::encode(&intake_meta.enrichment, &raw);
-                    out.pushes.push(push(
-                        body,
-                        raw.len(),
-                        pyroscope_ingest::application(&intake_meta.enrichment).into_iter().collect(),
-                    ));
+                    let application = pyroscope_ingest::application(&intake_meta.enrichment).unwrap_or_default();
+                    out.pushes.push(Push::profile(body, raw.len(), application, frame));
                     continue;
                 }
                 Ok(_) => {
@@ -336,7 +302,7 @@ impl RecipientFilter<'_> {
             }
             let mut request = Vec::new();
             to.put(&mut request, frame, &labels, &raw);
-            out.pushes.push(push(request, Packer::length(&raw), vec![shown]));
+            out.pushes.push(Push::profile(request, Packer::length(&raw), shown, frame));
         }
         Some(out)
     }
@@ -348,14 +314,14 @@ impl RecipientFilter<'_> {
         rates: &mut StreamRates,
         frames: &[Frame],
         walk: &mut EncodePosition,
-        held: &BTreeSet<String>,
+        (held, is_isolated): (&BTreeSet<String>, &dyn Fn(&str) -> bool),
     ) -> Option<PushBatch> {
-        if walk.at >= walk.part.frames.end {
-            return None;
-        }
+        let first = frames[..walk.part.frames.end].get(walk.at)?.seq;
+        let mut last = first;
         let mut out = PushBatch::default();
         while walk.at < walk.part.frames.end {
             let frame = &frames[walk.at];
+            last = frame.seq;
             let more = !frame.is_done(self.id) && self.encode(encoder, frame, walk, &mut out);
             walk.step(more);
             if more || encoder.bytes() >= PUSH_BYTES {
@@ -372,10 +338,12 @@ impl RecipientFilter<'_> {
             (false, None) => true,
         };
         let rates = RefCell::new(rates);
-        let alone = |stream: Filled<'_>| rates.borrow_mut().is_alone(stream, Instant::now(), now_ns());
-        let frames = &walk.part.frames;
+        let alone = |stream: Filled<'_>| {
+            let labels = stream.labels;
+            rates.borrow_mut().is_alone(stream, Instant::now(), now_ns()) || is_isolated(labels)
+        };
         let pushes = encoder.finish(&Packing { keep: &keep, alone: &alone });
-        out.pushes = pushes.into_iter().map(|push| Push::from_loki(push, frames.clone())).collect();
+        out.pushes = pushes.into_iter().map(|push| Push::loki(push, false, first..last + 1)).collect();
         out.skipped_deferred = met.into_inner();
         Some(out)
     }
@@ -425,15 +393,14 @@ impl RecipientFilter<'_> {
     }
 }
 
-fn joined(mut parts: Vec<Push>) -> Option<Push> {
-    if parts.len() <= 1 {
-        return parts.pop();
-    }
-    let frames = parts.first()?.frames.start..parts.last()?.frames.end;
-    let mut body = Vec::with_capacity(parts.iter().map(|p| p.body.len()).sum());
-    parts.iter().for_each(|p| body.extend_from_slice(&p.body));
-    let items = parts.iter().map(|p| p.items).sum();
-    Some(Push { raw_bytes: body.len(), body: body.into(), items, streams: Vec::new(), frames })
+/// Concatenates requests, each with its number of records and its frame. The result is a valid request.
+fn joined(kind: otlp::RequestKind, parts: Vec<(Bytes, u64, u64)>) -> Option<Push> {
+    let seqs = parts.first()?.2..parts.last()?.2 + 1;
+    let body = match &parts[..] {
+        [(only, ..)] => only.clone(),
+        _ => parts.iter().map(|(body, ..)| &body[..]).collect::<Vec<_>>().concat().into(),
+    };
+    Some(Push::otlp(kind, body, parts.iter().map(|(_, items, _)| items).sum(), seqs))
 }
 
 #[cfg(test)]

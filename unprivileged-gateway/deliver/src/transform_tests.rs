@@ -61,7 +61,9 @@ fn a_request_that_grows_goes_out_in_rounds_and_every_record_once() {
     let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let mut walk = EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let (mut rounds, mut items) = (0, 0);
-    while let Some(round) = reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, &BTreeSet::new()) {
+    while let Some(round) =
+        reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, (&BTreeSet::new(), &|_| false))
+    {
         assert!(round.rejected.is_empty() && round.skipped_deferred.is_empty());
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
@@ -80,11 +82,12 @@ fn a_held_stream_is_left_out_and_reported() {
         &mut StreamRates::default(),
         &frames,
         &mut EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
-        &BTreeSet::new(),
+        (&BTreeSet::new(), &|_| false),
     );
-    let streams: BTreeSet<String> = all.expect("a round").pushes.into_iter().flat_map(|p| p.streams).collect();
+    let streams: BTreeSet<String> = all.expect("a round").pushes.into_iter().flat_map(|p| p.streams.to_vec()).collect();
     let mut walk = EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
-    let round = reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, &streams).expect("a round");
+    let round =
+        reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, (&streams, &|_| false)).expect("a round");
     assert!(round.skipped_deferred == streams && round.pushes.iter().all(|p| p.items == 0), "{round:?}");
 }
 
@@ -130,7 +133,7 @@ fn sent(
     walk: &mut EncodePosition,
 ) -> (Vec<u8>, u64, usize) {
     let (mut raw, mut items, mut rounds) = (Vec::new(), 0, 0);
-    while let Some(round) = reader.loki(to, &mut StreamRates::default(), frames, walk, &BTreeSet::new()) {
+    while let Some(round) = reader.loki(to, &mut StreamRates::default(), frames, walk, (&BTreeSet::new(), &|_| false)) {
         assert!(round.rejected.is_empty());
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();

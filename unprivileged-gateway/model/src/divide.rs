@@ -1,81 +1,123 @@
-//! Divides an OTLP request: to find the record that a backend rejects, or to fit a backend's limit.
+//! Lists the records of an OTLP request and partitions them: to find those that a backend rejects, or to fit its limit.
 //!
-//! Both halves are whole requests. Resource, scope and metric of a record are copied into each half that has records of them; the order
-//! of records stays. Only requests that failed or are too large come here.
+//! Each part is a whole request. Resource, scope and metric of a record are copied into each part that has records of
+//! them, and the records keep their order. Only requests that failed or are too large come here.
 
+use crate::attributes::pairs;
 use crate::otlp::{self, RequestKind};
 use crate::wire::{Fields, LEN, Value, WireError, put_varint};
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A part of a request, and the log records, spans or data points in it.
+/// A part of a request, and the number of log records, spans or data points in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Half {
+pub struct Part {
     pub body: Vec<u8>,
     pub items: u32,
 }
 
+/// Identifies where a record comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordId {
+    /// A hash of the resource's attributes that identify a program.
+    pub program: u64,
+    /// For a data point this also covers its metric and attributes. For other records it equals `program`.
+    pub series: u64,
+}
+
+const PROGRAM: [&str; 5] = ["service.name", "service.instance.id", "k8s.namespace.name", "k8s.pod.name", "host.name"];
 /// The fields that lead to a record, from the request down: any of these numbers at each level.
 const LOGS_OR_SPANS: [&[u32]; 3] = [&[1], &[2], &[2]];
 /// Gauge, sum, histogram, exponential histogram and summary have their points in field 1.
 const POINTS: [&[u32]; 5] = [&[1], &[2], &[2], &[5, 7, 9, 10, 11], &[1]];
 
-/// Two requests that hold the records of this one, in order. None: it holds one record, or is not such a request.
-pub fn halves(kind: RequestKind, request: &[u8]) -> Option<[Half; 2]> {
-    let items = otlp::check(kind, request).ok()?.items;
-    if items < 2 {
-        return None;
+/// The messages with one of these field numbers.
+fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
+    Fields(message).map_while(Result::ok).filter_map(|field| match field {
+        (number, Value::Bytes(content)) if numbers.contains(&number) => Some((number, content)),
+        _ => None,
+    })
+}
+
+fn program_attributes(resource_records: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+    let attributes = messages(resource_records, &[1]).flat_map(|(_, resource)| pairs(resource));
+    attributes.filter(|(name, _)| PROGRAM.contains(name))
+}
+
+/// Names the program of the first resource, for users: `service.name=cart k8s.pod.name=cart-0`.
+pub fn first_program(request: &[u8]) -> String {
+    let attributes = messages(request, &[1]).take(1).flat_map(|(_, resource)| program_attributes(resource));
+    attributes.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+}
+
+/// Identifies each record of a request, in order.
+pub fn record_ids(kind: RequestKind, request: &[u8]) -> Vec<RecordId> {
+    let hash = |seed, (_, bytes): (u32, &[u8])| xxh3_64_with_seed(bytes, seed);
+    let mut ids = Vec::new();
+    for (_, resource) in messages(request, &[1]) {
+        let program = program_attributes(resource).map(|(_, value)| (0, value.as_bytes())).fold(0, hash);
+        for (_, record) in messages(resource, &[2]).flat_map(|(_, scope)| messages(scope, &[2])) {
+            if kind != RequestKind::Metrics {
+                ids.push(RecordId { program, series: program });
+                continue;
+            }
+            let metric = messages(record, &[1]).fold(program, hash);
+            for (data, points) in messages(record, POINTS[3]) {
+                let attributes: &[u32] = match data {
+                    9 => &[9],
+                    10 => &[1],
+                    _ => &[7],
+                };
+                let series = messages(points, &[1]).map(|(_, point)| messages(point, attributes).fold(metric, hash));
+                ids.extend(series.map(|series| RecordId { program, series }));
+            }
+        }
     }
+    ids
+}
+
+/// Returns one request for each number in `part_of`, which has a number for each record. Returns `None` for a request
+/// whose records cannot be told apart.
+pub fn partition(kind: RequestKind, request: &[u8], part_of: &[usize]) -> Option<Vec<Part>> {
     let path = match kind {
         RequestKind::Logs | RequestKind::Traces => &LOGS_OR_SPANS[..],
         RequestKind::Metrics => &POINTS[..],
     };
-    let mut left = items / 2;
-    let (mut first, mut second) = (Vec::with_capacity(request.len() / 2), Vec::with_capacity(request.len() / 2));
-    divide(request, path, &mut left, &mut first, &mut second).ok()?;
-    let half = |body: Vec<u8>| Some(Half { items: otlp::check(kind, &body).ok()?.items, body });
-    let halves = [half(first)?, half(second)?];
+    let part = |body: Vec<u8>| Some(Part { items: otlp::check(kind, &body).ok()?.items, body });
+    let parts = divide(request, path, &mut part_of.iter().copied()).ok()?;
+    let parts: Vec<Part> = parts.into_values().map(part).collect::<Option<_>>()?;
     // A oneof that is written twice has records that do not count; such a request is left whole.
-    (halves[0].items > 0 && halves[1].items > 0 && halves[0].items + halves[1].items == items).then_some(halves)
+    let items: usize = parts.iter().map(|part| part.items as usize).sum();
+    (items == part_of.len() && parts.iter().all(|part| part.items > 0)).then_some(parts)
 }
 
-/// Writes the first `left` records below `message` to `first` and the others to `second`. Returns whether each of them got one.
+/// Returns a copy of `message` for each part that has records below it, with only those records.
 fn divide(
     message: &[u8],
     path: &[&[u32]],
-    left: &mut u32,
-    first: &mut Vec<u8>,
-    second: &mut Vec<u8>,
-) -> Result<(bool, bool), WireError> {
-    let Some((numbers, below)) = path.split_first() else { return Ok((false, false)) };
-    let (mut fields, mut got) = (Fields(message), (false, false));
+    part_of: &mut dyn Iterator<Item = usize>,
+) -> Result<BTreeMap<usize, Vec<u8>>, WireError> {
+    let Some((numbers, below)) = path.split_first() else {
+        return Ok([(part_of.next().unwrap_or_default(), message.to_vec())].into());
+    };
+    let (mut fields, mut shared, mut parts) = (Fields(message), Vec::new(), BTreeMap::<usize, Vec<u8>>::new());
     loop {
         let before = fields.0;
-        let Some(field) = fields.next() else { return Ok(got) };
-        let whole = &before[..before.len() - fields.0.len()];
-        let (number, content) = match field? {
-            (number, Value::Bytes(content)) if numbers.contains(&number) => (number, content),
-            _ => {
-                first.extend_from_slice(whole);
-                second.extend_from_slice(whole);
-                continue;
+        match fields.next().transpose()? {
+            None => return Ok(parts),
+            Some((number, Value::Bytes(content))) if numbers.contains(&number) => {
+                for (part, content) in divide(content, below, part_of)? {
+                    let out = parts.entry(part).or_insert_with(|| shared.clone());
+                    put_varint(out, u64::from(number << 3 | u32::from(LEN)));
+                    put_varint(out, content.len() as u64);
+                    out.extend_from_slice(&content);
+                }
             }
-        };
-        if below.is_empty() {
-            let is_first = *left > 0;
-            *left -= u32::from(is_first);
-            if is_first { &mut *first } else { &mut *second }.extend_from_slice(whole);
-            got = (got.0 || is_first, got.1 || !is_first);
-            continue;
-        }
-        let (mut a, mut b) = (Vec::new(), Vec::new());
-        let (has_first, has_second) = divide(content, below, left, &mut a, &mut b)?;
-        for (has, part, out) in [(has_first, &a, &mut *first), (has_second, &b, &mut *second)] {
-            if has {
-                put_varint(out, u64::from(number << 3 | u32::from(LEN)));
-                put_varint(out, part.len() as u64);
-                out.extend_from_slice(part);
+            Some(_) => {
+                let whole = &before[..before.len() - fields.0.len()];
+                parts.values_mut().chain([&mut shared]).for_each(|out| out.extend_from_slice(whole));
             }
         }
-        got = (got.0 || has_first, got.1 || has_second);
     }
 }
 
@@ -89,6 +131,12 @@ mod tests {
         Gauge, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum, metric::Data,
     };
     use prost::Message;
+
+    fn halves(kind: RequestKind, request: &[u8]) -> Option<[Part; 2]> {
+        let records = record_ids(kind, request).len();
+        let part_of: Vec<usize> = (0..records).map(|i| usize::from(i >= records / 2)).collect();
+        partition(kind, request, &part_of)?.try_into().ok()
+    }
 
     fn logs(shape: &[&[u64]]) -> ExportLogsServiceRequest {
         let record = |at: &u64| LogRecord { time_unix_nano: *at, ..LogRecord::default() };
@@ -128,6 +176,16 @@ mod tests {
     }
 
     #[test]
+    fn interleaved_records_go_to_their_parts_with_their_resources() {
+        let whole = logs(&[&[1, 2, 3], &[4], &[5, 6]]);
+        let parts = partition(RequestKind::Logs, &whole.encode_to_vec(), &[2, 0, 2, 1, 0, 2]).expect("six records");
+        let read = |part: &Part| times(&ExportLogsServiceRequest::decode(&part.body[..]).expect("a request"));
+        let wanted = [&[1, 4][..], &[3], &[0, 2, 5]]
+            .map(|part| part.iter().map(|i| times(&whole)[*i].clone()).collect::<Vec<_>>());
+        assert_eq!(parts.iter().map(read).collect::<Vec<_>>(), wanted);
+    }
+
+    #[test]
     fn data_points_of_one_metric_are_divided() {
         let points = |n| (0..n).map(|i| NumberDataPoint { time_unix_nano: i, ..NumberDataPoint::default() }).collect();
         let gauge =
@@ -137,6 +195,8 @@ mod tests {
         let scope = ScopeMetrics { metrics: vec![gauge, sum], ..ScopeMetrics::default() };
         let resource = ResourceMetrics { scope_metrics: vec![scope], ..ResourceMetrics::default() };
         let whole = ExportMetricsServiceRequest { resource_metrics: vec![resource] }.encode_to_vec();
+        let ids = record_ids(RequestKind::Metrics, &whole);
+        assert!(ids[0] == ids[2] && ids[0].program == ids[3].program && ids[0].series != ids[3].series);
         let [first, second] = halves(RequestKind::Metrics, &whole).expect("four points");
         assert_eq!((first.items, second.items), (2, 2));
         let second = ExportMetricsServiceRequest::decode(&second.body[..]).expect("a request");

@@ -6,14 +6,13 @@
 //! The same record and the same [`Options`] give the same parts, whenever and however often they are requested: a retry and a start after a crash
 //! depend on it. Parts of different records of protocol 1 may travel in one request ([`body`]).
 //!
-//! Series that a receiver is likely to refuse are kept apart from the others ([`Part::doubt`]): a caller that sends them in a request of their own
-//! has only that one refused.
-//!
 //! Limitation: a part is compressed separately, so the labels of two targets in one request are not shared between them.
 
-mod bisect;
 mod families;
+mod partition;
 mod v2;
+
+pub use partition::SeriesId;
 
 use crate::Malformed;
 use crate::labels::LabelsBuilder;
@@ -93,17 +92,8 @@ pub struct Part {
     pub tally: ItemCounts,
     /// A hash of each series, where the record was cut so that none occurs twice in a part.
     pub series: Vec<u64>,
-    /// Why a receiver may reject its series; such a part belongs in a request of its own.
-    pub doubt: Option<Doubt>,
-}
-
-/// Why the series of a part may be rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doubt {
-    /// Their samples are older than those sent before.
-    Late,
-    /// They were refused before.
-    Refused,
+    /// Its samples are older than those sent before, so a receiver may reject them. It belongs in a request of its own.
+    pub is_late: bool,
 }
 
 impl Part {
@@ -128,11 +118,9 @@ pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
 
 /// How one record is to be cut.
 #[derive(Clone, Copy, Default)]
-pub struct SplitOptions<'a> {
+pub struct SplitOptions {
     /// No series occurs twice in a part.
     pub once: bool,
-    /// Whether a series belongs in a separate part, by its [`identity`] as the receiver knows it.
-    pub apart: Option<&'a dyn Fn(u64) -> bool>,
     /// The record holds late samples, which all go into separate parts. Their families were described in the previous record.
     pub late: bool,
 }
@@ -154,15 +142,6 @@ impl SplitRecord {
     }
 }
 
-/// The identity of the first series of a `prometheus.WriteRequest`: a hash of its encoded labels. None: it holds no series.
-pub fn identity(request: &[u8]) -> Option<u64> {
-    let series = Fields(request).flatten().find_map(|field| match field {
-        (1, Value::Bytes(series)) => Some(series),
-        _ => None,
-    })?;
-    Some(xxh3_64(&series[..labels_end(series)]))
-}
-
 fn labels_end(series: &[u8]) -> usize {
     let (mut fields, mut end) = (Fields(series), 0);
     while let Some(Ok((number, _))) = fields.next() {
@@ -180,16 +159,6 @@ pub struct Encoder {
     open: Open,
     symbols: v2::Symbols,
     families: families::Families,
-    /// Series of the current record that go into separate parts, unchanged.
-    apart: Vec<u8>,
-}
-
-/// What became of a series that had to be written again.
-enum Written {
-    Yes,
-    /// A rule drops it.
-    Dropped,
-    Apart,
 }
 
 /// The part that is being written.
@@ -220,7 +189,6 @@ impl Encoder {
             open: Open::default(),
             symbols: v2::Symbols::default(),
             families: families::Families::default(),
-            apart: Vec::new(),
         }
     }
 
@@ -239,27 +207,17 @@ impl Encoder {
     }
 
     /// Splits a `prometheus.WriteRequest`. Errors: it is malformed; nothing of it may be sent then.
-    pub fn split(&mut self, record: &[u8], how: SplitOptions<'_>) -> Result<SplitRecord, Malformed> {
+    pub fn split(&mut self, record: &[u8], how: SplitOptions) -> Result<SplitRecord, Malformed> {
         let mut cuts = SplitRecord::default();
         if self.options.protocol == Protocol::Two && !how.late {
             self.symbols.begin(record);
         }
-        self.apart.clear();
         self.walk(record, how, &mut cuts)?;
-        if how.late {
-            cuts.parts.iter_mut().for_each(|part| part.doubt = Some(Doubt::Late));
-        }
-        if !self.apart.is_empty() {
-            let apart = std::mem::take(&mut self.apart);
-            let first = cuts.parts.len();
-            self.walk(&apart, SplitOptions { apart: None, ..how }, &mut cuts)?;
-            cuts.parts[first..].iter_mut().for_each(|part| part.doubt = Some(Doubt::Refused));
-            self.apart = apart;
-        }
+        cuts.parts.iter_mut().for_each(|part| part.is_late = how.late);
         Ok(cuts)
     }
 
-    fn walk(&mut self, record: &[u8], how: SplitOptions<'_>, cuts: &mut SplitRecord) -> Result<(), Malformed> {
+    fn walk(&mut self, record: &[u8], how: SplitOptions, cuts: &mut SplitRecord) -> Result<(), Malformed> {
         let mut fields = Fields(record);
         loop {
             let (before, at) = (fields.0, record.len() - fields.0.len());
@@ -278,7 +236,7 @@ impl Encoder {
         &mut self,
         field: (u32, Value<'_>),
         whole: &[u8],
-        how: SplitOptions<'_>,
+        how: SplitOptions,
         cuts: &mut SplitRecord,
     ) -> Result<(), WireError> {
         match field {
@@ -298,7 +256,7 @@ impl Encoder {
         &mut self,
         series: &[u8],
         whole: &[u8],
-        how: SplitOptions<'_>,
+        how: SplitOptions,
         cuts: &mut SplitRecord,
     ) -> Result<(), WireError> {
         let summary = look(&self.options, series)?;
@@ -310,10 +268,6 @@ impl Encoder {
             return Ok(());
         }
         let untouched = self.options.external_labels.is_empty() && self.options.relabel.is_empty();
-        if untouched && how.apart.is_some_and(|apart| apart(xxh3_64(&series[..summary.labels_end]))) {
-            self.apart.extend_from_slice(whole);
-            return Ok(());
-        }
         let hash = how.once.then(|| xxh3_64(&series[..summary.labels_end]));
         let full = self.open.tally.items() + tally.items() > self.options.samples_max
             || self.open.raw.len() + self.symbols.bytes() + whole.len() > PART_BYTES;
@@ -323,19 +277,10 @@ impl Encoder {
         }
         if untouched && summary.unfit.is_none() && self.options.protocol == Protocol::One {
             self.open.raw.extend_from_slice(whole);
-        } else {
-            match self.rewrite(series, how.apart.filter(|_| !untouched))? {
-                Written::Yes => {}
-                Written::Dropped => {
-                    cuts.leave_out(summary.unfit);
-                    cuts.leave_out(Some((RELABELLED, tally.items())));
-                    return Ok(());
-                }
-                Written::Apart => {
-                    self.apart.extend_from_slice(whole);
-                    return Ok(());
-                }
-            }
+        } else if !self.rewrite(series)? {
+            cuts.leave_out(summary.unfit);
+            cuts.leave_out(Some((RELABELLED, tally.items())));
+            return Ok(());
         }
         cuts.leave_out(summary.unfit);
         self.open.tally += tally;
@@ -346,8 +291,8 @@ impl Encoder {
         Ok(())
     }
 
-    /// Writes a series with the labels that this destination wants, unless it belongs `apart`.
-    fn rewrite(&mut self, series: &[u8], apart: Option<&dyn Fn(u64) -> bool>) -> Result<Written, WireError> {
+    /// Writes a series with the labels that this destination wants. Returns false if a rule drops it.
+    fn rewrite(&mut self, series: &[u8]) -> Result<bool, WireError> {
         let Encoder { options, open, symbols, .. } = self;
         let mut labels = Vec::new();
         for field in Fields(series) {
@@ -367,25 +312,18 @@ impl Encoder {
         if !options.relabel.is_empty() {
             labels.iter().for_each(|(name, value)| editor.set(name, value));
             if !options.relabel.apply(&mut editor) {
-                return Ok(Written::Dropped);
+                return Ok(false);
             }
             labels = editor.iter().collect();
         }
         if labels.is_empty() {
-            return Ok(Written::Dropped);
-        }
-        if let Some(apart) = apart {
-            let mut encoded = Vec::new();
-            labels.iter().for_each(|(name, value)| put_label(&mut encoded, name, value));
-            if apart(xxh3_64(&encoded)) {
-                return Ok(Written::Apart);
-            }
+            return Ok(false);
         }
         match options.protocol {
             Protocol::One => write_one(&mut open.raw, &labels, series, options)?,
             Protocol::Two => symbols.write(&mut open.raw, &labels, series, family, options)?,
         }
-        Ok(Written::Yes)
+        Ok(true)
     }
 
     /// Ends the part that is being written, if there is anything in it.
@@ -398,7 +336,7 @@ impl Encoder {
             self.snappy.blocks(raw, &mut packed);
             let raw_bytes = symbols.len() + raw.len();
             let series = std::mem::take(series);
-            cuts.parts.push(Part { packed, raw_bytes, tally: *tally, series, doubt: None });
+            cuts.parts.push(Part { packed, raw_bytes, tally: *tally, series, is_late: false });
         }
         raw.clear();
         known.clear();

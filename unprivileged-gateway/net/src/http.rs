@@ -5,12 +5,13 @@
 use crate::client_tls::{ClientTlsError, client_config, without_roots};
 use crate::oauth2::TokenSource;
 use crate::proxy::{is_here, proxy_of};
+use crate::renewed::Renewed;
 use bytes::Bytes;
-use config::{ClientTls, Common, DestinationTls};
+use config::{ClientTls, Common, DestinationTls, Secret, SecretMask};
 use std::time::Duration;
 
-/// How much of an answer is read. Unit: bytes.
-const ANSWER_MAX: usize = 64 << 10;
+/// How much of a response is read. OTLP recommends this limit.
+pub const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// How long a connection may take to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,82 +39,157 @@ pub struct Reply {
     pub body: Vec<u8>,
 }
 
-/// A client for one destination's URL.
-pub struct HttpClient {
-    client: reqwest::Client,
-    url: String,
-    headers: http::HeaderMap,
+/// A request that has ended without a response.
+#[derive(Debug)]
+pub struct NoReply {
+    pub text: String,
+    pub stage: Stage,
+}
+
+/// How far a request without a response has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// There was no connection or no credential.
+    NotSent,
+    /// The TLS handshake has failed, which usually needs an operator.
+    Handshake,
+    Sent,
+}
+
+impl NoReply {
+    pub fn not_sent(text: impl ToString) -> NoReply {
+        NoReply { text: text.to_string(), stage: Stage::NotSent }
+    }
+
+    /// `is_connect` says whether the error has occurred before the request was written.
+    pub fn new(error: &(dyn std::error::Error + 'static), is_connect: bool) -> NoReply {
+        // The `source` of an I/O error skips the error that it wraps.
+        let causes = std::iter::successors(Some(error), |error| match error.downcast_ref::<std::io::Error>() {
+            Some(io) => io.get_ref().map(|inner| inner as _),
+            None => error.source(),
+        });
+        let (stage, hint) = match causes.filter_map(|cause| cause.downcast_ref::<rustls::Error>()).last() {
+            Some(rustls::Error::InvalidMessage(_)) => {
+                (Stage::Handshake, "; this port does not speak TLS, so try `http://`")
+            }
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                (Stage::Handshake, "; check `tls.ca_file` and `tls.server_name`")
+            }
+            Some(rustls::Error::AlertReceived(_)) => (Stage::Handshake, "; check `tls.cert_file` and `tls.key_file`"),
+            Some(_) => (Stage::Handshake, ""),
+            None => (if is_connect { Stage::NotSent } else { Stage::Sent }, ""),
+        };
+        NoReply { text: chain(error) + hint, stage }
+    }
+}
+
+/// The headers and credentials of a destination.
+pub struct Credentials {
     common: Common,
     tokens: Option<Box<TokenSource>>,
-    /// Named in errors that may be its own.
+}
+
+/// The headers for one request, as they were read for it.
+pub struct Authorization {
+    pub headers: http::HeaderMap,
+    token: Option<Secret>,
+}
+
+impl Credentials {
+    pub fn new(destination: &str, common: &Common) -> Result<Credentials, SetupError> {
+        let tokens = tokens(common).map_err(|source| SetupError::Tls { destination: destination.into(), source })?;
+        Ok(Credentials { common: common.clone(), tokens })
+    }
+
+    /// Reads the files, and fetches a token if necessary.
+    pub async fn read(&self) -> Result<Authorization, NoReply> {
+        let mut headers = http::HeaderMap::new();
+        let mut add = |name: &str, value: &str| {
+            let header = http::HeaderName::try_from(name).ok().zip(http::HeaderValue::from_str(value).ok());
+            let (name, value) = header.ok_or_else(|| NoReply::not_sent(format!("the header {name} is not valid")))?;
+            headers.append(name, value);
+            Ok(())
+        };
+        for (name, value) in &self.common.headers {
+            add(name, value.read().map_err(NoReply::not_sent)?.expose())?;
+        }
+        if let Some(value) = self.common.authorization().map_err(NoReply::not_sent)? {
+            add("authorization", value.expose())?;
+        }
+        let mut token = None;
+        if let Some(tokens) = &self.tokens {
+            let token = token.insert(tokens.token().await.map_err(NoReply::not_sent)?);
+            add("authorization", &format!("Bearer {}", token.expose()))?;
+        }
+        Ok(Authorization { headers, token })
+    }
+
+    /// Discards a token that the backend did not accept.
+    pub async fn invalidate(&self, sent: &Authorization) {
+        if let Some((tokens, token)) = self.tokens.as_ref().zip(sent.token.as_ref()) {
+            tokens.invalidate(token).await;
+        }
+    }
+
+    /// Returns the mask for the text of a response, which may repeat the request's credentials.
+    pub fn mask(&self, url: &str, sent: Option<&Authorization>) -> SecretMask {
+        let mut mask = SecretMask::of_destination(url, &self.common);
+        for (name, value) in sent.iter().flat_map(|sent| &sent.headers) {
+            mask.add_header(name.as_str(), &String::from_utf8_lossy(value.as_bytes()));
+        }
+        mask
+    }
+}
+
+/// A client for one destination.
+pub struct HttpClient {
+    client: Renewed<reqwest::Client>,
+    /// The proxy is named in errors that may be its own.
     proxy: Option<String>,
 }
 
 impl HttpClient {
-    pub fn new(
-        destination: &str,
-        url: &str,
-        headers: http::HeaderMap,
-        common: &Common,
-    ) -> Result<HttpClient, SetupError> {
-        let client = builder(url, &client_tls(common))
-            .map_err(|source| SetupError::Tls { destination: destination.into(), source })?
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(common.timeout)
-            .tcp_nodelay(true)
-            .pool_max_idle_per_host(8)
-            .user_agent(concat!("bulkhead/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|e| SetupError::Other { destination: destination.into(), why: format!("no HTTP client: {e}") })?;
-        let tokens = tokens(common).map_err(|source| SetupError::Tls { destination: destination.into(), source })?;
-        Ok(HttpClient { client, url: url.into(), headers, common: common.clone(), tokens, proxy: proxy_of(url) })
+    pub fn new(destination: &str, url: &str, common: &Common) -> Result<HttpClient, SetupError> {
+        let tls = tls_for(url, &client_tls(common));
+        let tls = tls.map_err(|source| SetupError::Tls { destination: destination.into(), source })?;
+        let (is_here, timeout) = (is_here(url), common.timeout);
+        let client = Renewed::new(move || {
+            builder_with(tls.clone(), is_here)
+                .redirect(reqwest::redirect::Policy::none())
+                .connect_timeout(CONNECT_TIMEOUT)
+                .timeout(timeout)
+                .tcp_nodelay(true)
+                .pool_max_idle_per_host(8)
+                .user_agent(concat!("bulkhead/", env!("CARGO_PKG_VERSION")))
+                .build()
+                .map_err(|e| format!("no HTTP client: {e}"))
+        });
+        let client = client.map_err(|why| SetupError::Other { destination: destination.into(), why })?;
+        Ok(HttpClient { client, proxy: proxy_of(url) })
     }
 
-    /// One POST. `Err` holds the text of what went wrong below HTTP (refused, timeout, TLS): always a reason to try again.
-    pub async fn post(&self, body: Bytes) -> Result<Reply, String> {
-        self.post_with(body, http::HeaderMap::new()).await
+    /// Makes the next request resolve the name and connect again.
+    pub fn reconnect(&self) {
+        self.client.renew();
     }
 
-    /// The same with more headers.
-    pub async fn post_with(&self, body: Bytes, more: http::HeaderMap) -> Result<Reply, String> {
-        let mut headers = self.headers.clone();
-        headers.extend(more);
-        self.post_to(&self.url, headers, body).await
-    }
-
-    /// The same to another address of the same host, with these headers in place of the usual ones.
-    pub async fn post_to(&self, url: &str, headers: http::HeaderMap, body: Bytes) -> Result<Reply, String> {
-        let mut request = self.client.post(url).headers(headers).body(body);
-        for (name, value) in &self.common.headers {
-            request = request.header(name, value.read().map_err(|e| e.to_string())?.expose());
-        }
-        if let Some(value) = self.common.authorization().map_err(|e| e.to_string())? {
-            request = request.header(http::header::AUTHORIZATION, value.expose());
-        }
-        let token = match &self.tokens {
-            Some(tokens) => Some(tokens.token().await?),
-            None => None,
-        };
-        if let Some(token) = &token {
-            request = request.bearer_auth(token.expose());
-        }
+    pub async fn post(&self, url: &str, headers: http::HeaderMap, body: Bytes) -> Result<Reply, NoReply> {
         let through = |text: String| match &self.proxy {
             Some(proxy) => format!("through the proxy {proxy}: {text}"),
             None => text,
         };
-        let mut response = request.send().await.map_err(|e| through(chain(&e)))?;
-        let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        if let (401, Some(tokens), Some(token)) = (status, &self.tokens, &token) {
-            tokens.invalidate(token).await;
-        }
+        let failed = |error: reqwest::Error| {
+            let failure = NoReply::new(&error, error.is_connect());
+            NoReply { text: through(failure.text), ..failure }
+        };
+        let mut response = self.client.get().post(url).headers(headers).body(body).send().await.map_err(failed)?;
+        let (status, headers) = (response.status().as_u16(), std::mem::take(response.headers_mut()));
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|e| chain(&e))? {
-            let space = ANSWER_MAX - body.len();
-            body.extend_from_slice(&chunk[..chunk.len().min(space)]);
-            if body.len() >= ANSWER_MAX {
-                break; // the connection is not used again after an oversized response
-            }
+        // The connection is not used again after an oversized response.
+        while body.len() < RESPONSE_BYTES_MAX
+            && let Some(chunk) = response.chunk().await.map_err(failed)?
+        {
+            body.extend_from_slice(&chunk[..chunk.len().min(RESPONSE_BYTES_MAX - body.len())]);
         }
         if matches!(status, 407 | 502..=504) && self.proxy.is_some() {
             body = through(String::from_utf8_lossy(&body).into_owned()).into_bytes();
@@ -123,19 +199,26 @@ impl HttpClient {
 }
 
 /// The destination's tokens, if it has any. They are fetched with its own certificates.
-pub fn tokens(common: &Common) -> Result<Option<Box<TokenSource>>, ClientTlsError> {
+fn tokens(common: &Common) -> Result<Option<Box<TokenSource>>, ClientTlsError> {
     let tokens = common.oauth2.as_ref().map(|who| TokenSource::new(who.into(), &client_tls(common)));
     Ok(tokens.transpose()?.map(Box::new))
 }
 
 /// A client builder with our TLS. Plain text must work where there are no root certificates at all.
 pub fn builder(url: &str, tls: &ClientTls) -> Result<reqwest::ClientBuilder, ClientTlsError> {
-    let config = if url.starts_with("https://") { client_config(tls, &[b"http/1.1"])? } else { without_roots()? };
-    let builder = reqwest::Client::builder().use_preconfigured_tls(config);
-    Ok(if is_here(url) { builder.no_proxy() } else { builder })
+    Ok(builder_with(tls_for(url, tls)?, is_here(url)))
 }
 
-/// An error and its causes on one line: reqwest's own text stops at "error sending request".
+fn tls_for(url: &str, tls: &ClientTls) -> Result<rustls::ClientConfig, ClientTlsError> {
+    if url.starts_with("https://") { client_config(tls, &[b"http/1.1"]) } else { without_roots() }
+}
+
+fn builder_with(tls: rustls::ClientConfig, is_here: bool) -> reqwest::ClientBuilder {
+    let builder = reqwest::Client::builder().use_preconfigured_tls(tls);
+    if is_here { builder.no_proxy() } else { builder }
+}
+
+/// An error and its causes on one line: reqwest's own text stops at "error sending request". URLs are masked.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -147,7 +230,7 @@ pub fn chain(error: &dyn std::error::Error) -> String {
         }
         cause = c.source();
     }
-    one_line(text.as_bytes())
+    one_line(SecretMask::default().apply(&text).as_bytes())
 }
 
 /// The longest piece of a backend's text that is kept, shown and logged. Unit: bytes.

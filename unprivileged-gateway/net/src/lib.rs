@@ -8,4 +8,5 @@ pub mod dns;
 pub mod http;
 pub mod oauth2;
 pub mod proxy;
+pub mod renewed;
 pub mod tls;

@@ -179,9 +179,9 @@ impl<R: Request> Backlog<R> {
             && self.entries.len() < REQUESTS_MAX
     }
 
-    /// Whether requests outside of groups are held.
-    pub(crate) fn has_ordinary_requests(&self) -> bool {
-        self.entries.len() > self.isolated_requests
+    /// The number of requests outside of groups.
+    pub(crate) fn ordinary_requests(&self) -> usize {
+        self.entries.len() - self.isolated_requests
     }
 
     /// Whether an isolated request must be settled soon, because it would otherwise stop the other sources.

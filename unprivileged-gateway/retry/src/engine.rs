@@ -137,9 +137,9 @@ impl<R: Request> Engine<R> {
         self.backlog.entries.is_empty()
     }
 
-    /// Whether requests of sources that do not fail are held.
-    pub fn is_busy(&self) -> bool {
-        self.backlog.has_ordinary_requests()
+    /// Whether requests of sources that do not fail are waiting to be sent.
+    pub fn has_queue(&self) -> bool {
+        self.backlog.ordinary_requests() > self.in_flight[Slot::Ordinary as usize]
     }
 
     /// Whether the destination accepts nothing.
@@ -155,6 +155,11 @@ impl<R: Request> Engine<R> {
     /// Whether a source is isolated. Requests that hold only its records need not be split.
     pub fn is_isolated(&self, source: u64) -> bool {
         self.backlog.groups.contains_key(&GroupId::Source(source))
+    }
+
+    /// The number of requests that are held for an isolated source.
+    pub fn isolated_requests(&self, source: u64) -> usize {
+        self.backlog.groups.get(&GroupId::Source(source)).map_or(0, |group| group.requests)
     }
 
     pub fn set_concurrency(&mut self, concurrency: usize) {

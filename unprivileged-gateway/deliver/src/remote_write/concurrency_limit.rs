@@ -16,7 +16,7 @@ const MEASURE_AGAIN: u32 = 256;
 /// Sizes that are kept apart: powers of two.
 const SIZES: usize = 24;
 
-pub(super) struct ConcurrencyLimit {
+pub(crate) struct ConcurrencyLimit {
     wanted: f64,
     max: f64,
     /// Seconds, by size.
@@ -25,23 +25,23 @@ pub(super) struct ConcurrencyLimit {
 }
 
 impl ConcurrencyLimit {
-    pub(super) fn new(max: u32) -> ConcurrencyLimit {
+    pub(crate) fn new(max: u32) -> ConcurrencyLimit {
         let max = f64::from(max.max(1));
         ConcurrencyLimit { wanted: max.min(2.0), max, best: [f64::INFINITY; SIZES], answers: 0 }
     }
 
     /// Concurrent requests, at least one.
-    pub(super) fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.wanted as usize
     }
 
     /// The same before rounding.
-    pub(super) fn wanted(&self) -> f64 {
+    pub(crate) fn wanted(&self) -> f64 {
         self.wanted
     }
 
     /// A request was accepted. `busy`: more requests were ready than the limit allowed.
-    pub(super) fn answered(&mut self, took: Duration, samples: u32, busy: bool) {
+    pub(crate) fn answered(&mut self, took: Duration, samples: u32, busy: bool) {
         self.answers += 1;
         if self.answers >= MEASURE_AGAIN {
             (self.wanted, self.answers) = ((self.wanted / 2.0).max(1.0), 0);
@@ -59,7 +59,7 @@ impl ConcurrencyLimit {
     }
 
     /// A request failed: halves the limit.
-    pub(super) fn failed(&mut self) {
+    pub(crate) fn failed(&mut self) {
         self.wanted = (self.wanted / 2.0).max(1.0);
     }
 }

@@ -1,54 +1,45 @@
-//! Cuts frames of the metrics WAL into parts.
+//! Turns frames of the metrics WAL into remote-write requests.
 //!
-//! The same frames and the same configuration give the same parts, after a crash too: how a record is cut decides what a receiver has
-//! stored of it, all or nothing.
+//! Frames must come once each and in order, because the running sums of OTLP deltas depend on them. A request holds a
+//! series only once, so a request that a receiver has stored in part can be sent again in pieces.
 
 use super::delta_to_cumulative::DeltaToCumulative;
-use super::rejected::RejectedSeries;
-use bytes::Bytes;
+use crate::push::{Push, TargetPart};
+use crate::transform::{PushBatch, RecipientFilter};
 use config::Relabel;
 use model::Malformed;
 use model::envelope::Kind;
 use model::relabel::{Rule, RuleError, Rules};
 use model::remote_write::{Encoder, Options, Part, Protocol, SplitOptions, SplitRecord};
-use net::http::SetupError;
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use store::frame_codec::{self, DecodedFrame};
+use store::reader::cursor_tracker::BATCH_BYTES;
+use store::{Ledger, QuarantineItem};
+use tokio::sync::watch;
 use wal::{Codec, Frame, Log};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Lane of everything that came as OTLP: its series are not bound to a connection.
-const OTLP_LANE: u64 = 0;
-
-/// Rule under which points are left out that were there before, and late deltas: a sum cannot be changed afterwards.
+/// The queue of everything that came as OTLP, whose series are not bound to a connection.
+const OTLP_QUEUE: u64 = 0;
+/// The rule for points that were there before, and for late deltas, because a sum cannot be changed afterwards.
 const NOT_NEWER: &str = "not_newer";
-/// Rule under which points are left out that are more than ten minutes ahead of their receipt, as scraped samples are.
+/// The rule for points that are more than ten minutes ahead of their receipt. Scraped samples have the same limit.
 const TOO_FAR_AHEAD: &str = "too_far_ahead";
+/// Metric metadata is first sent after the first delay, and then at the second interval.
+const DESCRIBE_FIRST: Duration = Duration::from_secs(2);
+const DESCRIBE_EVERY: Duration = Duration::from_secs(60);
+const COUNT_ACTIVE_EVERY: Duration = Duration::from_secs(5);
+/// The series of a target are active for this long after its last frame, which is Prometheus' lookback.
+const ACTIVE_FOR_NS: u64 = 300_000_000_000;
 
-/// What a record became.
-pub(super) struct SplitResult {
-    pub(super) lane: u64,
-    /// Unix nanoseconds.
-    pub(super) received_at: u64,
-    pub(super) cuts: SplitRecord,
-    /// Points of OTLP that no series can express.
-    pub(super) unfit: Option<UnsupportedPoints>,
-    /// Counters that were reset.
-    pub(super) restarted: u32,
-}
-
-/// They are in quarantine with their whole request.
-pub(super) struct UnsupportedPoints {
-    pub(super) why: &'static str,
-    pub(super) points: u32,
-    pub(super) request: Bytes,
-}
-
-/// The options of a configured destination. Errors: a relabelling rule that cannot be used.
+/// Returns the options of a destination, or the error of a relabelling rule that cannot be used.
 pub fn options(to: &config::RemoteWrite) -> Result<Options, RuleError> {
     let rules: Vec<Rule> = to.write_relabel.iter().map(Relabel::rule).collect();
     Ok(Options {
-        protocol: if to.protocol == 2 { Protocol::Two } else { Protocol::One },
+        protocol: super::protocol(to),
         external_labels: to.external_labels.clone(),
         relabel: Rules::new(&rules)?,
         native_histograms: to.native_histograms,
@@ -56,89 +47,216 @@ pub fn options(to: &config::RemoteWrite) -> Result<Options, RuleError> {
     })
 }
 
-/// Cuts the records of one destination, each once and in the order of the log.
-pub(super) struct RecordSplitter {
+pub(crate) struct SeriesEncoder {
     encoder: Encoder,
+    samples_max: u32,
     sums: DeltaToCumulative,
-    rejected: Arc<RejectedSeries>,
+    /// The frames from here to the cursor are read again at the start, for the running sums.
+    sums_from: u64,
+    log: Log,
+    ledger: Arc<Ledger>,
+    /// For each target, the number of series in its last scrape and the time of that scrape.
+    active: HashMap<u64, (u32, u64)>,
+    counted_at: Instant,
+    describe_at: Option<Instant>,
+    described_at: Option<Instant>,
 }
 
-impl RecordSplitter {
-    /// Errors: a relabelling rule that cannot be used.
-    pub(super) fn new(
-        name: &str,
+impl SeriesEncoder {
+    /// `sums` is the directory for the checkpoints of running sums.
+    pub(crate) fn new(
         to: &config::RemoteWrite,
-        sums: DeltaToCumulative,
-    ) -> Result<RecordSplitter, SetupError> {
-        let options = options(to).map_err(|e| SetupError::Other {
-            destination: format!("remote_write/{name}"),
-            why: format!("write_relabel: {e}"),
-        })?;
-        Ok(RecordSplitter { encoder: Encoder::new(options), sums, rejected: Arc::default() })
+        sums: PathBuf,
+        log: Log,
+        ledger: Arc<Ledger>,
+    ) -> Result<Self, RuleError> {
+        let options = options(to)?;
+        let (sums, sums_from) = DeltaToCumulative::open(sums, &log, log.cursor(&ledger.id).unwrap_or_default().seq);
+        ledger.account().remote.limits(to.limits.samples, to.limits.requests);
+        Ok(SeriesEncoder {
+            samples_max: options.samples_max,
+            encoder: Encoder::new(options),
+            sums,
+            sums_from,
+            log,
+            ledger,
+            active: HashMap::new(),
+            counted_at: Instant::now(),
+            describe_at: None,
+            described_at: None,
+        })
     }
 
-    /// Series whose samples go apart from the others.
-    pub(super) fn rejected(&self) -> Arc<RejectedSeries> {
-        self.rejected.clone()
-    }
-
-    pub(super) fn has_families(&self) -> bool {
-        self.encoder.has_families()
-    }
-
-    /// Metadata of the families that were read since the last call.
-    pub(super) fn families(&mut self) -> Vec<Part> {
-        self.encoder.families()
-    }
-
-    pub(super) fn protocol(&self) -> Protocol {
-        self.encoder.protocol()
-    }
-
-    /// Updates the running sums from a frame that is not sent.
-    pub(super) fn update_sums(&mut self, log: &Log, frame: &Frame) {
-        self.sums.begin_segment(log, frame.seq);
-        // Only series are compressed, and they have no sums.
-        if frame.codec == Codec::Raw
-            && let Ok(DecodedFrame { kind: Kind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame)
-        {
-            let _ = self.sums.request(&raw, &intake_meta, |_, _| Ok(()));
+    /// Restores the running sums as they were at `cursor`.
+    pub(crate) fn resume(&mut self, cursor: u64, stop: &watch::Receiver<bool>) {
+        let mut reader = self.log.reader(self.sums_from);
+        while reader.position() < cursor && !*stop.borrow() {
+            let Ok(batch) = reader.read(BATCH_BYTES) else { return };
+            if batch.frames.is_empty() && batch.skipped.is_empty() {
+                return;
+            }
+            self.skip(&batch.frames[..batch.frames.partition_point(|frame| frame.seq < cursor)]);
         }
     }
 
-    /// The cursor on the disk has come to this record.
-    pub(super) fn passed(&mut self, cursor: u64) {
-        self.sums.remove_old_checkpoints(cursor);
+    /// Updates the running sums from frames that are not sent.
+    pub(crate) fn skip(&mut self, frames: &[Frame]) {
+        for frame in frames {
+            self.sums.begin_segment(&self.log, frame.seq);
+            // Only scraped series are compressed, and they have no sums.
+            if frame.codec == Codec::Raw
+                && let Ok(DecodedFrame { kind: Kind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame)
+            {
+                let _ = self.sums.request(&raw, &intake_meta, |_, _| Ok(()));
+            }
+        }
     }
 
-    /// Errors: nothing of this frame can be sent, ever.
-    pub(super) fn sort(&mut self, log: &Log, frame: &Frame) -> Result<SplitResult, Malformed> {
-        self.sums.begin_segment(log, frame.seq);
+    /// Removes the checkpoints that the synced cursor no longer needs.
+    pub(crate) fn cursor_moved(&mut self) {
+        self.sums.remove_old_checkpoints(self.log.cursor_synced(&self.ledger.id).unwrap_or_default().seq);
+    }
+
+    pub(crate) fn encode(&mut self, filter: RecipientFilter<'_>, frames: &[Frame]) -> PushBatch {
+        let (mut out, mut parts) = (PushBatch::default(), Vec::new());
+        for frame in frames {
+            self.ledger.account().remote.read();
+            if frame.is_done(filter.id) {
+                self.skip(std::slice::from_ref(frame));
+            } else if let Err(e) = self.split(frame, &mut parts, &mut out) {
+                out.rejected.push(filter.malformed(frame, &e.to_string()));
+            }
+        }
+        out.pushes = pack(parts, self.encoder.protocol(), self.samples_max);
+        self.count_active();
+        out
+    }
+
+    fn split(&mut self, frame: &Frame, parts: &mut Vec<TargetPart>, out: &mut PushBatch) -> Result<(), Malformed> {
+        self.sums.begin_segment(&self.log, frame.seq);
         let DecodedFrame { kind, intake_meta, raw } = frame_codec::open(frame)?;
-        let received_at = intake_meta.received_at;
-        let RecordSplitter { encoder, sums, rejected } = self;
-        let is_apart = |series| rejected.is_apart(series);
-        let apart = (!rejected.is_empty()).then_some(&is_apart as &dyn Fn(u64) -> bool);
-        if kind == Kind::Series {
-            let lane = xxh3_64(intake_meta.peer.as_bytes()).max(1);
-            let cuts = encoder.split(&raw, SplitOptions { apart, ..SplitOptions::default() })?;
-            return Ok(SplitResult { lane, received_at, cuts, unfit: None, restarted: 0 });
+        let SeriesEncoder { encoder, sums, ledger, active, .. } = self;
+        let (remote, received_at_ns) = (&ledger.account().remote, intake_meta.received_at);
+        let (mut record, mut queue) = (SplitRecord::default(), OTLP_QUEUE);
+        match kind {
+            Kind::Series => {
+                record = encoder.split(&raw, SplitOptions::default())?;
+                queue = xxh3_64(intake_meta.peer.as_bytes()).max(1);
+            }
+            Kind::OtlpMetrics => {
+                let points = sums.request(&raw, &intake_meta, |series, late| {
+                    let SplitRecord { parts, dropped } = encoder.split(series, SplitOptions { once: true, late })?;
+                    record.parts.extend(parts);
+                    dropped.into_iter().for_each(|(rule, count)| *record.dropped.entry(rule).or_default() += count);
+                    Ok(())
+                })?;
+                let left_out = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
+                record.dropped.extend(left_out.into_iter().filter(|(_, count)| *count > 0));
+                remote.restarted(points.restarted);
+                if points.unfit > 0 {
+                    let why = points.why.unwrap_or("no series can express it");
+                    let item = QuarantineItem::new(&ledger.id, ledger.signal, frame.seq, "no_series", why, "otlp");
+                    out.rejected.push(item.with_payload(raw, points.unfit.into()));
+                }
+            }
+            _ => return Err(Malformed { part: "record", what: "it holds no metrics", at: 0 }),
         }
-        if kind != Kind::OtlpMetrics {
-            return Err(Malformed { part: "record", what: "it holds no metrics", at: 0 });
+        for (rule, count) in record.dropped {
+            remote.dropped(rule, count);
+            *out.dropped.entry(rule).or_default() += u64::from(count);
         }
-        let mut cuts = SplitRecord::default();
-        let points = sums.request(&raw, &intake_meta, |series, late| {
-            let apart = apart.filter(|_| !late);
-            let SplitRecord { parts, dropped } = encoder.split(series, SplitOptions { once: true, apart, late })?;
-            cuts.parts.extend(parts);
-            dropped.into_iter().for_each(|(rule, count)| *cuts.dropped.entry(rule).or_default() += count);
-            Ok(())
-        })?;
-        let left_out = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
-        cuts.dropped.extend(left_out.into_iter().filter(|(_, count)| *count > 0));
-        let why = points.why.unwrap_or("no series can express it");
-        let unfit = (points.unfit > 0).then(|| UnsupportedPoints { why, points: points.unfit, request: raw });
-        Ok(SplitResult { lane: OTLP_LANE, received_at, cuts, unfit, restarted: points.restarted })
+        // A large scrape is several frames with one time.
+        let before = active.get(&queue).filter(|(_, at)| *at == received_at_ns).map_or(0, |(series, _)| *series);
+        let series = record.parts.iter().map(|part| part.tally.items()).fold(before, u32::saturating_add);
+        active.insert(queue, (series, received_at_ns));
+        record.parts.iter().for_each(|part| remote.entered(part.tally));
+        parts.extend(record.parts.into_iter().map(|part| TargetPart { queue, seq: frame.seq, received_at_ns, part }));
+        Ok(())
+    }
+
+    fn count_active(&mut self) {
+        if self.counted_at.elapsed() >= COUNT_ACTIVE_EVERY {
+            self.counted_at = Instant::now();
+            let newest = self.active.values().map(|(_, at)| *at).max().unwrap_or(0);
+            self.active.retain(|_, (_, at)| *at + ACTIVE_FOR_NS >= newest);
+            self.ledger.account().remote.active(self.active.values().map(|(series, _)| u64::from(*series)).sum());
+        }
+    }
+
+    /// Returns the metric metadata that is due, and when more is due.
+    pub(crate) fn metadata(&mut self, now: Instant) -> (Vec<Part>, Option<Instant>) {
+        if !self.encoder.has_families() {
+            return (Vec::new(), None);
+        }
+        let soon = now + DESCRIBE_FIRST;
+        let at = *self.describe_at.get_or_insert(self.described_at.map_or(soon, |at| soon.max(at + DESCRIBE_EVERY)));
+        if at > now {
+            return (Vec::new(), Some(at));
+        }
+        (self.describe_at, self.described_at) = (None, Some(now));
+        (self.encoder.families(), None)
+    }
+}
+
+/// A request that is being filled.
+#[derive(Default)]
+struct OpenRequest {
+    parts: Vec<TargetPart>,
+    samples: u32,
+    /// The series of its OTLP parts.
+    series: HashSet<u64>,
+}
+
+/// Puts each part into the first request that has room and does not precede an earlier part of its queue.
+fn pack(parts: Vec<TargetPart>, protocol: Protocol, samples_max: u32) -> Vec<Push> {
+    /// The number of newest requests that are searched for room.
+    const OPEN_MAX: usize = 8;
+    let (mut requests, mut last_of_queue) = (Vec::<OpenRequest>::new(), HashMap::<u64, usize>::new());
+    for part in parts {
+        let (samples, series) = (part.part.tally.items(), &part.part.series);
+        // Only the series of OTLP parts are known, so two parts of a target never share a request.
+        let may_share = |last: usize| !series.is_empty() && series.iter().all(|id| !requests[last].series.contains(id));
+        let earliest = last_of_queue.get(&part.queue).map_or(0, |last| last + usize::from(!may_share(*last)));
+        // In protocol 2 each part has its own symbol table.
+        let is_alone = protocol == Protocol::Two || part.part.is_late;
+        let mut open = earliest.max(requests.len().saturating_sub(OPEN_MAX))..requests.len();
+        let at = open.find(|at| !is_alone && requests[*at].samples.saturating_add(samples) <= samples_max);
+        let at = at.unwrap_or(requests.len());
+        requests.resize_with(requests.len().max(at + 1), OpenRequest::default);
+        last_of_queue.insert(part.queue, at);
+        let request = &mut requests[at];
+        request.samples = if is_alone { u32::MAX } else { request.samples + samples };
+        request.series.extend(series);
+        request.parts.push(part);
+    }
+    requests.into_iter().map(|request| Push::series(protocol, request.parts)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Packs parts of (queue, samples, series), and returns the numbers of the parts in each request.
+    fn packed(protocol: Protocol, parts: &[(u64, u32, &[u64])]) -> Vec<Vec<u64>> {
+        let part = |(seq, (queue, samples, series)): (u64, &(u64, u32, &[u64]))| {
+            let mut part = Part::default();
+            (part.tally.samples, part.series) = (*samples, series.to_vec());
+            TargetPart { queue: *queue, seq, received_at_ns: 0, part }
+        };
+        let pushes = pack((0..).zip(parts).map(part).collect(), protocol, 20);
+        pushes.iter().map(|push| push.target_parts().iter().map(|part| part.seq).collect()).collect()
+    }
+
+    #[test]
+    fn targets_share_requests_and_each_keeps_its_order() {
+        let parts: [(u64, u32, &[u64]); 5] = [(1, 15, &[]), (2, 10, &[]), (2, 1, &[]), (3, 5, &[]), (1, 1, &[])];
+        assert_eq!(packed(Protocol::One, &parts), [vec![0, 3], vec![1, 4], vec![2]]);
+        assert_eq!(packed(Protocol::Two, &parts).len(), 5);
+    }
+
+    #[test]
+    fn otlp_parts_share_a_request_only_if_no_series_comes_twice() {
+        let parts: [(u64, u32, &[u64]); 4] = [(0, 2, &[1, 2]), (0, 1, &[3]), (0, 1, &[2]), (0, 1, &[5])];
+        assert_eq!(packed(Protocol::One, &parts), [[0, 1], [2, 3]]);
     }
 }

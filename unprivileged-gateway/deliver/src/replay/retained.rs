@@ -4,7 +4,7 @@
 //! discards duplicates; Tempo and Pyroscope store them.
 
 use crate::replay_sender::{ReplayCounts, ReplaySender};
-use config::Config;
+use config::{Config, DestinationKind};
 use model::signal::Signal;
 use serde::Serialize;
 use std::time::Duration;
@@ -48,9 +48,11 @@ pub struct Row {
 
 /// Signals that can be replayed to a destination. Errors: there are none, and why.
 pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, String> {
-    let why = match id.kind() {
-        "remote_write" => Some("receivers take samples in the order of their times, and refuse old ones"),
-        store::destination_config::KIND => Some("a core knows what it has had, and would store nothing"),
+    let why = match DestinationKind::from_name(id.kind()) {
+        Some(DestinationKind::RemoteWrite) => {
+            Some("receivers take samples in the order of their times, and refuse old ones")
+        }
+        Some(DestinationKind::Edge) => Some("a core knows what it has had, and would store nothing"),
         _ if id.kind() == VIEW.0 => Some("the local view reads the log directly"),
         _ => None,
     };

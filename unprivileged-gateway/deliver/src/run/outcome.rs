@@ -1,179 +1,217 @@
-//! Accounts for the response to a push: its records are sent, dropped, quarantined or retried.
+//! Gives the retry engine each response, and accounts for the records that it returns: sent, quarantined or dropped.
 
-use super::{DestinationLoop, SET_ASIDE, WARN_EVERY};
-use crate::dispatch::{Piece, Reply, Settled};
-use crate::exporter::{Form, PushPayload};
-use crate::response::{SendResult, failure};
-use model::loki::push_response::{
-    NO_METADATA, Rejected, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND, rejected, stream_rate,
-};
-use model::loki::pushed::{Change, Pushed};
-use net::http::one_line;
+use super::{DestinationLoop, Done, Work};
+use crate::encoding::Encoding;
+use crate::loki;
+use crate::push::{Form, Push};
+use crate::response::Response;
+use config::OnQuarantineFull;
+use retry::{Failure, Fate, Meaning, Settled, Ticket, Verdict};
 use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::Counts;
-use store::{AT_MOST, QuarantineItem};
-use xxhash_rust::xxh3::xxh3_64;
+use store::reader::keep_all;
+use store::{QUARANTINE_FULL, QuarantineItem};
 
-/// Rule under which records are counted that the destination accepted and discarded.
-const BLOCKED: &str = "blocked_by_destination";
+/// The reason of records that were over the limit of their stream for too long.
+const STREAM_LIMITED: &str = "stream_limited";
+/// Everything counts as refused once this many trials have failed. The first ones may have hit records that fail.
+const REFUSED_AFTER_TRIALS: u32 = 4;
+/// Series in quarantine are compressed from this size on, because a backlog of them would otherwise grow tenfold.
+const COMPRESS_FROM_BYTES: usize = 1 << 10;
 
-/// Label of entries that were too far behind the others of their stream; its value is the name of this gateway's node.
-const LATE: &str = "late";
+/// Records on their way to quarantine.
+pub(super) struct Rejected {
+    item: QuarantineItem,
+    batch: u64,
+    last_seq: u64,
+}
+
+/// The response to a request.
+pub(super) struct Exchange {
+    pub(super) ticket: Ticket<Push>,
+    pub(super) response: Response,
+    pub(super) took: Duration,
+}
 
 impl DestinationLoop {
-    pub(super) fn answered(&mut self, piece: Piece<PushPayload>, answer: SendResult) {
-        let (reply, reason, text) = match &answer {
-            SendResult::Stored { .. }
-            | SendResult::Discarded { .. }
-            | SendResult::PartlyStored { .. }
-            | SendResult::RetryStreams { .. } => (Reply::Accepted, "", String::new()),
-            SendResult::TooLarge { text } => (Reply::TooLarge, "too_large", text.clone()),
-            SendResult::Refused { reason, text, .. } => (Reply::Rejected, *reason, text.clone()),
-            SendResult::Retry { status, after, text } => {
-                let kind: String = text.chars().filter(|c| !c.is_numeric()).collect();
-                let failure = failure(*status, text);
-                let reply = Reply::Failed { failure, after: *after, text: xxh3_64(kind.as_bytes()) };
-                (reply, "server_error", text.clone())
+    pub(super) fn responded(&mut self, Exchange { ticket, response, took }: Exchange) {
+        let (push, is_first_attempt) = (ticket.request().clone(), ticket.retries() == 0);
+        let named = self.named_entries(&push, &response, ticket.is_control());
+        let verdict = named.unwrap_or_else(|| match response.meaning {
+            Meaning::Success if response.rejected == 0 => Verdict::Stored,
+            Meaning::Success => {
+                Verdict::PartlyStored { is_any_stored: response.rejected < push.items, again: Vec::new() }
             }
-        };
-        match self.dispatcher.answered(piece, reply, Instant::now(), fastrand::f64()) {
-            Settled::Accepted(outgoing) => {
-                self.setup.ledger.succeeded();
-                self.accepted(outgoing, answer);
-            }
-            Settled::Rejected(outgoing) => self.reject(outgoing, reason, &text),
-            Settled::Waits => {}
+            Meaning::Invalid(_) => Verdict::Invalid,
+            Meaning::Failed(failure) => Verdict::Failed(response.failed(failure)),
+        });
+        let failure = if let Verdict::Failed(failed) = &verdict { Some(failed.failure) } else { None };
+        if matches!(verdict, Verdict::Stored | Verdict::PartlyStored { is_any_stored: true, .. }) {
+            self.setup.ledger.succeeded();
         }
-        if matches!(reply, Reply::Failed { .. }) {
-            let now = Instant::now();
-            let pause = self.dispatcher.wakes(now).map_or(Duration::ZERO, |at| at.duration_since(now));
-            if self.warned.is_none_or(|at| now.duration_since(at) >= WARN_EVERY) {
-                self.warned = Some(now);
-                let (destination, signal) = (&self.setup.id, self.setup.signal);
-                tracing::warn!(%destination, %signal, error = text, "push failed, will retry");
+        for settled in self.engine.respond(ticket, verdict, Instant::now()) {
+            let request = &settled.request;
+            match settled.fate {
+                Fate::Stored => self.stored(request, &response),
+                Fate::Rejected => self.reject(request, response.reason(), &response.text, request.items),
+                Fate::OverLimit => self.reject(request, STREAM_LIMITED, &response.text, request.items),
+                Fate::Withdrawn => self.set_aside(request),
             }
-            self.setup.ledger.failed(text, pause);
+            self.finish(&settled);
+        }
+        let is_down = self.engine.is_down();
+        if let Some(limit) = &mut self.setup.concurrency {
+            match failure {
+                Some(failure) if is_down || failure == Failure::Limited => limit.failed(),
+                None if is_first_attempt && response.is_plain_success() => {
+                    limit.answered(took, push.tally().items(), self.engine.has_queue());
+                }
+                _ => {}
+            }
+            self.engine.set_concurrency(limit.limit());
+            self.setup.ledger.account().remote.parallel(limit.limit(), limit.wanted());
+        }
+        let Some(failure) = failure else { return };
+        if is_down {
+            // The name may have moved to another address.
+            self.setup.sender.reconnect();
+        }
+        self.setup.ledger.account().remote.retried(push.tally());
+        let is_refusal = matches!(failure, Failure::Refused | Failure::TooLarge);
+        let is_refused = is_refusal && self.engine.failed_trials() >= REFUSED_AFTER_TRIALS || response.is_handshake;
+        self.failure = Some((response.text, is_down && is_refused));
+    }
+
+    /// Deals with the entries that Loki's response names. Returns `None` if it names none.
+    fn named_entries(&mut self, push: &Push, response: &Response, is_control: bool) -> Option<Verdict<Push>> {
+        let Encoding::Loki(encoder, rates) = &mut self.setup.encoding else { return None };
+        let named = loki::named_entries(push, response, &self.setup.node)?;
+        let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;
+        let (mask, mut again) = (self.setup.sender.mask(), Vec::new());
+        let (mut limited, mut rejected) = (Vec::new(), Vec::new());
+        for loki::Named { push, remedy, reason, text } in named.into_iter().filter(|_| !is_control) {
+            let mut described = Response { message: text, ..response.clone() };
+            described.describe(self.setup.sender.url(), &mask);
+            match remedy {
+                loki::Remedy::None => rejected.push((push, reason, described.text)),
+                loki::Remedy::OtherStream => again.push((push, None)),
+                loki::Remedy::WithoutMetadata => {
+                    if encoder.leave_out_metadata() {
+                        let (destination, answer) = (&self.setup.id, described.text);
+                        tracing::warn!(%destination, answer, "this Loki stores no structured metadata: attributes of log records are left out from now on; allow it there, or set `line: alloy_json` here to keep them in the line");
+                    }
+                    self.tracker.count(push.batch, Counts { cut: push.items, ..Counts::default() });
+                    again.push((push, None));
+                }
+                loki::Remedy::Slower(throttle) => {
+                    throttle.bytes_per_s.into_iter().for_each(|rate| rates.limit(rate));
+                    limited.push((push.streams.clone(), described.text));
+                    again.push((push, Some(throttle)));
+                }
+            }
+        }
+        rejected.iter().for_each(|(push, reason, text)| self.reject(push, reason, text, push.items));
+        for (streams, text) in limited {
+            self.defer(&streams, &text);
+            self.failure = (!is_any_stored).then_some((text, false));
+        }
+        Some(Verdict::PartlyStored { is_any_stored, again })
+    }
+
+    fn stored(&mut self, push: &Push, response: &Response) {
+        if response.rejected > 0 {
+            // OTLP does not say which records it has rejected, so the whole request is kept.
+            self.reject(push, response.reason(), &response.text, response.rejected.min(push.items));
+        }
+        let mut bytes = push.body.len() as u64;
+        if let Some(newest_ns) = push.target_parts().iter().map(|part| part.received_at_ns).max() {
+            bytes = push.bytes as u64;
+            self.setup.ledger.account().remote.sent(push.tally(), bytes, newest_ns);
+        }
+        self.tracker.count(push.batch, Counts::sent(bytes));
+    }
+
+    /// Sends a request to quarantine as it is. `items` is the number of records that count as rejected.
+    pub(super) fn reject(&mut self, push: &Push, reason: &'static str, text: &str, items: u64) {
+        let (mut format, mut payload) = (self.setup.encoding.format(), push.body.clone());
+        if let Form::Series(protocol, parts) = &push.form {
+            self.setup.ledger.account().remote.failed(push.tally());
+            payload = parts.iter().flat_map(|of| of.part.plain(*protocol)).collect();
+            if payload.len() >= COMPRESS_FROM_BYTES
+                && let Ok(compressed) = snap::raw::Encoder::new().compress_vec(&payload)
+            {
+                (format, payload) = ("remote_write", compressed.into());
+            }
+        }
+        let item = QuarantineItem::new(&self.setup.id, self.setup.signal, push.seqs.start, reason, text, format);
+        self.quarantine(item.with_labels(push.source()).with_payload(payload, items), push.batch, push.seqs.end - 1);
+    }
+
+    fn set_aside(&mut self, push: &Push) {
+        self.reject(push, "set_aside", "set aside by an operator while the destination failed on it", push.items);
+    }
+
+    /// Queues records for the quarantine. Their batch waits until they are synced there.
+    pub(super) fn quarantine(&mut self, item: QuarantineItem, batch: u64, last_seq: u64) {
+        self.setup.ledger.rejected(item.reason, item.items, item.text(), item.labels());
+        self.tracker.hold(batch);
+        *self.quarantining.entry(batch).or_default() += item.items;
+        self.rejected.push(Rejected { item, batch, last_seq });
+    }
+
+    /// Releases a push's batch once its last part is settled.
+    pub(super) fn finish(&mut self, settled: &Settled<Push>) {
+        if settled.is_last {
+            self.tracker.finish(settled.request.batch, Counts::default());
         }
     }
 
-    /// The destination has stored all or part of the push.
-    pub(crate) fn accepted(&mut self, outgoing: PushPayload, answer: SendResult) {
-        let batch = outgoing.batch;
-        let (id, signal, seq) = (&self.setup.id, self.setup.signal, outgoing.seqs.start);
-        match answer {
-            SendResult::Stored { rejected, text } if rejected > 0 => {
-                let items = rejected.min(outgoing.push.items);
-                let item = QuarantineItem::new(id, signal, seq, "partly_stored", &text, self.setup.out.format())
-                    .with_labels(outgoing.from())
-                    .with_payload(outgoing.push.body.clone(), items);
-                self.put_aside(item, batch);
-            }
-            SendResult::Discarded { text } => {
-                self.setup.ledger.rejected(BLOCKED, outgoing.push.items, &text, &outgoing.from());
-                self.tracker.count(batch, Counts::dropped(BLOCKED, outgoing.push.items));
-            }
-            SendResult::PartlyStored { reported, text } | SendResult::RetryStreams { reported, text, .. } => {
-                self.partly_stored(&outgoing, &reported, &text);
-            }
-            _ => {}
+    /// Removes the failing records that an operator has set aside, and the records below `at_most` and `max_age`.
+    pub(super) fn apply_operators_rules(&mut self) {
+        let ledger = self.setup.ledger.clone();
+        for settled in if ledger.takes_set_aside() { self.engine.withdraw_failing() } else { Vec::new() } {
+            self.set_aside(&settled.request);
+            self.finish(&settled);
         }
-        self.tracker.count(batch, Counts::sent(outgoing.push.bytes()));
-        self.settle(&outgoing);
+        let floor = ledger.floor();
+        for settled in if floor > 0 { self.engine.withdraw(|push| push.seqs.end <= floor) } else { Vec::new() } {
+            let push = &settled.request;
+            let rule = ledger.drop_rule(push.seqs.end - 1).unwrap_or(store::AT_MOST);
+            ledger.account().remote.failed(push.tally());
+            self.tracker.count(push.batch, Counts::dropped(rule, push.items));
+            self.finish(&settled);
+        }
     }
 
-    /// Loki has stored the entries that its answer does not name.
-    fn partly_stored(&mut self, outgoing: &PushPayload, reported: &str, text: &str) {
-        let push = (outgoing.form == Form::Loki).then(|| Pushed::read(&outgoing.push.body)).flatten();
-        let Some(push) = push else {
-            return self.aside_of(outgoing, "partly_stored", text, outgoing.push.body.clone(), outgoing.push.items);
-        };
-        for Rejected { reason, text, entries } in rejected(&push, reported) {
-            // Loki writes a line for each entry.
-            let text = one_line(text.lines().next().unwrap_or_default().as_bytes());
-            let select = |change: Change<'_>| push.select(change, |number| entries.contains(&number));
-            let again = match reason {
-                TOO_FAR_BEHIND if !outgoing.is_late => {
-                    let node = self.setup.node.clone();
-                    select(Change { label: Some((LATE, &node)), ..Change::default() })
-                        .map(|push| outgoing.part(push).late())
-                }
-                NO_METADATA => {
-                    if self.setup.out.leave_out_metadata() {
-                        let destination = &self.setup.id;
-                        tracing::warn!(%destination, answer = text, "this Loki stores no structured metadata: attributes of log records are left out from now on; allow it there, or set `line: alloy_json` here to keep them in the line");
-                    }
-                    self.tracker.count(outgoing.batch, Counts { cut: entries.len() as u64, ..Counts::default() });
-                    select(Change { without_metadata: true, ..Change::default() }).map(|push| outgoing.part(push))
-                }
-                STREAM_RATE | STREAM_LIMIT => {
-                    if let Some(rate) = stream_rate(reported) {
-                        self.setup.out.learn_stream_rate(rate);
-                    }
-                    if let Some(push) = select(Change::default()) {
-                        let part = outgoing.part(push);
-                        self.limit(part, stream_rate(reported), &text);
-                    }
-                    continue;
-                }
-                _ => None,
+    /// Starts to write the queued records to the quarantine, unless a write is under way.
+    pub(super) fn write_quarantine(&mut self, work: &mut Work) {
+        if self.rejected.is_empty() || self.is_writing_quarantine {
+            return;
+        }
+        let rejected = std::mem::take(&mut self.rejected);
+        self.is_writing_quarantine = true;
+        let (items, places): (Vec<_>, Vec<_>) =
+            rejected.into_iter().map(|of| (of.item, (of.batch, of.last_seq))).unzip();
+        let (quarantine, ledger, stop) =
+            (self.setup.quarantine.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
+        let may_drop = self.setup.on_quarantine_full == OnQuarantineFull::Drop;
+        work.push(Box::pin(async move {
+            let may_drop = || may_drop || places.iter().all(|(_, last_seq)| *last_seq < ledger.floor());
+            if !keep_all(&quarantine, &ledger, &stop, &items, may_drop).await {
+                return Done::Nothing;
+            }
+            let count = |(item, (batch, last_seq)): (&QuarantineItem, &(u64, u64))| match item.is_kept() {
+                true => (*batch, Counts::quarantined(item.reason, item.items, item.bytes())),
+                false => (*batch, Counts::dropped(ledger.drop_rule(*last_seq).unwrap_or(QUARANTINE_FULL), item.items)),
             };
-            match again {
-                Some(outgoing) => self.dispatcher.push(outgoing),
-                None => {
-                    if let Some(push) = select(Change::default()) {
-                        let part = outgoing.part(push);
-                        self.reject(part, reason, &format!("HTTP 400: {text}"));
-                    }
-                }
-            }
-        }
+            Done::Quarantined(items.iter().zip(&places).map(count).collect())
+        }));
     }
 
-    /// A push goes to quarantine as it is.
-    pub(crate) fn reject(&mut self, outgoing: PushPayload, reason: &'static str, text: &str) {
-        self.aside_of(&outgoing, reason, text, outgoing.push.body.clone(), outgoing.push.items);
-        self.settle(&outgoing);
-    }
-
-    fn aside_of(
-        &mut self,
-        outgoing: &PushPayload,
-        reason: &'static str,
-        text: &str,
-        payload: bytes::Bytes,
-        items: u64,
-    ) {
-        let item = QuarantineItem::new(
-            &self.setup.id,
-            self.setup.signal,
-            outgoing.seqs.start,
-            reason,
-            text,
-            self.setup.out.format(),
-        )
-        .with_labels(outgoing.from())
-        .with_payload(payload, items);
-        self.put_aside(item, outgoing.batch);
-    }
-
-    /// One part of a push is done with.
-    pub(super) fn settle(&mut self, outgoing: &PushPayload) {
-        if outgoing.settle() {
-            self.tracker.finish(outgoing.batch, Counts::default());
-        }
-    }
-
-    /// Removes failing records that an operator has set aside, and records over the destination's `at_most`.
-    pub(super) fn give_up(&mut self) {
-        if !self.dispatcher.is_retrying() && self.setup.ledger.takes_set_aside() {
-            for outgoing in self.dispatcher.remove(|_, failures| failures.tries() > 0) {
-                self.reject(outgoing, SET_ASIDE, "set aside by an operator while the destination failed on it");
-            }
-        }
-        let floor = self.setup.ledger.floor();
-        for outgoing in self.dispatcher.remove(|outgoing, _| outgoing.seqs.end <= floor) {
-            self.tracker.count(outgoing.batch, Counts::dropped(AT_MOST, outgoing.push.items));
-            self.settle(&outgoing);
-        }
+    pub(super) fn quarantined(&mut self, counts: Vec<(u64, Counts)>) {
+        counts.into_iter().for_each(|(batch, counts)| self.tracker.finish(batch, counts));
+        self.is_writing_quarantine = false;
+        self.quarantining.clear();
+        self.rejected.iter().for_each(|of| *self.quarantining.entry(of.batch).or_default() += of.item.items);
     }
 }

@@ -1,24 +1,19 @@
-//! The online part of `gateway check`: storage, credential files, the probe socket, and a TCP handshake with each backend.
+//! The online part of `gateway check`: storage, credential files, the probe socket, and an empty request to each backend.
 //!
-//! The checks run concurrently. A handshake proves an open port, not the right server.
+//! The backends are tried concurrently. Of another gateway only the name is resolved.
 
 use config::check::host_and_port;
 use config::secret::read_file;
 use config::server::{Auth, ServerTls};
-use config::{ClientTls, Common, Config, DestinationTls, Protocol, SecretSource};
-use net::proxy::proxy_of;
+use config::{ClientTls, Config, DestinationRef, DestinationTls, SecretSource};
+use futures_util::future::join_all;
 use serde::Serialize;
-use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How long one backend may take to accept a connection, name lookup included.
-pub const CONNECT_MAX: Duration = Duration::from_secs(3);
-
-/// Destinations below this path use QUIC.
-const EDGES: &str = "send.edge.";
+/// How long one backend may take to respond, including the name lookup and the token request.
+pub const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// The kind of check; decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -81,7 +76,8 @@ fn files(config: &Config, answers: &mut Vec<PreflightResult>) {
     if let Some(edge) = &config.receive.edge {
         server_files("receive.edge", Some(&edge.tls), &Auth::Mtls, answers);
     }
-    for (path, common) in destinations(config).map(|(path, common, _)| (path, common)) {
+    for (name, to) in config.send.all() {
+        let (path, common) = (format!("send.{}.{name}", to.kind()), to.common());
         if let Some(DestinationTls::On(ClientTls { ca_file, cert_file, key_file, .. })) = &common.tls {
             for (key, file) in [("ca_file", ca_file), ("cert_file", cert_file), ("key_file", key_file)] {
                 file.iter().for_each(|file| readable(&format!("{path}.tls.{key}"), file, answers));
@@ -168,96 +164,50 @@ fn local_sources(config: &Config, answers: &mut Vec<PreflightResult>) {
     }
 }
 
-/// Path, common part and address of every destination.
-fn destinations(config: &Config) -> impl Iterator<Item = (String, &Common, &str)> {
-    let loki = config.send.loki.iter().map(|(name, to)| (format!("send.loki.{name}"), &to.common, to.url.as_str()));
-    let otlp =
-        config.send.otlp.iter().map(|(name, to)| (format!("send.otlp.{name}"), &to.common, to.endpoint.as_str()));
-    let pyroscope = &config.send.pyroscope;
-    let pyroscope = pyroscope.iter().map(|(name, to)| (format!("send.pyroscope.{name}"), &to.common, to.url.as_str()));
-    let remote_write = config.send.remote_write.iter();
-    let remote_write =
-        remote_write.map(|(name, to)| (format!("send.remote_write.{name}"), &to.common, to.url.as_str()));
-    let edge = config.send.edge.iter();
-    let edge = edge.map(|(name, to)| (format!("{EDGES}{name}"), &to.common, to.endpoint.as_str()));
-    loki.chain(otlp).chain(pyroscope).chain(remote_write).chain(edge)
-}
-
 fn backends(config: &Config) -> Vec<PreflightResult> {
-    let (sender, receiver) = mpsc::channel();
-    let deadline = Instant::now() + CONNECT_MAX;
-    let mut waiting = Vec::new();
-    for (path, _, address) in destinations(config) {
-        // Connect through the proxy if pushes do.
-        let proxy = if uses_http(config, &path) { proxy_of(address) } else { None };
-        let Some((host, port)) = host_and_port(proxy.as_deref().unwrap_or(address)) else { continue };
-        waiting.push((path.clone(), host.clone(), port));
-        let sender = sender.clone();
-        // Name lookup has no time limit of its own, so each lookup gets a thread that may be left behind.
-        std::thread::spawn(move || {
-            let found = if path.starts_with(EDGES) { look_up(&host, port) } else { connect(&host, port, deadline) };
-            let found = match proxy {
-                Some(_) => found
-                    .map(|text| format!("{text}, the proxy; whether it reaches the backend shows with the first push")),
-                None => found,
-            };
-            sender.send((path, found))
-        });
-    }
-    let mut answers = Vec::new();
-    let answer = |path: String, ok, text| PreflightResult { subject: CheckKind::Backend, path, ok, text };
-    while !waiting.is_empty() {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let Ok((path, result)) = receiver.recv_timeout(left) else { break };
-        waiting.retain(|(other, ..)| *other != path);
-        match result {
-            Ok(text) => answers.push(answer(path, true, text)),
-            Err(why) => answers.push(answer(path, false, why)),
-        }
-    }
-    for (path, host, port) in waiting {
-        let text = format!("{host}:{port} did not answer within {CONNECT_MAX:?}; check the address and the network");
-        answers.push(answer(path, false, text));
-    }
-    answers.sort_by(|a, b| a.path.cmp(&b.path));
-    answers
-}
-
-/// Whether a destination is sent HTTP requests, which a proxy can pass on.
-fn uses_http(config: &Config, path: &str) -> bool {
-    match path.strip_prefix("send.otlp.") {
-        Some(name) => config.send.otlp.get(name).is_some_and(|to| to.protocol == Protocol::Http),
-        None => !path.starts_with(EDGES),
-    }
+    let result = |path: String, found: Result<String, String>| PreflightResult {
+        subject: CheckKind::Backend,
+        path,
+        ok: found.is_ok(),
+        text: found.unwrap_or_else(|why| why),
+    };
+    let try_one = async |(name, to): (&String, DestinationRef<'_>)| {
+        let trying = async {
+            match to {
+                DestinationRef::Edge(edge) => look_up(&edge.endpoint).await,
+                _ => deliver::check::try_destination(&format!("{}/{name}", to.kind()), to).await,
+            }
+        };
+        let url = config::mask_url(&to.url());
+        let silent =
+            |_| Err(format!("{url} did not respond within {CONNECT_MAX:?}; check the address and the network"));
+        let found = tokio::time::timeout(CONNECT_MAX, trying).await.unwrap_or_else(silent);
+        result(format!("send.{}.{name}", to.kind()), found)
+    };
+    let try_all = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let results = runtime.block_on(join_all(config.send.all().map(try_one)));
+        // A name lookup has no time limit of its own, so it may be left behind.
+        runtime.shutdown_background();
+        std::io::Result::Ok(results)
+    };
+    // The caller may be on an event loop, which cannot start another.
+    let results = std::thread::scope(|scope| scope.spawn(try_all).join());
+    let results = results.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    let mut results = results.unwrap_or_else(|e| vec![result("send".to_owned(), Err(format!("cannot be tried: {e}")))]);
+    results.sort_by(|a, b| a.path.cmp(&b.path));
+    results
 }
 
 /// QUIC requires a client certificate, so only the name is resolved.
-fn look_up(host: &str, port: u16) -> Result<String, String> {
-    let found = (host, port).to_socket_addrs().map(|all| all.map(|a| a.to_string()).collect::<Vec<_>>());
-    match found {
+async fn look_up(endpoint: &str) -> Result<String, String> {
+    let (host, port) = host_and_port(endpoint).ok_or_else(|| format!("{endpoint} is not HOST:PORT"))?;
+    match tokio::net::lookup_host((host.as_str(), port)).await.map(|all| all.map(|a| a.to_string()).collect::<Vec<_>>())
+    {
         Ok(all) if !all.is_empty() => Ok(format!("{} (UDP, not tried)", all.join(", "))),
         Ok(_) => Err(format!("{host} has no address; check the name")),
         Err(error) => Err(format!("cannot look up {host}: {error}; check the name and the resolver")),
     }
-}
-
-fn connect(host: &str, port: u16, deadline: Instant) -> Result<String, String> {
-    let name = format!("{host}:{port}");
-    let addresses = (host, port)
-        .to_socket_addrs()
-        .map_err(|error| format!("cannot look up {host}: {error}; check the name and the resolver"))?;
-    let mut last = format!("{name} has no address; check the name");
-    for address in addresses {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            break;
-        }
-        match TcpStream::connect_timeout(&address, left) {
-            Ok(_) => return Ok(format!("connected to {address}")),
-            Err(error) => last = format!("cannot connect to {name} ({address}): {error}; is the backend running?"),
-        }
-    }
-    Err(last)
 }
 
 #[cfg(test)]
@@ -276,20 +226,16 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_that_listens_is_distinguished_from_one_that_does_not() -> std::io::Result<()> {
+    fn a_closed_port_a_missing_file_and_a_missing_folder_are_reported() -> std::io::Result<()> {
         let folder = tempfile::tempdir()?;
-        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-        let open = listener.local_addr()?.port();
         let closed = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let config = config(&[
             format!("storage.path={}", folder.path().join("a/b").display()),
-            format!("send.otlp.open={{ endpoint: \"127.0.0.1:{open}\", tls: off }}"),
             format!("send.loki.closed.url=http://127.0.0.1:{closed}/loki/api/v1/push"),
             format!("send.loki.closed.bearer_file={}", folder.path().join("none").display()),
         ]);
         let answers = config.as_ref().map(preflight).unwrap_or_default();
         let ok = |path: &str| answers.iter().find(|answer| answer.path == path).map(|answer| answer.ok);
-        assert_eq!(ok("send.otlp.open"), Some(true), "{answers:?}");
         assert_eq!(ok("send.loki.closed"), Some(false));
         assert_eq!(ok("send.loki.closed.bearer_file"), Some(false));
         assert_eq!(ok("storage.path"), Some(true));

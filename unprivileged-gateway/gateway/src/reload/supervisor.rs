@@ -123,7 +123,7 @@ impl Supervisor {
         let wanted = Component::enabled_in(config);
         let begin: Vec<Component> = wanted.iter().filter(|part| self.needs_restart(part, config)).cloned().collect();
         for part in &begin {
-            deliver::start::validate(&part.slice(config), &self.services.store).map_err(|e| e.to_string())?;
+            deliver::start::validate(&part.slice(config)).map_err(|e| e.to_string())?;
         }
         let listeners = self.prepare_listeners(config)?;
         let stages = Stages::new(config, &self.services.watched.pods)?;

@@ -56,9 +56,9 @@ async fn a_request_that_alone_fails_is_divided_although_no_other_is_under_way() 
         let before = requests(&sink);
         feeder.feed(&PLAN, 2).await;
         let ledger = feeder.drained().await;
-        assert_eq!((left(&sink, 2), ledger.dropped.get("rejected_again")), (0, Some(&1)), "{ledger:?}");
-        assert!(requests(&sink) <= before + 6, "{} requests for the second round", requests(&sink) - before);
-        assert!(ledger.adds_up() && feeder.quarantined().len() == 1, "{ledger:?}");
+        assert_eq!((left(&sink, 2), ledger.dropped.len()), (0, 0), "{ledger:?}");
+        assert!(requests(&sink) <= before + 8, "{} requests for the second round", requests(&sink) - before);
+        assert!(ledger.adds_up() && feeder.quarantined().len() == 2, "{ledger:?}");
         feeder.stop().await;
     }
 }
@@ -110,8 +110,8 @@ async fn a_series_that_is_always_refused_costs_one_request_more_a_scrape() {
     let ledger = feeder.drained().await;
     assert_eq!(requests(&sink) - before, 2 * rounds.len() as u64, "{ledger:?}");
     assert_eq!(missing(&sink, &plan, rounds.map(|round| (0, round))), 10, "only the refused ones");
-    assert_eq!((ledger.quarantined_records(), ledger.dropped.get("rejected_again")), (1, Some(&10)), "{ledger:?}");
-    assert!(ledger.adds_up() && feeder.quarantined().len() == 1);
+    assert_eq!((ledger.quarantined_records(), ledger.dropped.len()), (11, 0), "{ledger:?}");
+    assert!(ledger.adds_up() && feeder.quarantined().len() == 11);
     assert_eq!(feeder.destination().health().rejections["out_of_order"].records, 11, "each is reported");
     // Once it is taken again, it travels with the others.
     feeder.feed(&plan, 20).await;

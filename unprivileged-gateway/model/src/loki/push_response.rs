@@ -1,8 +1,8 @@
-//! Interprets Loki's response to a push.
+//! Finds the entries that Loki's response to a push refers to, so that only they are sent again or quarantined.
 //!
-//! [`classify_response`] decides by the status: stored, partly stored, retry, too large or rejected. [`rejected`] finds the entries that a response
-//! refers to, so that only they are sent again or quarantined. Loki's text is untrusted: it is searched for known phrases and label sets, never
-//! assumed to have a shape, and cut at [`TEXT_BYTES_MAX`]. An unknown phrase applies to the stream that the text names, or to the whole push.
+//! Loki's text is untrusted: it is searched for known phrases and label sets, never assumed to have a shape, and cut at
+//! [`TEXT_BYTES_MAX`]. A text with neither a known phrase nor a stream of the push refers to no entry, because a proxy
+//! may have written it.
 //!
 //! Limitation: Loki reports only the result of the last stream that each ingester stored. A stream that may be limited needs a push of its own.
 
@@ -13,58 +13,6 @@ use std::collections::BTreeSet;
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
 /// Most streams that are taken from one response.
 pub const STREAMS_MAX: usize = 1_024;
-
-/// What to do with a push after its response.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PushResponse {
-    /// All of it was stored: 2xx.
-    Stored,
-    /// Accepted and discarded, since the operator of that Loki blocks ingestion (status 260).
-    Blocked { reason: String },
-    /// Valid entries were stored and others were not (400): [`rejected`] names them.
-    PartlyStored {
-        /// Loki's text.
-        reason: String,
-        /// Streams with lines refused as too far behind, which may be sent again under another label set.
-        late: Vec<String>,
-    },
-    /// Nothing is wrong with the records (429, 5xx, refused credentials, wrong path): send again, later.
-    Retry {
-        /// Label text of the streams that were refused, as [`super::Push::streams`] has it; the others were or may have been stored.
-        /// Empty: all of the push.
-        streams: Vec<String>,
-        reason: String,
-    },
-    /// The body is too large for Loki (413, or its inner limit for one message): split it.
-    Split { reason: String },
-    /// Loki will not take this push however often it is sent (other 4xx): quarantine it.
-    Refused { reason: String },
-}
-
-/// Classifies a response by its status and text. `body` may be anything, also empty or cut short.
-pub fn classify_response(status: u16, body: &str) -> PushResponse {
-    let body = bounded(body);
-    let reason = if body.is_empty() { format!("status {status} without a text") } else { body.to_owned() };
-    match status {
-        260 => PushResponse::Blocked { reason },
-        200..=299 => PushResponse::Stored,
-        400 => PushResponse::PartlyStored { late: late_streams(body), reason },
-        413 => PushResponse::Split { reason },
-        // Between distributor and ingester messages have a limit of their own.
-        500 if body.contains("received message larger than max")
-            || body.contains("trying to send message larger than max") =>
-        {
-            PushResponse::Split { reason }
-        }
-        429 => PushResponse::Retry { streams: limited_streams(body), reason },
-        // Our credentials, our address or a proxy: none of it proves anything about the records, and a backlog must not go to quarantine because a
-        // password expired.
-        ..=199 | 300..=399 | 401 | 403 | 404 | 405 | 407 | 408 | 425 | 500.. => {
-            PushResponse::Retry { streams: Vec::new(), reason }
-        }
-        _ => PushResponse::Refused { reason },
-    }
-}
 
 fn bounded(body: &str) -> &str {
     body.get(..body.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default().trim()
@@ -130,10 +78,15 @@ const PHRASES: [(&str, &str, Find); 16] = [
     ("out of order", "out_of_order", Find::Oldest),
 ];
 
-/// The entries that Loki reports it did not store, by reason. The others of the push are stored.
+/// Returns the entries that Loki reports it did not store, by reason. If there are any, the others are stored.
 pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
+    let (reported, named) = (bounded(reported), streams(bounded(reported)));
+    let names_stream = push.streams().any(|(labels, ..)| named.iter().any(|name| name == labels));
+    if !names_stream && !PHRASES.iter().any(|(phrase, ..)| reported.contains(phrase)) {
+        return Vec::new();
+    }
     let (mut all, mut taken): (Vec<Rejected>, BTreeSet<usize>) = (Vec::new(), BTreeSet::new());
-    for (count, text) in statements(bounded(reported)) {
+    for (count, text) in statements(reported) {
         let (_, reason, find) =
             PHRASES.into_iter().find(|(phrase, ..)| text.contains(phrase)).unwrap_or(("", "refused", Find::Stream));
         // Without a number all of the stream is meant.
@@ -255,14 +208,6 @@ fn nanoseconds(text: &str) -> Option<u64> {
     Some(seconds(text)?.checked_mul(1_000_000_000)? + value * 10_u64.pow(9 - length))
 }
 
-/// Streams over a per-stream limit: its rate, or the number of active streams.
-fn limited_streams(body: &str) -> Vec<String> {
-    // "Ingestion rate limit exceeded" is the tenant's; what it lists are not streams of ours to hold back.
-    let own = ["per stream rate limit exceeded", "maximum active stream limit exceeded"];
-    let lower = body.to_ascii_lowercase();
-    if own.iter().any(|text| lower.contains(text)) { streams(body) } else { Vec::new() }
-}
-
 /// Bytes a second that Loki allows one stream, as the text of a 429 states it: `(limit: 100KB/sec)`. None: it states none.
 pub fn stream_rate(body: &str) -> Option<u64> {
     let (_, rest) = body.split_once("er stream rate limit exceeded (limit: ")?;
@@ -276,10 +221,6 @@ pub fn stream_rate(body: &str) -> Option<u64> {
         _ => return None,
     };
     size.get(..digits)?.parse::<f64>().ok().map(|size| (size * unit) as u64)
-}
-
-fn late_streams(body: &str) -> Vec<String> {
-    if body.contains("too far behind") || body.contains("out of order") { streams(body) } else { Vec::new() }
 }
 
 /// Labels that Loki adds to a stream and names it with.
@@ -348,75 +289,17 @@ mod tests {
         administrator to see if the limit can be increased',\nuser 'fake', total ignored: 1 out of 2 for stream: \
         {app=\"a\\\"}b\", job=\"x\", service_name=\"x\"}";
 
-    fn plain(status: u16) -> PushResponse {
-        classify_response(status, "text")
-    }
-
     #[test]
-    fn each_status_means_what_loki_means_by_it() {
-        let reason = || "text".to_owned();
-        for status in [200, 204] {
-            assert_eq!(plain(status), PushResponse::Stored);
-        }
-        assert_eq!(plain(260), PushResponse::Blocked { reason: reason() });
-        let inner =
-            "rpc error: code = ResourceExhausted desc = grpc: received message larger than max (4297361 vs. 4194304)";
-        assert_eq!(classify_response(500, inner), PushResponse::Split { reason: inner.into() });
-        assert_eq!(plain(400), PushResponse::PartlyStored { reason: reason(), late: vec![] });
-        assert_eq!(plain(413), PushResponse::Split { reason: reason() });
-        for status in [0, 101, 302, 401, 403, 404, 408, 429, 500, 502, 503, 504, 599, u16::MAX] {
-            assert_eq!(plain(status), PushResponse::Retry { streams: vec![], reason: reason() }, "{status}");
-        }
-        for status in [402, 406, 411, 415, 422, 431, 499] {
-            assert_eq!(plain(status), PushResponse::Refused { reason: reason() }, "{status}");
-        }
-        assert_eq!(
-            classify_response(503, " \n"),
-            PushResponse::Retry { streams: vec![], reason: "status 503 without a text".into() }
-        );
-    }
-
-    #[test]
-    fn a_429_that_names_streams_holds_back_those_alone() {
-        let PushResponse::Retry { streams, .. } = classify_response(429, PER_STREAM) else { panic!("a retry") };
-        assert_eq!(streams, ["{app=\"a\\\"}b\", job=\"x\", service_name=\"x\"}", "{app=\"a\\\"}b\", job=\"x\"}"]);
-        let text = "Maximum active stream limit exceeded when trying to create stream {hot=\"o1\"}, reduce the number of \
-            active streams (reduce labels or reduce label values), user: 'fake'";
-        for text in [text.to_owned(), text.to_lowercase()] {
-            let PushResponse::Retry { streams, .. } = classify_response(429, &text) else { panic!("a retry") };
-            assert_eq!(streams, ["{hot=\"o1\"}"]);
-        }
-    }
-
-    #[test]
-    fn a_429_of_the_tenant_names_no_stream() {
-        let text = "Ingestion rate limit exceeded for user {a=\"b\"} (limit: 4194304 bytes/sec) while attempting to ingest \
-            '4082' lines totaling '7820025' bytes, reduce log volume";
-        assert_eq!(classify_response(429, text), PushResponse::Retry { streams: vec![], reason: text.into() });
-    }
-
-    #[test]
-    fn a_400_names_the_streams_that_came_too_late() {
-        let text = "entry with timestamp 2026-03-01 14:42:46 +0000 UTC ignored, reason: 'entry too far behind, entry timestamp \
-            is: 2026-03-01T14:42:46Z, oldest acceptable timestamp is: 2026-03-01T15:42:46Z',\nuser 'fake', total ignored: 1 \
-            out of 1 for stream: {job=\"a\"}";
-        assert_eq!(
-            classify_response(400, text),
-            PushResponse::PartlyStored { reason: text.into(), late: vec!["{job=\"a\"}".into()] }
-        );
-        let old = "entry for stream '{job=\"a\"}' has timestamp too old: 2023-02-03T01:38:05Z";
-        assert_eq!(classify_response(400, old), PushResponse::PartlyStored { reason: old.into(), late: vec![] });
+    fn a_stream_is_listed_with_and_without_the_service_name_that_loki_adds() {
+        let listed = ["{app=\"a\\\"}b\", job=\"x\", service_name=\"x\"}", "{app=\"a\\\"}b\", job=\"x\"}"];
+        assert_eq!(streams(PER_STREAM), listed);
     }
 
     #[test]
     fn huge_text_is_cut_and_its_streams_are_bounded() {
-        let one = "Per stream rate limit exceeded for stream '{n=\"0123\"}'";
-        let many: String = (0..20_000).map(|n| one.replace("0123", &n.to_string())).collect();
-        let PushResponse::Retry { streams, reason } = classify_response(429, &many) else { panic!("a retry") };
-        assert!(streams.len() <= STREAMS_MAX && reason.len() <= TEXT_BYTES_MAX);
-        assert!(
-            matches!(classify_response(429, &"é{".repeat(TEXT_BYTES_MAX)), PushResponse::Retry { streams, .. } if streams.is_empty())
-        );
+        let many: String = (0..20_000).map(|n| format!("for stream '{{n=\"{n}\"}}'")).collect();
+        assert!(bounded(&many).len() <= TEXT_BYTES_MAX && streams(&many).len() == STREAMS_MAX);
+        assert!(streams(bounded(&"é{".repeat(TEXT_BYTES_MAX))).is_empty());
     }
 
     const SECOND: u64 = 1_798_020_791; // 2026-12-23T10:13:11Z
@@ -442,7 +325,8 @@ mod tests {
         assert_eq!(about(&both), [(age, vec![1]), ("line_too_long", vec![5, 6])]);
         let labels = "entry for stream '{app=\"b\", service_name=\"b\"}' has 6 label names; limit 5";
         assert_eq!(about(labels), [("max_label_names_per_series", vec![5, 6])]);
-        assert_eq!(about("something new"), [("refused", (0..7).collect())]);
+        assert_eq!(about("unsupported path requested"), []);
+        assert_eq!(about("ingestion rate limit exceeded for user {a=\"b\"}"), []);
         assert_eq!(about("something new about {app=\"b\"}"), [("refused", vec![5, 6])]);
     }
 
@@ -485,10 +369,8 @@ mod tests {
 
         #[test]
         fn invalid_response_is_classified_without_panic(
-            status in prop_oneof![Just(400u16), Just(429), any::<u16>()],
             text in "([a-z{}=\",\\\\ '\u{e9}]|stream \\{a=\"|Per stream rate limit exceeded|too far behind){0,60}",
         ) {
-            classify_response(status, &text);
             about(&text);
             about(&format!("{text}; 7 errors like: {text}"));
             stream_rate(&text);
@@ -500,8 +382,7 @@ mod tests {
             labels.set("app", value.as_bytes());
             let (pushed, _) = labels.finish(&Default::default());
             let text = format!("Per stream rate limit exceeded (limit: 3MB/sec) for stream '{pushed}' totaling 1B");
-            let PushResponse::Retry { streams, .. } = classify_response(429, &text) else { panic!("a retry") };
-            prop_assert_eq!(streams, [pushed]);
+            prop_assert_eq!(streams(&text), [pushed]);
         }
     }
 }

@@ -97,17 +97,6 @@ impl Pushed {
         let body = snap::raw::Encoder::new().compress_vec(&out).ok()?;
         (entries > 0).then_some(Push { body, entries, raw_bytes: out.len(), streams: labels })
     }
-
-    /// Two pushes of about the same size that hold the entries of this one, in order. None: it holds one entry.
-    pub fn halves(&self) -> Option<[Push; 2]> {
-        let sizes: Vec<usize> = self.streams.iter().flat_map(|s| &s.entries).map(|e| e.content.len()).collect();
-        let total: usize = sizes.iter().sum();
-        let sums = sizes.iter().scan(0, |sum, size| Some(std::mem::replace(sum, *sum + size)));
-        let half = sums.take_while(|before| before * 2 < total).count();
-        let half = half.clamp(1, sizes.len().checked_sub(1).filter(|last| *last > 0)?);
-        let part = |numbers: Range<usize>| self.select(Change::default(), |number| numbers.contains(&number));
-        Some([part(0..half)?, part(half..sizes.len())?])
-    }
 }
 
 fn read(raw: &[u8]) -> Result<Vec<PushedStream>, WireError> {
@@ -213,12 +202,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn halves_hold_every_entry_once_and_in_order() {
+    fn a_selection_holds_its_entries_in_order() {
         let body =
             push(&[("a", &[(1, "one"), (2, "two")]), ("b", &[(3, "three"), (4, "a much longer line than others")])]);
         let whole = Pushed::read(&body).expect("a push");
         assert_eq!((whole.entries(), whole.streams().count()), (4, 2));
-        let [first, second] = whole.halves().expect("four entries");
+        let part = |numbers: Range<usize>| whole.select(Change::default(), |number| numbers.contains(&number));
+        let [first, second] = [0..3, 3..4].map(|numbers| part(numbers).expect("entries"));
         assert_eq!((first.entries, second.entries), (3, 1));
         assert_eq!(first.streams, [r#"{app="a"}"#, r#"{app="b"}"#]);
         let times = |push: &Push| {
@@ -226,7 +216,6 @@ pub(super) mod tests {
             read.streams().flat_map(|(_, _, entries)| entries.iter().map(|e| e.at / 1_000_000_000)).collect::<Vec<_>>()
         };
         assert_eq!([times(&first), times(&second)].concat(), [1, 2, 3, 4]);
-        assert!(Pushed::read(&second.body).expect("a push").halves().is_none(), "one entry");
     }
 
     #[test]

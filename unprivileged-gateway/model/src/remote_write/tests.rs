@@ -213,12 +213,11 @@ proptest! {
             let items: usize = series.iter().map(|s| s.samples.len() + s.histograms.len()).sum();
             prop_assert_eq!(part.tally.items() as usize, items);
             prop_assert!(items <= samples_max as usize || series.len() == 1, "{} items", items);
-            let halves = part.bisect(protocol);
-            prop_assert_eq!(halves.is_some(), series.len() > 1);
-            prop_assert_eq!(part.clone().singles(protocol).len(), series.len());
-            let Some([a, b]) = halves else { continue };
-            prop_assert_eq!(a.tally.items() + b.tally.items(), part.tally.items());
-            let both: Vec<Series> = [a, b].iter().flat_map(|half| read(protocol, half)).collect();
+            prop_assert_eq!(part.series_ids(protocol).len(), series.len());
+            let halves = part.partition(protocol, &mut (0..).map(|i| usize::from(i >= series.len() / 2)));
+            prop_assert_eq!(halves.len(), series.len().min(2));
+            prop_assert_eq!(halves.values().map(|half| half.tally.items()).sum::<u32>(), part.tally.items());
+            let both: Vec<Series> = halves.values().flat_map(|half| read(protocol, half)).collect();
             prop_assert_eq!(bits(&both), bits(&series));
             let (shown, _) = part.as_text(protocol);
             prop_assert_eq!(bits(&Request::decode(&shown[..]).unwrap().series), bits(&series));
@@ -336,35 +335,18 @@ fn exemplars_of_a_histogram_that_is_left_out_are_left_out_too() {
 }
 
 #[test]
-fn previously_refused_and_late_series_get_separate_parts() {
-    let record = Request { series: ["a", "b", "c"].map(|name| one(name, "j", 1.0)).into(), families: vec![] };
-    let record = record.encode_to_vec();
-    for (protocol, zone) in [(Protocol::One, ""), (Protocol::One, "z1"), (Protocol::Two, ""), (Protocol::Two, "z1")] {
-        let mut options = options(protocol);
-        if !zone.is_empty() {
-            options.external_labels.insert("zone".into(), zone.into());
-        }
-        let mut encoder = Encoder::new(options);
-        let whole = encoder.split(&record, SplitOptions::default()).expect("a record");
-        assert_eq!((whole.parts.len(), whole.parts[0].doubt), (1, None));
-        let second = whole.parts[0].one(protocol, 4).expect("a series");
-        let refused = identity(&second.as_text(protocol).0).expect("a series");
-        let is_refused = |series| series == refused;
-        let cuts = encoder
-            .split(&record, SplitOptions { apart: Some(&is_refused), ..SplitOptions::default() })
-            .expect("a record");
-        let names = |part: &Part| -> Vec<String> {
-            read(protocol, part).iter().map(|series| series.labels[0].value.clone()).collect()
-        };
-        let found: Vec<_> = cuts.parts.iter().map(|part| (names(part), part.doubt)).collect();
-        assert_eq!(
-            found,
-            [(vec!["a".into(), "c".into()], None), (vec!["b".into()], Some(Doubt::Refused))],
-            "{protocol:?} {zone}"
-        );
-        let late = encoder.split(&record, SplitOptions { late: true, ..SplitOptions::default() }).expect("a record");
-        assert_eq!((late.parts.len(), late.parts[0].doubt), (1, Some(Doubt::Late)));
-    }
+fn a_series_and_its_target_are_identified_alike_in_both_protocols() {
+    let series = vec![one("a", "j", 1.0), one("b", "j", 1.0), one("a", "k", 1.0), one("a", "j", 2.0)];
+    let record = Request { series, families: vec![] }.encode_to_vec();
+    let [one, two] = [Protocol::One, Protocol::Two].map(|protocol| {
+        let late = SplitOptions { late: true, ..SplitOptions::default() };
+        let parts = Encoder::new(options(protocol)).split(&record, late).expect("a record").parts;
+        assert!(parts[0].is_late && parts[0].first_labels(protocol).contains("job=\"j\""));
+        parts[0].series_ids(protocol)
+    });
+    assert_eq!(one, two);
+    assert_eq!(one.iter().map(|id| id.target == one[0].target).collect::<Vec<_>>(), [true, true, false, true]);
+    assert_eq!(one.iter().map(|id| id.series == one[0].series).collect::<Vec<_>>(), [true, false, false, true]);
 }
 
 #[test]

@@ -84,6 +84,10 @@ struct Batch {
     /// The first frame that is read again after a stop behind this batch; the batch's end if nothing is open there.
     needs: u64,
     counts: Counts,
+    /// The records that are not finished yet, if the caller has said so since the last step.
+    unfinished: Option<u64>,
+    /// The records that earlier steps have reported.
+    counted: u64,
     is_counted: bool,
 }
 
@@ -107,6 +111,8 @@ impl CursorTracker {
             pending_parts: 1,
             needs: end,
             counts: Counts::default(),
+            unfinished: None,
+            counted: 0,
             is_counted: false,
         });
         self.next_id
@@ -138,6 +144,13 @@ impl CursorTracker {
         self.finish(id, counts);
     }
 
+    /// States that only `records` of batch `id` are unfinished, so that the next step counts the others.
+    pub fn set_unfinished(&mut self, id: u64, records: u64) {
+        if let Some(b) = self.find(id) {
+            b.unfinished = Some(records);
+        }
+    }
+
     /// Lines that began in frame `seq` are still open after batch `id`: the cursor must not pass that frame meanwhile.
     pub fn hold_cursor_at(&mut self, id: u64, seq: u64) {
         if let Some(b) = self.find(id) {
@@ -148,9 +161,11 @@ impl CursorTracker {
     /// Counts finished batches, and advances over the leading ones that no open line needs.
     pub fn step(&mut self) -> Option<CursorStep> {
         let mut step = CursorStep::default();
-        for b in self.batches.iter_mut().filter(|b| b.pending_parts == 0 && !b.is_counted) {
-            step.counts += b.settled();
-            b.is_counted = true;
+        for b in self.batches.iter_mut().filter(|b| !b.is_counted) {
+            b.is_counted = b.pending_parts == 0;
+            if let Some(unfinished) = if b.is_counted { Some(0) } else { b.unfinished.take() } {
+                step.counts += b.settled(unfinished);
+            }
         }
         let finished = self.batches.iter().take_while(|b| b.pending_parts == 0).count();
         let last = finished.checked_sub(1).and_then(|last| self.batches.get(last)).map(|last| (last.needs, last.end));
@@ -162,7 +177,7 @@ impl CursorTracker {
             step.items += b.items;
         }
         self.merge_finished();
-        step.ahead = self.batches.iter().filter(|b| b.is_counted).map(|b| b.items).sum();
+        step.ahead = self.batches.iter().map(|b| b.counted).sum();
         // The ledger's equation, step by step: the cursor passes no record that is not accounted for.
         assert_eq!(self.ahead + step.counts.records(), step.items + step.ahead, "the ledger would not add up");
         self.ahead = step.ahead;
@@ -181,7 +196,7 @@ impl CursorTracker {
             match squeezed.back_mut().filter(|last| last.is_counted && b.is_counted) {
                 Some(last) => {
                     (last.id, last.end, last.needs) = (b.id, b.end, b.needs);
-                    last.items += b.items;
+                    (last.items, last.counted) = (last.items + b.items, last.counted + b.counted);
                 }
                 None => squeezed.push_back(b),
             }
@@ -201,8 +216,9 @@ impl CursorTracker {
 impl Batch {
     /// Pieces are counted in entries, a batch in records, and a request that a backend stored in part counts whole: the outcomes other than `sent`
     /// never add up to more than the batch, and `sent` is the rest.
-    fn settled(&mut self) -> Counts {
-        let mut left = self.items;
+    fn settled(&mut self, unfinished: u64) -> Counts {
+        let mut left = (self.items - self.counted).saturating_sub(unfinished);
+        self.counted += left;
         let mut counts = std::mem::take(&mut self.counts);
         counts.damaged = counts.damaged.min(left);
         left -= counts.damaged;
@@ -247,6 +263,22 @@ mod tests {
         assert_eq!((step.counts.sent, step.counts.bytes), (90, 1));
         assert_eq!(step.counts.quarantined["refused"], RecordsAndBytes { records: 10, bytes: 7 });
         assert!(tracker.is_empty());
+    }
+
+    #[test]
+    fn records_are_counted_while_a_few_others_of_their_batch_wait() {
+        let mut tracker = CursorTracker::default();
+        let batch = tracker.add_batch(10, 100);
+        tracker.count(batch, Counts::quarantined("refused", 5, 1));
+        tracker.set_unfinished(batch, 20);
+        let step = tracker.step().expect("most of it is finished");
+        assert_eq!(
+            (step.seq, step.counts.sent, step.counts.quarantined["refused"].records, step.ahead),
+            (0, 75, 5, 80)
+        );
+        tracker.finish(batch, Counts::quarantined("refused", 19, 1));
+        let step = tracker.step().expect("all of it is finished");
+        assert_eq!((step.seq, step.items, step.counts.sent, step.ahead), (10, 100, 1, 0));
     }
 
     #[test]

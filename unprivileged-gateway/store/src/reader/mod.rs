@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 /// How long a push in flight may continue after the stop signal, so that its response still moves the cursor.
 const GRACE: Duration = Duration::from_secs(1);
+const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
 
 /// The result of `work`, or None once [`GRACE`] has passed since the stop signal: a restart does not wait for an unresponsive backend. The next start
 /// resends what was in flight.
@@ -34,27 +35,39 @@ pub async fn quarantine_until_synced(
     stop: &watch::Receiver<bool>,
     item: &QuarantineItem,
 ) -> bool {
-    keep_all(quarantine, ledger, stop, std::slice::from_ref(item)).await
+    keep_all(quarantine, ledger, stop, std::slice::from_ref(item), || false).await
 }
 
-/// The same for many: they wait for one sync together.
+/// Stores many items with one sync, and returns false if the process ends first. While the quarantine is full it waits,
+/// unless `may_drop` allows it to return with items that are not [kept](QuarantineItem::is_kept).
 pub async fn keep_all(
     quarantine: &QuarantineLog,
     ledger: &Ledger,
     stop: &watch::Receiver<bool>,
     items: &[QuarantineItem],
+    may_drop: impl Fn() -> bool,
 ) -> bool {
     let (mut backoff, mut stop) = (Backoff::default(), stop.clone());
-    while !*stop.borrow() || backoff.tries() == 0 {
-        let refusal = match unless_stopped(&stop, quarantine.keep_all(items)).await {
-            Some(Ok(())) => return true,
-            Some(Err(refusal)) => refusal,
-            None => return false,
+    let is_done = loop {
+        let pause = match unless_stopped(&stop, quarantine.keep_all(items)).await {
+            None => break false,
+            Some(Ok(())) => break true,
+            Some(Err(refusal)) if refusal.reason == "full" && may_drop() => break true,
+            Some(Err(refusal)) if refusal.reason == "full" => {
+                ledger.quarantine_full(true);
+                CHECK_SPACE_EVERY
+            }
+            Some(Err(refusal)) => {
+                let pause = backoff.next(fastrand::f64(), refusal.retry_after);
+                tracing::error!(destination = %ledger.id, error = %refusal, "quarantine cannot take rejected records, will retry");
+                ledger.failed(format!("quarantine: {refusal}"), pause);
+                pause
+            }
         };
-        let pause = backoff.next(fastrand::f64(), refusal.retry_after);
-        tracing::error!(destination = %ledger.id, error = %refusal, "quarantine cannot take rejected records, will retry");
-        ledger.failed(format!("quarantine: {refusal}"), pause);
-        tokio::select! { _ = stop.changed() => {} () = tokio::time::sleep(pause) => {} }
-    }
-    false
+        if tokio::time::timeout(pause, stop.wait_for(|stopped| *stopped)).await.is_ok() {
+            break false;
+        }
+    };
+    ledger.quarantine_full(false);
+    is_done
 }

@@ -1,9 +1,19 @@
-//! Splits a rejected part in halves ([`Part::bisect`]), keeping the order, to find the series that a receiver rejects.
+//! Lists the series of a part and partitions them, keeping their order, to find the series that a receiver rejects.
 
-use super::{ItemCounts, Part, Protocol, put_label, text};
+use super::{ItemCounts, Part, Protocol, labels_end, put_label, read_label, text};
 use crate::snappy::Snappy;
 use crate::wire::{self, Fields, Value, WireError};
-use std::ops::Range;
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Identifies a series and its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SeriesId {
+    /// A hash of the labels `job` and `instance`.
+    pub target: u64,
+    /// A hash of all labels.
+    pub series: u64,
+}
 
 impl Protocol {
     /// The field of a request that holds its series.
@@ -24,84 +34,70 @@ impl Part {
         snap::raw::Decoder::new().decompress_vec(&message).unwrap_or_default()
     }
 
-    /// Two parts that hold the series of this one, in order. None: it holds one series.
-    pub fn bisect(&self, protocol: Protocol) -> Option<[Part; 2]> {
-        let raw = self.raw();
-        let series = series(&raw, protocol);
-        let half = |range| self.only(&raw, protocol, range);
-        (series > 1).then(|| [half(0..series / 2), half(series / 2..series)])
+    /// Identifies each series, in order.
+    pub fn series_ids(&self, protocol: Protocol) -> Vec<SeriesId> {
+        let id = |series: &[u8]| {
+            let of_target = labels_of(series).filter(|(name, _)| matches!(*name, "job" | "instance"));
+            let target = of_target.fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash));
+            SeriesId { target, series: xxh3_64(&series[..labels_end(series)]) }
+        };
+        first_fields(&self.plain(protocol)).map(id).collect()
     }
 
-    /// A part with one series of this one: number `nth`, modulo their count. None: it holds none.
-    pub fn one(&self, protocol: Protocol, nth: usize) -> Option<Part> {
-        let raw = self.raw();
-        let nth = nth.checked_rem(series(&raw, protocol))?;
-        Some(self.only(&raw, protocol, nth..nth + 1))
-    }
-
-    /// Parts with one series each.
-    pub fn singles(self, protocol: Protocol) -> Vec<Part> {
-        let (mut singles, mut stack) = (Vec::new(), vec![self]);
-        while let Some(part) = stack.pop() {
-            match part.bisect(protocol) {
-                // Taken from the end: the first half goes first.
-                Some([first, second]) => stack.extend([second, first]),
-                None => singles.push(part),
-            }
-        }
-        singles
-    }
-
-    /// How many series it holds.
-    pub fn count(&self, protocol: Protocol) -> usize {
-        series(&self.raw(), protocol)
-    }
-
-    fn only(&self, raw: &[u8], protocol: Protocol, series: Range<usize>) -> Part {
-        let (mut kept, mut tally, mut at) = (Vec::with_capacity(raw.len() / 2), ItemCounts::default(), 0);
-        let mut fields = Fields(raw);
+    /// Takes a number from `part_of` for each series, and returns a part for each number that has occurred.
+    pub fn partition(&self, protocol: Protocol, part_of: &mut impl Iterator<Item = usize>) -> BTreeMap<usize, Part> {
+        let (raw, mut symbols) = (self.raw(), Vec::new());
+        let mut parts: BTreeMap<usize, (Vec<u8>, ItemCounts)> = BTreeMap::new();
+        let mut fields = Fields(&raw);
         loop {
             let before = fields.0;
             let Some(Ok((number, value))) = fields.next() else { break };
             let whole = &before[..before.len() - fields.0.len()];
             if number == protocol.series() {
-                if series.contains(&at) {
-                    kept.extend_from_slice(whole);
-                    tally += count(protocol, value);
-                }
-                at += 1;
+                let (series, tally) = parts.entry(part_of.next().unwrap_or_default()).or_default();
+                series.extend_from_slice(whole);
+                *tally += count(protocol, value);
             } else if protocol == Protocol::Two {
-                kept.extend_from_slice(whole);
+                symbols.extend_from_slice(whole);
             }
         }
-        let mut packed = Vec::new();
-        Snappy::default().blocks(&kept, &mut packed);
-        Part { packed, raw_bytes: kept.len(), tally, series: Vec::new(), doubt: self.doubt }
+        let mut snappy = Snappy::default();
+        let pack = |(number, (series, tally)): (usize, (Vec<u8>, ItemCounts))| {
+            let mut packed = Vec::new();
+            snappy.blocks(&symbols, &mut packed);
+            snappy.blocks(&series, &mut packed);
+            let raw_bytes = symbols.len() + series.len();
+            (number, Part { packed, raw_bytes, tally, series: Vec::new(), is_late: self.is_late })
+        };
+        parts.into_iter().map(pack).collect()
     }
 
-    /// As `prometheus.WriteRequest`, whatever the protocol, and the labels of its first series as text: for users.
-    pub fn as_text(&self, protocol: Protocol) -> (Vec<u8>, String) {
-        let raw = self.raw();
-        let plain = match protocol {
-            Protocol::One => raw,
-            Protocol::Two => plain(&raw).unwrap_or_default(),
-        };
-        let first = Fields(&plain).flatten().find_map(|field| match field {
-            (1, Value::Bytes(series)) => Some(series),
-            _ => None,
-        });
-        let labels = Fields(first.unwrap_or_default()).flatten().filter_map(|field| match field {
-            (1, Value::Bytes(label)) => super::read_label(label).ok(),
-            _ => None,
-        });
-        let labels = crate::labels::Labels::new(labels.collect::<Vec<_>>()).to_string();
-        (plain, labels)
+    /// Returns the part as an uncompressed `prometheus.WriteRequest`, whatever the protocol.
+    pub fn plain(&self, protocol: Protocol) -> Vec<u8> {
+        match protocol {
+            Protocol::One => self.raw(),
+            Protocol::Two => plain(&self.raw()).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the labels of the first series as text.
+    pub fn first_labels(&self, protocol: Protocol) -> String {
+        let plain = self.plain(protocol);
+        let labels: Vec<_> = labels_of(first_fields(&plain).next().unwrap_or_default()).collect();
+        crate::labels::Labels::new(labels).to_string()
     }
 }
 
-/// How many series an uncompressed part holds.
-fn series(raw: &[u8], protocol: Protocol) -> usize {
-    Fields(raw).flatten().filter(|(number, _)| *number == protocol.series()).count()
+/// The messages in field 1: the series of a request, or the labels of a series.
+fn first_fields(message: &[u8]) -> impl Iterator<Item = &[u8]> {
+    Fields(message).flatten().filter_map(|field| match field {
+        (1, Value::Bytes(content)) => Some(content),
+        _ => None,
+    })
+}
+
+fn labels_of(series: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+    first_fields(series).filter_map(|label| read_label(label).ok())
 }
 
 fn count(protocol: Protocol, series: Value<'_>) -> ItemCounts {

@@ -1,0 +1,57 @@
+//! Tries a destination with an empty request, for `gateway check`.
+//!
+//! The request takes the same way as real ones, with the same proxy, certificates and credentials, and stores nothing.
+//! It cannot find what depends on the content, such as a limit on the size.
+
+use crate::sender::Sender;
+use bytes::Bytes;
+use config::DestinationRef;
+use model::signal::Signal;
+use retry::{Failure, Meaning, Status};
+
+/// Loki and Pyroscope refuse an empty request with these phrases, which shows that it has reached them.
+const EMPTY_PHRASES: [&str; 2] = ["at least one valid stream is required", "no profiles received"];
+
+/// Returns a sentence on what was found, which is an error if records would not arrive.
+pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String, String> {
+    let mut urls = Vec::new();
+    for signal in to.signals() {
+        let sender = Sender::new(id, to, *signal).map_err(|e| e.to_string())?;
+        let body: &[u8] = match to {
+            // This is the snappy block of no bytes.
+            DestinationRef::Loki(_) | DestinationRef::RemoteWrite(_) => &[0],
+            DestinationRef::Otlp(_) | DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => &[],
+        };
+        let (response, _) = sender.send(Bytes::from_static(body), 0, 0).await;
+        let is_reached = EMPTY_PHRASES.iter().any(|phrase| response.message.contains(phrase));
+        if !is_reached && !matches!(response.meaning, Meaning::Success | Meaning::Failed(Failure::Limited)) {
+            let hint = hint(response.status, response.is_handshake, to, *signal);
+            return Err(format!("{}{hint}", response.text));
+        }
+        urls.push(config::mask_url(sender.url()));
+    }
+    urls.dedup();
+    Ok(format!("an empty request has reached {}", urls.join(", ")))
+}
+
+fn hint(status: Status, is_handshake: bool, to: DestinationRef<'_>, signal: Signal) -> String {
+    let url = match to {
+        DestinationRef::Loki(_) => "the scheme and the path, which for Loki is /loki/api/v1/push".to_owned(),
+        DestinationRef::RemoteWrite(_) => "the scheme and the path, which for Prometheus is /api/v1/write".to_owned(),
+        DestinationRef::Otlp(_) => {
+            format!("the endpoint and `protocol`, and leave {signal} out of `signals` if it takes none")
+        }
+        DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => "the scheme and the path".to_owned(),
+    };
+    match status {
+        // These texts say what to do.
+        _ if is_handshake => String::new(),
+        Status::Http(200..=399) | Status::WebPage(300..=399) => String::new(),
+        Status::NotSent => "; is the backend running?".to_owned(),
+        Status::Http(401 | 403 | 407) | Status::WebPage(401 | 403 | 407) | Status::Grpc(7 | 16) => {
+            "; check the credentials and the tenant".to_owned()
+        }
+        Status::Http(500..) | Status::WebPage(500..) | Status::Grpc(14) => "; check the backend's log".to_owned(),
+        Status::Http(_) | Status::WebPage(_) | Status::Grpc(_) | Status::NoResponse => format!("; check {url}"),
+    }
+}

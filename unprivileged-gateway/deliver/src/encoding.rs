@@ -1,0 +1,114 @@
+//! Chooses how the frames of a destination become pushes, and what the retry engine must know about its protocol.
+
+use crate::loki::{self, StreamRates};
+use crate::pyroscope::Packer;
+use crate::remote_write::series::SeriesEncoder;
+use crate::transform::{EncodePosition, PushBatch, RecipientFilter};
+use config::{Config, DestinationRef};
+use model::chunk::join::LineAssembler;
+use model::signal::Signal;
+use retry::{Options, Order};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use store::Store;
+use store::reader::file_lines;
+use wal::Frame;
+
+/// Loki accepts entries that are up to an hour behind the newest one of their stream.
+const LOKI_ORDER: Order = Order::Within(Duration::from_secs(1_800));
+/// The patience of destinations that have no setting for it.
+const PATIENCE: Duration = Duration::from_secs(180);
+/// The most that a start after a crash sends again because of a request that failed.
+const LEAD_BYTES_MAX: u64 = 64 << 20;
+
+pub(crate) enum Encoding {
+    Loki(Box<model::loki::Encoder>, StreamRates),
+    Otlp,
+    Pyroscope(Packer),
+    Series(Box<SeriesEncoder>),
+}
+
+impl Encoding {
+    /// Returns `None` for remote write, whose encoding has state on disk, and for another gateway.
+    pub(crate) fn stateless(
+        config: &Config,
+        store: &Store,
+        to: DestinationRef<'_>,
+        signal: Signal,
+    ) -> Option<Encoding> {
+        match to {
+            DestinationRef::Loki(to) => {
+                let encoder = Box::new(loki::encoder(to, file_lines::labels(config)));
+                Some(Encoding::Loki(encoder, StreamRates::new(store.shards(signal).len())))
+            }
+            DestinationRef::Otlp(_) => Some(Encoding::Otlp),
+            DestinationRef::Pyroscope(to) => Some(Encoding::Pyroscope(Packer::new(to, store.folder().node()))),
+            DestinationRef::RemoteWrite(_) | DestinationRef::Edge(_) => None,
+        }
+    }
+
+    /// The format of a rejected request in quarantine.
+    pub(crate) fn format(&self) -> &'static str {
+        match self {
+            Encoding::Loki(..) => "loki",
+            Encoding::Otlp => "otlp",
+            Encoding::Pyroscope(_) => "pyroscope",
+            Encoding::Series(_) => "series",
+        }
+    }
+
+    /// Encodes the next round of a part without the streams in `deferred`, or returns `None` at its end. Loki streams
+    /// for which `is_isolated` is true get pushes of their own.
+    pub(crate) fn round(
+        &mut self,
+        filter: RecipientFilter<'_>,
+        frames: &[Frame],
+        walk: &mut EncodePosition,
+        (deferred, is_isolated): (&BTreeSet<String>, &dyn Fn(&str) -> bool),
+    ) -> Option<PushBatch> {
+        match self {
+            Encoding::Loki(encoder, rates) => filter.loki(encoder, rates, frames, walk, (deferred, is_isolated)),
+            Encoding::Otlp if filter.signal == Signal::Profiles => filter.otlp_profiles(frames, walk),
+            Encoding::Otlp => filter.otlp(frames, walk),
+            Encoding::Pyroscope(packer) => filter.pyroscope(packer, frames, walk),
+            Encoding::Series(encoder) => Some(encoder.encode(filter, &frames[walk.take_rest()?])),
+        }
+    }
+}
+
+/// Returns an empty assembler for the lines of files, with the destination's limit for a line.
+pub(crate) fn line_assembler(config: &Config, to: DestinationRef<'_>) -> LineAssembler {
+    let line_bytes =
+        if let DestinationRef::Loki(to) = to { to.limits.line as usize } else { file_lines::OTLP_LINE_BYTES };
+    file_lines::joiner(config, line_bytes)
+}
+
+pub(crate) fn retry_options(config: &Config, to: DestinationRef<'_>, signal: Signal) -> Options {
+    let usual = Options {
+        order: Order::Any,
+        is_idempotent: false,
+        // A profile is a request of its own, so there are more of them.
+        concurrency: if signal == Signal::Profiles { 8 } else { 4 },
+        request_bytes: usize::MAX,
+        window_bytes: 10 << 20,
+        lead_bytes: LEAD_BYTES_MAX.min(config.storage.max / 16),
+        patience: PATIENCE,
+    };
+    match to {
+        DestinationRef::Loki(to) => Options { order: LOKI_ORDER, patience: to.limits.stream_patience, ..usual },
+        DestinationRef::Otlp(to) => Options {
+            order: if signal == Signal::Metrics { Order::Strict } else { Order::Any },
+            request_bytes: usize::try_from(to.limits.request).unwrap_or(usize::MAX),
+            ..usual
+        },
+        // Its requests are held compressed.
+        DestinationRef::RemoteWrite(to) => Options {
+            order: Order::Strict,
+            is_idempotent: true,
+            window_bytes: 4 << 20,
+            patience: to.limits.patience,
+            ..usual
+        },
+        DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => usual,
+    }
+}

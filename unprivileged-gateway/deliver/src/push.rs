@@ -1,0 +1,183 @@
+//! A request to a backend, and how the retry engine lists and partitions its records.
+
+use bytes::Bytes;
+use model::divide;
+use model::loki::pushed::{Change, Pushed};
+use model::otlp::RequestKind;
+use model::remote_write::{self, ItemCounts, Protocol};
+use retry::{Record, Request};
+use std::ops::Range;
+use std::sync::Arc;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The maximum number of streams that are named for users.
+const NAMED_STREAMS_MAX: usize = 20;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Push {
+    pub(crate) form: Form,
+    /// It is empty for [`Form::Series`]; [`Push::body`] has the body of every form.
+    pub(crate) body: Bytes,
+    /// The size that limits apply to: compressed for remote write, and otherwise before compression.
+    pub(crate) bytes: usize,
+    pub(crate) items: u64,
+    /// The label sets of Loki's streams, or that of a profile.
+    pub(crate) streams: Arc<[String]>,
+    queues: Arc<[u64]>,
+    /// The frames that its records came in.
+    pub(crate) seqs: Range<u64>,
+    /// The batch in the cursor tracker that waits for it.
+    pub(crate) batch: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Form {
+    /// `is_late` says that its entries were too far behind for their stream, and now have another label set.
+    Loki {
+        is_late: bool,
+    },
+    Otlp(RequestKind),
+    /// One profile.
+    Profile,
+    Series(Protocol, Arc<[TargetPart]>),
+}
+
+/// Series of one frame.
+#[derive(Clone, Debug)]
+pub(crate) struct TargetPart {
+    /// Identifies the scrape target. All OTLP metrics share one queue, because a series may come in any request.
+    pub(crate) queue: u64,
+    pub(crate) seq: u64,
+    pub(crate) received_at_ns: u64,
+    pub(crate) part: remote_write::Part,
+}
+
+/// Returns the engine's id of the source with this label set.
+pub(crate) fn source_of(labels: &str) -> u64 {
+    xxh3_64(labels.as_bytes())
+}
+
+impl Push {
+    fn new(form: Form, body: Bytes, items: u64, seqs: Range<u64>) -> Push {
+        Push { form, bytes: body.len(), body, items, streams: Arc::default(), queues: Arc::default(), seqs, batch: 0 }
+    }
+
+    pub(crate) fn loki(push: model::loki::Push, is_late: bool, seqs: Range<u64>) -> Push {
+        let model::loki::Push { body, entries, raw_bytes, streams } = push;
+        let queues = streams.iter().map(|labels| source_of(labels)).collect();
+        let push = Push::new(Form::Loki { is_late }, body.into(), entries.into(), seqs);
+        Push { bytes: raw_bytes, streams: streams.into(), queues, ..push }
+    }
+
+    pub(crate) fn otlp(kind: RequestKind, body: Bytes, items: u64, seqs: Range<u64>) -> Push {
+        // Receivers of metrics accept the samples of a series only in order.
+        let queues = if kind == RequestKind::Metrics { Arc::from([0]) } else { Arc::default() };
+        Push { queues, ..Push::new(Form::Otlp(kind), body, items, seqs) }
+    }
+
+    /// `bytes` is the size of the profile before compression, and `labels` names its program.
+    pub(crate) fn profile(body: Vec<u8>, bytes: usize, labels: String, frame: &wal::Frame) -> Push {
+        let push = Push::new(Form::Profile, body.into(), frame.items.into(), frame.seq..frame.seq + 1);
+        Push { bytes, streams: [labels].into(), ..push }
+    }
+
+    pub(crate) fn series(protocol: Protocol, parts: Vec<TargetPart>) -> Push {
+        let seqs = parts.first().map_or(0, |first| first.seq)..parts.last().map_or(0, |last| last.seq + 1);
+        let items = parts.iter().map(|of| u64::from(of.part.tally.items())).sum();
+        let (bytes, queues) = (parts.iter().map(|of| of.part.bytes()).sum(), parts.iter().map(|of| of.queue).collect());
+        Push { bytes, queues, ..Push::new(Form::Series(protocol, parts.into()), Bytes::new(), items, seqs) }
+    }
+
+    pub(crate) fn body(&self) -> Bytes {
+        match &self.form {
+            Form::Series(_, parts) => remote_write::body(parts.iter().map(|of| &of.part)).into(),
+            Form::Loki { .. } | Form::Otlp(_) | Form::Profile => self.body.clone(),
+        }
+    }
+
+    /// The parts of a remote-write request; other forms have none.
+    pub(crate) fn target_parts(&self) -> &[TargetPart] {
+        if let Form::Series(_, parts) = &self.form { parts } else { &[] }
+    }
+
+    pub(crate) fn tally(&self) -> ItemCounts {
+        let mut tally = ItemCounts::default();
+        self.target_parts().iter().for_each(|of| tally += of.part.tally);
+        tally
+    }
+
+    /// Names the source of the records for users. It is empty if the source is not known.
+    pub(crate) fn source(&self) -> String {
+        match &self.form {
+            Form::Otlp(_) => divide::first_program(&self.body),
+            Form::Series(protocol, parts) => {
+                parts.first().map(|of| of.part.first_labels(*protocol)).unwrap_or_default()
+            }
+            Form::Loki { .. } | Form::Profile => self.streams[..self.streams.len().min(NAMED_STREAMS_MAX)].join(" "),
+        }
+    }
+
+    /// Returns a Loki push with some entries of this one.
+    pub(crate) fn with_entries(&self, push: model::loki::Push, is_late: bool) -> Push {
+        Push { batch: self.batch, ..Push::loki(push, is_late, self.seqs.clone()) }
+    }
+}
+
+impl Request for Push {
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn queues(&self) -> &[u64] {
+        &self.queues
+    }
+
+    fn records(&self) -> Vec<Record> {
+        let record = |source, stream| Record { source, stream, time_s: 0 };
+        match &self.form {
+            Form::Loki { .. } => {
+                let push = Pushed::read(&self.body).unwrap_or_default();
+                let streams = push.streams().map(|(labels, _, entries)| (source_of(labels), entries));
+                let entries = streams.flat_map(|(source, entries)| entries.iter().map(move |entry| (source, entry.at)));
+                entries
+                    .map(|(source, at_ns)| Record { time_s: at_ns / 1_000_000_000, ..record(source, source) })
+                    .collect()
+            }
+            Form::Otlp(kind) => {
+                divide::record_ids(*kind, &self.body).iter().map(|id| record(id.program, id.series)).collect()
+            }
+            Form::Profile => self.streams.iter().map(|labels| record(source_of(labels), source_of(labels))).collect(),
+            Form::Series(protocol, parts) => {
+                let ids = parts.iter().flat_map(|of| of.part.series_ids(*protocol));
+                ids.map(|id| record(id.target, id.series)).collect()
+            }
+        }
+    }
+
+    fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Push>> {
+        let pushes: Vec<Push> = match &self.form {
+            Form::Profile => return None,
+            Form::Loki { is_late } => {
+                let push = Pushed::read(&self.body)?;
+                let select = |part| push.select(Change::default(), |entry| part_of.get(entry) == Some(&part));
+                (0..parts).map(|part| Some(self.with_entries(select(part)?, *is_late))).collect::<Option<_>>()?
+            }
+            Form::Otlp(kind) => {
+                let push =
+                    |part: divide::Part| Push::otlp(*kind, part.body.into(), part.items.into(), self.seqs.clone());
+                divide::partition(*kind, &self.body, part_of)?.into_iter().map(push).collect()
+            }
+            Form::Series(protocol, whole) => {
+                let (mut split, mut numbers) = (vec![Vec::new(); parts], part_of.iter().copied());
+                for TargetPart { queue, seq, received_at_ns, part } in whole.iter() {
+                    for (number, part) in part.partition(*protocol, &mut numbers) {
+                        let part = TargetPart { queue: *queue, seq: *seq, received_at_ns: *received_at_ns, part };
+                        split.get_mut(number)?.push(part);
+                    }
+                }
+                split.into_iter().map(|parts| Push::series(*protocol, parts)).collect()
+            }
+        };
+        (pushes.len() == parts).then(|| pushes.into_iter().map(|push| Push { batch: self.batch, ..push }).collect())
+    }
+}

@@ -1,0 +1,57 @@
+//! What is particular to Prometheus remote write: its phrases for wrong samples, and how frames become requests.
+//!
+//! The samples of a series must arrive in order. [`series`] gives each target a queue and puts a series into a request
+//! only once, and the retry engine keeps the order of each queue (ADR 15). [`concurrency_limit`] adapts the number of
+//! requests in flight.
+
+pub(crate) mod concurrency_limit;
+mod delta_to_cumulative;
+pub(crate) mod series;
+
+pub use series::options;
+
+use crate::response::Response;
+use http::HeaderMap;
+use model::remote_write::Protocol;
+use retry::{ERRORS, Meaning, Override};
+
+const OUT_OF_ORDER: Meaning = Meaning::Invalid("out_of_order");
+const DUPLICATE: Meaning = Meaning::Invalid("duplicate_timestamp");
+const OUT_OF_BOUNDS: Meaning = Meaning::Invalid("out_of_bounds");
+
+/// These are the phrases of Prometheus, Mimir and Thanos. Prometheus before 2.50 sends some of them with status 500.
+pub(crate) const OVERRIDES: &[Override] = &[
+    Override(ERRORS, "out of order sample", OUT_OF_ORDER),
+    Override(ERRORS, "too old sample", OUT_OF_ORDER),
+    Override(ERRORS, "sample-out-of-order", OUT_OF_ORDER),
+    Override(ERRORS, "sample-timestamp-too-old", OUT_OF_ORDER),
+    Override(ERRORS, "duplicate sample for timestamp", DUPLICATE),
+    Override(ERRORS, "sample-duplicate-timestamp", DUPLICATE),
+    // A server that crashes may say this of an array.
+    Override(400..=499, "out of bounds", OUT_OF_BOUNDS),
+    Override(ERRORS, "too far in the future", OUT_OF_BOUNDS),
+    Override(ERRORS, "too-far-in-future", OUT_OF_BOUNDS),
+    Override(ERRORS, "native histograms are disabled", Meaning::Invalid("native_histograms_disabled")),
+    // The response names a series.
+    Override(400..=400, " for series {", Meaning::Invalid("refused")),
+    Override(400..=400, " series: '", Meaning::Invalid("refused")),
+];
+
+pub(crate) fn protocol(to: &config::RemoteWrite) -> Protocol {
+    if to.protocol == 2 { Protocol::Two } else { Protocol::One }
+}
+
+/// In protocol 2 a success states what was written. `samples` is the number of samples and histograms that were sent.
+pub(crate) fn check_written(response: &mut Response, headers: &HeaderMap, samples: u64) {
+    let written = ["samples", "histograms"].into_iter().filter_map(|what| {
+        let value = headers.get(format!("x-prometheus-remote-write-{what}-written"))?;
+        value.to_str().ok()?.trim().parse::<u64>().ok()
+    });
+    match written.reduce(u64::saturating_add) {
+        None => response.refuse("the headers of protocol 2 are missing, so it speaks 1 only; write `protocol: 1`"),
+        Some(0) if samples > 0 => {
+            response.refuse("0 samples written; check the receiver's log, or write `protocol: 1`")
+        }
+        Some(_) => {}
+    }
+}

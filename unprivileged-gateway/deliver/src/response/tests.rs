@@ -1,0 +1,133 @@
+//! What responses mean. `recorded.jsonl` has each distinct response that real servers gave to our requests.
+
+use super::*;
+use crate::push::Push;
+use crate::sender::Backend;
+use config::Compression;
+use model::remote_write::Protocol;
+use model::wire::put_bytes;
+
+fn backends() -> [Backend; 4] {
+    let pyroscope = Backend::Pyroscope(String::new(), Default::default());
+    [Backend::Loki, Backend::Otlp(Compression::None), pyroscope, Backend::RemoteWrite(Protocol::One)]
+}
+
+fn reply(status: u16, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Reply {
+    let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+    Reply { status, headers, body: body.as_ref().to_vec() }
+}
+
+fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    let mut message = Vec::new();
+    put_bytes(&mut message, number, content);
+    message
+}
+
+/// A push of one entry with structured metadata.
+fn loki_push() -> Push {
+    let entry = [field(2, b"line"), field(3, &[field(1, b"k"), field(2, b"v")].concat())].concat();
+    let raw = field(1, &[field(1, b"{app=\"a\"}"), field(2, &entry)].concat());
+    let body = snap::raw::Encoder::new().compress_vec(&raw).unwrap();
+    Push::loki(model::loki::Push { body, entries: 1, raw_bytes: raw.len(), streams: Vec::new() }, false, 0..1)
+}
+
+fn means(backend: &Backend, reply: &Reply) -> String {
+    let response = backend.response(reply, 1);
+    let named = matches!(backend, Backend::Loki).then(|| crate::loki::named_entries(&loki_push(), &response, "node"));
+    match (named.flatten(), response.meaning) {
+        (Some(named), _) => format!("named: {}", named[0].reason),
+        (None, Meaning::Success) => "stored".into(),
+        (None, Meaning::Invalid(reason)) => format!("invalid: {reason}"),
+        (None, Meaning::Failed(failure)) => format!("waits: {failure:?}"),
+    }
+}
+
+fn text(reply: &Reply) -> String {
+    let mut response = Backend::Loki.response(reply, 1);
+    let mut mask = SecretMask::default();
+    mask.add("hunter2hunter2");
+    response.describe("http://loki/push?token=t", &mask);
+    response.text
+}
+
+#[test]
+fn every_recorded_response_has_its_meaning() {
+    for line in include_str!("recorded.jsonl").lines() {
+        let recorded: serde_json::Value = serde_json::from_str(line).unwrap();
+        let [loki, otlp, pyroscope, remote_write] = backends();
+        let (status, mut body) =
+            (recorded["status"].as_u64().unwrap() as u16, recorded["body"].as_str().unwrap().into());
+        let backend = match recorded["api"].as_str().unwrap() {
+            "loki" => loki,
+            "otlp" => otlp,
+            "pyroscope" => pyroscope,
+            "remote_write_1" => remote_write,
+            _ => Backend::RemoteWrite(Protocol::Two),
+        };
+        if matches!(backend, Backend::Otlp(_)) && status >= 400 {
+            body = field(2, recorded["body"].as_str().unwrap().as_bytes());
+        }
+        let headers = recorded["headers"].as_object().unwrap().iter();
+        let headers: Vec<_> = headers.map(|(name, value)| (&name[..], value.as_str().unwrap())).collect();
+        assert_eq!(means(&backend, &reply(status, &headers, body)), recorded["means"], "{line}");
+    }
+}
+
+#[test]
+fn no_status_blames_a_record_without_a_known_phrase() {
+    let texts = ["", "unsupported path requested: \"/x\"", "<html><title>out of order sample</title></html>"];
+    for (backend, status) in backends().iter().flat_map(|backend| (300..600).map(move |status| (backend, status))) {
+        for text in texts {
+            assert!(means(backend, &reply(status, &[], text)).starts_with("waits"), "{status} {text}");
+        }
+    }
+    let crashed = reply(500, &[], "panic: index out of bounds");
+    assert_eq!(means(&Backend::RemoteWrite(Protocol::One), &crashed), "waits: ServerError");
+}
+
+#[test]
+fn a_web_page_is_no_success_but_a_short_text_is() {
+    let html = [("content-type", "text/html; charset=utf-8")];
+    let pages = [
+        reply(200, &html, "<!DOCTYPE html><title>Sign in</title>"),
+        reply(200, &[], "\u{feff}\n <HTML><body>Maintenance</body></HTML>\n"),
+        reply(202, &html, "Please sign in to continue."),
+    ];
+    let successes = [reply(200, &html, ""), reply(200, &html, "OK"), reply(200, &[], "{\"status\":\"ok\"}")];
+    for backend in &backends() {
+        pages.iter().for_each(|page| assert_eq!(means(backend, page), "waits: Refused"));
+        successes.iter().for_each(|success| assert_eq!(means(backend, success), "stored"));
+    }
+}
+
+#[test]
+fn protocol_2_needs_written_samples() {
+    let (backend, header) = (Backend::RemoteWrite(Protocol::Two), "x-prometheus-remote-write-samples-written");
+    let replies = [reply(204, &[(header, "1")], ""), reply(204, &[(header, "0")], ""), reply(204, &[], "")];
+    assert_eq!(replies.map(|reply| means(&backend, &reply)), ["stored", "waits: Refused", "waits: Refused"]);
+}
+
+#[test]
+fn a_long_partial_success_counts_what_was_rejected() {
+    let body = field(1, &[&[0x08, 3][..], &field(2, &[b'x'; 70_000])].concat());
+    let response = Backend::Otlp(Compression::None).response(&reply(200, &[], body), 8);
+    assert_eq!((response.meaning, response.rejected), (Meaning::Success, 3));
+}
+
+#[test]
+fn the_text_has_the_status_the_url_and_the_message_but_no_secret() {
+    let from = "from http://loki/push?token=(secret)";
+    let page = "<html>\r\n<head><title>400 The plain\n HTTP request</title></head><body>nginx</body></html>";
+    assert_eq!(text(&reply(400, &[], page)), format!("HTTP 400 {from}: 400 The plain HTTP request"));
+    assert_eq!(text(&reply(401, &[], "bad hunter2hunter2\x1b[31m")), format!("HTTP 401 {from}: bad (secret) [31m"));
+    assert!(text(&reply(308, &[("location", "https://loki/push")], "")).contains("redirected to https://loki/push"));
+    assert!(text(&reply(500, &[], "x".repeat(5_000))).len() < 1_100);
+}
+
+#[test]
+fn retry_after_is_seconds_or_a_date() {
+    let now = httpdate::parse_http_date("Sat, 26 Dec 2026 10:00:00 GMT").unwrap();
+    let seconds =
+        |value| retry_after(&reply(503, &[("retry-after", value)], "").headers, now).map(|after| after.as_secs());
+    assert_eq!(["7", "Sat, 26 Dec 2026 10:01:00 GMT", "soon"].map(seconds), [Some(7), Some(60), None]);
+}

@@ -1,0 +1,193 @@
+//! Sends one request to a backend over HTTP or gRPC, and interprets the response with that backend's overrides.
+
+use crate::grpc::GrpcClient;
+use crate::response::Response;
+use crate::{loki, otlp, pyroscope, pyroscope_ingest, remote_write};
+use bytes::Bytes;
+use config::{Compression, DestinationRef, SecretMask};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use model::remote_write::Protocol;
+use model::signal::Signal;
+use net::http::{Authorization, Credentials, HttpClient, NoReply, Reply, SetupError};
+use retry::{Override, Status};
+use std::collections::BTreeMap;
+
+const TENANT: HeaderName = HeaderName::from_static("x-scope-orgid");
+
+/// One backend, for one signal.
+pub(crate) struct Sender {
+    url: String,
+    headers: HeaderMap,
+    credentials: Credentials,
+    transport: Transport,
+    backend: Backend,
+}
+
+enum Transport {
+    Http(HttpClient),
+    Grpc(GrpcClient),
+}
+
+/// What is particular to a protocol when a request is sent.
+pub(crate) enum Backend {
+    Loki,
+    Otlp(Compression),
+    /// The configured URL and labels, for profiles that go to `/ingest`.
+    Pyroscope(String, BTreeMap<String, String>),
+    RemoteWrite(Protocol),
+}
+
+impl Backend {
+    pub(crate) fn overrides(&self) -> Vec<Override> {
+        match self {
+            Backend::Loki => loki::OVERRIDES.to_vec(),
+            // Loki and Prometheus have OTLP endpoints too.
+            Backend::Otlp(_) => [otlp::OVERRIDES, loki::OVERRIDES, remote_write::OVERRIDES].concat(),
+            Backend::Pyroscope(..) => pyroscope::OVERRIDES.to_vec(),
+            Backend::RemoteWrite(_) => remote_write::OVERRIDES.to_vec(),
+        }
+    }
+
+    /// Interprets the response to a request with `items` records.
+    pub(crate) fn response(&self, reply: &Reply, items: u64) -> Response {
+        let is_success = (200..300).contains(&reply.status);
+        let message = match self {
+            _ if is_success => None,
+            Backend::Otlp(_) => otlp::status_message(&reply.body),
+            Backend::Pyroscope(..) => pyroscope::error_message(&reply.body),
+            Backend::Loki | Backend::RemoteWrite(_) => None,
+        };
+        // Nearly every response is an empty success, which needs no overrides.
+        let overrides = if reply.body.is_empty() && reply.status < 260 { Vec::new() } else { self.overrides() };
+        let mut response = Response::http(reply, message.as_deref().map(str::as_bytes), &overrides);
+        match self {
+            _ if !response.is_plain_success() => {}
+            Backend::Otlp(_) => otlp::read_partial_success(&mut response, &reply.body),
+            Backend::RemoteWrite(Protocol::Two) => remote_write::check_written(&mut response, &reply.headers, items),
+            Backend::Loki | Backend::Pyroscope(..) | Backend::RemoteWrite(Protocol::One) => {}
+        }
+        response
+    }
+}
+
+impl Sender {
+    pub(crate) fn new(id: &str, to: DestinationRef<'_>, signal: Signal) -> Result<Sender, SetupError> {
+        let unusable = |why: String| SetupError::Other { destination: id.to_owned(), why };
+        let mut headers = HeaderMap::new();
+        let mut set = |name: HeaderName, value| drop(headers.insert(name, HeaderValue::from_static(value)));
+        set(CONTENT_TYPE, "application/x-protobuf");
+        let (mut url, mut grpc) = (to.url(), None);
+        let backend = match to {
+            DestinationRef::Loki(_) => {
+                set(CONTENT_ENCODING, "snappy");
+                Backend::Loki
+            }
+            DestinationRef::Otlp(otlp) if otlp.protocol == config::Protocol::Grpc => {
+                grpc = Some(GrpcClient::new(&url, otlp::grpc_path(signal), otlp).map_err(unusable)?);
+                Backend::Otlp(Compression::None)
+            }
+            DestinationRef::Otlp(otlp) => {
+                url = otlp::http_url(&url, signal);
+                match otlp.compression {
+                    Compression::None => {}
+                    Compression::Gzip => set(CONTENT_ENCODING, "gzip"),
+                    Compression::Zstd => set(CONTENT_ENCODING, "zstd"),
+                }
+                Backend::Otlp(otlp.compression)
+            }
+            DestinationRef::Pyroscope(pyroscope) => {
+                set(CONTENT_TYPE, "application/proto");
+                set(HeaderName::from_static("connect-protocol-version"), "1");
+                Backend::Pyroscope(pyroscope.url.clone(), pyroscope.external_labels.clone())
+            }
+            DestinationRef::RemoteWrite(receiver) => {
+                let (protocol, version) = (remote_write::protocol(receiver), "x-prometheus-remote-write-version");
+                set(CONTENT_ENCODING, "snappy");
+                set(HeaderName::from_static(version), if protocol == Protocol::Two { "2.0.0" } else { "0.1.0" });
+                if protocol == Protocol::Two {
+                    set(CONTENT_TYPE, "application/x-protobuf;proto=io.prometheus.write.v2.Request");
+                }
+                Backend::RemoteWrite(protocol)
+            }
+            DestinationRef::Edge(_) => return Err(unusable("another gateway gets frames, not requests".into())),
+        };
+        if let Some(tenant) = to.tenant() {
+            let why = || unusable(format!("tenant {tenant:?} cannot be sent in a header: use visible ASCII"));
+            headers.insert(TENANT, HeaderValue::from_str(tenant).map_err(|_| why())?);
+        }
+        let transport = match grpc {
+            Some(client) => Transport::Grpc(client),
+            None => Transport::Http(HttpClient::new(id, &url, to.common())?),
+        };
+        Ok(Sender { url, headers, credentials: Credentials::new(id, to.common())?, transport, backend })
+    }
+
+    /// The URL that requests go to. It may contain credentials.
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Returns the mask for a backend's text that is shown apart from [`Response::text`].
+    pub(crate) fn mask(&self) -> SecretMask {
+        self.credentials.mask(&self.url, None)
+    }
+
+    pub(crate) fn reconnect(&self) {
+        match &self.transport {
+            Transport::Http(client) => client.reconnect(),
+            Transport::Grpc(client) => client.reconnect(),
+        }
+    }
+
+    /// Sends a request with `items` records that has failed `retries` times. Returns the size of the body as it was sent.
+    pub(crate) async fn send(&self, body: Bytes, items: u64, retries: u32) -> (Response, u64) {
+        let (mut url, mut bytes, authorization) = (self.url.clone(), body.len() as u64, self.credentials.read().await);
+        let (response, sent) = match authorization {
+            Ok(sent) => (self.exchange((&mut url, &mut bytes), body, (items, retries), &sent).await, Some(sent)),
+            Err(failure) => (Err(failure), None),
+        };
+        let mut response = response.unwrap_or_else(Response::none);
+        if let (Status::Http(401) | Status::WebPage(401) | Status::Grpc(16), Some(sent)) = (response.status, &sent) {
+            self.credentials.invalidate(sent).await;
+        }
+        if !response.is_plain_success() {
+            response.describe(&url, &self.credentials.mask(&self.url, sent.as_ref()));
+        }
+        (response, bytes)
+    }
+
+    /// Updates `url` and `bytes` if the request goes elsewhere or is compressed.
+    async fn exchange(
+        &self,
+        (url, bytes): (&mut String, &mut u64),
+        mut body: Bytes,
+        (items, retries): (u64, u32),
+        authorization: &Authorization,
+    ) -> Result<Response, NoReply> {
+        let client = match &self.transport {
+            Transport::Grpc(client) => return client.call(authorization.headers.clone(), body, &self.backend).await,
+            Transport::Http(client) => client,
+        };
+        let mut headers = self.headers.clone();
+        match &self.backend {
+            Backend::Otlp(compression) => body = otlp::compress(*compression, body).map_err(NoReply::not_sent)?,
+            Backend::Pyroscope(base, labels) => {
+                if let Some(ingest) = pyroscope_ingest::decode(&body) {
+                    *url = pyroscope_ingest::url(base, &ingest.query, labels).map_err(NoReply::not_sent)?.into();
+                    headers = headers.remove(TENANT).map(|tenant| (TENANT, tenant)).into_iter().collect();
+                    headers.extend(HeaderValue::from_str(&ingest.content_type).ok().map(|kind| (CONTENT_TYPE, kind)));
+                    body = ingest.body;
+                }
+            }
+            // Receivers count retries by this header.
+            Backend::RemoteWrite(_) if retries > 0 => drop(headers.insert("retry-attempt", retries.into())),
+            Backend::RemoteWrite(_) | Backend::Loki => {}
+        }
+        for (name, value) in &authorization.headers {
+            headers.append(name, value.clone());
+        }
+        *bytes = body.len() as u64;
+        Ok(self.backend.response(&client.post(url, headers, body).await?, items))
+    }
+}
