@@ -9,7 +9,7 @@ use crate::{
 use http::{HeaderName, HeaderValue, Uri};
 use model::quantity::print_size;
 use model::relabel::{Rule, Rules};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Longest name of a destination, in characters: it becomes a label and part of file names.
@@ -20,8 +20,8 @@ const TENANT_BYTES_MAX: usize = 150;
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// New records wait for up to a second for a fuller batch.
-const MAX_AGE_MIN: std::time::Duration = std::time::Duration::from_secs(2);
-/// Smallest `at_most`: WAL positions are known only about every MiB.
+const MAX_AGE_MIN: Duration = Duration::from_secs(2);
+/// The smallest `at_most`. A smaller one would drop records that are about to be sent.
 const AT_MOST_MIN: u64 = 4 << 20;
 /// Headers that a destination writes itself.
 const OWN_HEADERS: [&str; 8] =
@@ -30,31 +30,31 @@ const OWN_HEADERS: [&str; 8] =
 pub(super) fn send(send: &Send, checker: &mut Checker<'_>) {
     for (name, loki) in &send.loki {
         let path = format!("send.loki.{name}");
-        named(checker, &path, name, &loki.common, send.loki.keys().collect());
+        named(checker, &path, name, &loki.common, &send.loki);
         common(checker, &path, &loki.common);
         loki_rules(checker, &path, loki);
     }
     for (name, otlp) in &send.otlp {
         let path = format!("send.otlp.{name}");
-        named(checker, &path, name, &otlp.common, send.otlp.keys().collect());
+        named(checker, &path, name, &otlp.common, &send.otlp);
         common(checker, &path, &otlp.common);
         otlp_rules(checker, &path, otlp);
     }
     for (name, pyroscope) in &send.pyroscope {
         let path = format!("send.pyroscope.{name}");
-        named(checker, &path, name, &pyroscope.common, send.pyroscope.keys().collect());
+        named(checker, &path, name, &pyroscope.common, &send.pyroscope);
         common(checker, &path, &pyroscope.common);
         pyroscope_rules(checker, &path, pyroscope);
     }
     for (name, to) in &send.remote_write {
         let path = format!("send.remote_write.{name}");
-        named(checker, &path, name, &to.common, send.remote_write.keys().collect());
+        named(checker, &path, name, &to.common, &send.remote_write);
         common(checker, &path, &to.common);
         remote_write_rules(checker, &path, to);
     }
     for (name, to) in &send.edge {
         let path = format!("send.edge.{name}");
-        named(checker, &path, name, &to.common, send.edge.keys().collect());
+        named(checker, &path, name, &to.common, &send.edge);
         common(checker, &path, &to.common);
         crate::edge::send(checker, &path, to);
     }
@@ -94,7 +94,7 @@ pub(super) fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(fine) && name.len() <= NAME_CHARS_MAX
 }
 
-fn named(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, all: BTreeSet<&String>) {
+fn named<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, all: &BTreeMap<String, T>) {
     let help = format!("use letters, digits, `-` and `_`, at most {NAME_CHARS_MAX}, starting with a letter or digit");
     if !is_name(name) {
         checker.error(path, format!("`{name}` cannot be the name of a destination"), help.clone());
@@ -107,7 +107,7 @@ fn named(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, all
             format!("`{at}` is the destination's own name"),
             "write the name it had before, or remove the line",
         );
-    } else if all.contains(was) {
+    } else if all.contains_key(was) {
         let message = format!("`{at}` names `{was}`, which is still configured");
         checker.error(&at, message, "remove the old destination, or this line");
     } else if !is_name(was) {

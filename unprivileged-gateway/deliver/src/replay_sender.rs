@@ -1,10 +1,9 @@
-//! Sends single quarantined or retained records again, with one attempt each.
+//! Sends single quarantined or retained records again, one request at a time.
 //!
 //! A request that the backend rejected is sent unchanged; a record that exceeded one of our limits is encoded with the current limits.
 //! Points that give no series, and frames for another gateway, cannot be replayed.
 
 use crate::encoding::{Encoding, line_assembler};
-use crate::response::Response;
 use crate::sender::Sender;
 use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter};
 use bytes::Bytes;
@@ -25,6 +24,9 @@ use store::quarantine::Header;
 use store::reader::file_lines;
 use store::reader::retry::Backoff;
 use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
+
+/// A replay of the quarantine waits this long for a backend that limits its rate.
+const RATE_LIMIT_WAIT: Duration = Duration::from_secs(30);
 
 /// How one try ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +81,7 @@ impl ReplaySender {
     /// Frames of the signal's log, in their order. A request is tried until it is settled, or for `timeout`.
     pub async fn batch(&mut self, frames: &[Frame], timeout: Duration) -> ReplayCounts {
         let mut given = ReplayCounts::default();
+        let may_pass = |failure| !matches!(failure, Failure::Refused | Failure::TooLarge);
         let ReplaySender { id, signal, sender, encoding: Some(encoding), files, joiner } = self else {
             given.closed = Some("series do not go this way".to_owned());
             return given;
@@ -91,7 +94,7 @@ impl ReplaySender {
                 given.why.get_or_insert_with(|| format!("{}: {}", bad.reason, bad.text()));
             }
             for push in round.pushes {
-                match retry_for(sender, push.body, timeout).await {
+                match retry_for(sender, push.body, timeout, may_pass).await {
                     Outcome::Taken => given.taken += push.items,
                     Outcome::Refused(why) => {
                         given.refused += push.items;
@@ -111,7 +114,9 @@ impl ReplaySender {
     /// One piece of quarantine.
     pub async fn send(&mut self, piece: &Header, bytes: &Bytes) -> Outcome {
         let ReplaySender { id, signal, sender, encoding, files, joiner } = self;
-        let send = async |request: Bytes| outcome(sender.send(request, piece.items, 0).await.0);
+        let send = async |request: Bytes| {
+            retry_for(sender, request, RATE_LIMIT_WAIT, |failure| failure == Failure::Limited).await
+        };
         let out = match (encoding, piece.format.as_str()) {
             (None, "remote_write") => return send(bytes.clone()).await,
             (None, "series") => match snap::raw::Encoder::new().compress_vec(bytes) {
@@ -158,31 +163,21 @@ fn round(
     out.round(reader, frames, walk, (&BTreeSet::new(), &|_| false))
 }
 
-async fn retry_for(sender: &Sender, request: Bytes, timeout: Duration) -> Outcome {
+/// Sends a request, and retries it for `timeout` after the failures that `is_retried` selects.
+async fn retry_for(sender: &Sender, request: Bytes, timeout: Duration, is_retried: fn(Failure) -> bool) -> Outcome {
     let (begun, mut backoff) = (Instant::now(), Backoff::default());
     loop {
         let (response, _) = sender.send(request.clone(), 0, backoff.tries()).await;
         let pause = backoff.next(fastrand::f64(), response.retry_after);
-        let is_server_error = response.meaning == Meaning::Failed(Failure::ServerError);
-        match outcome(response) {
-            Outcome::Refused(text) if !is_server_error => return Outcome::Refused(text),
-            Outcome::Refused(text) | Outcome::Closed(text) if begun.elapsed() + pause > timeout => {
-                return Outcome::Closed(text);
+        match response.meaning {
+            _ if response.is_plain_success() => return Outcome::Taken,
+            Meaning::Failed(failure) if is_retried(failure) && begun.elapsed() + pause <= timeout => {
+                tokio::time::sleep(pause).await;
             }
-            Outcome::Refused(_) | Outcome::Closed(_) => tokio::time::sleep(pause).await,
-            Outcome::Taken => return Outcome::Taken,
+            Meaning::Failed(failure) if is_retried(failure) || failure.is_transient() => return Outcome::Closed(response.text),
+            // The records may be the cause, so the replay continues. One such item would otherwise block all later ones.
+            _ => return Outcome::Refused(response.text),
         }
-    }
-}
-
-/// A failure that its records may have caused does not end a replay, or one such item would block all later ones.
-fn outcome(response: Response) -> Outcome {
-    match response.meaning {
-        _ if response.is_plain_success() => Outcome::Taken,
-        Meaning::Failed(Failure::Unreachable | Failure::Unavailable | Failure::Limited) => {
-            Outcome::Closed(response.text)
-        }
-        _ => Outcome::Refused(response.text),
     }
 }
 

@@ -239,6 +239,6 @@ pub const TEXT_MAX: usize = 1024;
 /// A backend's untrusted response as one line of bounded length.
 pub fn one_line(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(TEXT_MAX)]);
-    let text: String = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let text: String = text.trim().chars().map(|c| if model::visible::is_hidden(c) { ' ' } else { c }).collect();
     if text.is_empty() { "(no text)".into() } else { text }
 }

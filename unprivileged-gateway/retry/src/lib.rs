@@ -146,7 +146,7 @@ pub enum Failure {
 
 impl Failure {
     /// Whether such a failure usually ends by itself.
-    fn is_transient(self) -> bool {
+    pub fn is_transient(self) -> bool {
         matches!(self, Failure::Unreachable | Failure::Unavailable | Failure::Limited)
     }
 }

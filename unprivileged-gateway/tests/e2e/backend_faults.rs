@@ -91,7 +91,7 @@ async fn a_backend_that_comes_late_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_400_sets_the_batch_aside_until_an_operator_sends_it_again() {
+async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_it_again() {
     let _guard = shared().await;
     let (setup, gateway, sink, sent) = under(Fault { status: Some(400), ..Fault::default() }).await;
     let aside = wait_for("something in quarantine", SEEN, || {

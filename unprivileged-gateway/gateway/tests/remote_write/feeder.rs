@@ -125,10 +125,11 @@ impl SeriesSource {
 
     /// A request of OTLP metrics, received at that time.
     pub(crate) async fn feed_otlp(&self, request: &ExportMetricsServiceRequest, received_ms: i64) {
+        let points = model::otlp::check(model::otlp::RequestKind::Metrics, &request.encode_to_vec());
         let offered = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::OtlpMetrics,
-            items: 1,
+            items: points.expect("a valid request").items,
             intake_meta: IntakeMetadata { received_at: received_ms as u64 * 1_000_000, ..IntakeMetadata::default() },
             body: vec![request.encode_to_vec().into()],
             source: Source::OtlpHttp,

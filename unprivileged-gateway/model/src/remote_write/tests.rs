@@ -219,7 +219,7 @@ proptest! {
             prop_assert_eq!(halves.values().map(|half| half.tally.items()).sum::<u32>(), part.tally.items());
             let both: Vec<Series> = halves.values().flat_map(|half| read(protocol, half)).collect();
             prop_assert_eq!(bits(&both), bits(&series));
-            let (shown, _) = part.as_text(protocol);
+            let shown = part.plain(protocol);
             prop_assert_eq!(bits(&Request::decode(&shown[..]).unwrap().series), bits(&series));
         }
         prop_assert_eq!(cuts.parts, encoder.split(&record, SplitOptions::default()).unwrap().parts, "the same again");

@@ -4,6 +4,7 @@ pub mod cursor_tracker;
 pub mod file_lines;
 pub mod retry;
 
+use crate::quarantine::FULL;
 use crate::reader::retry::Backoff;
 use crate::{Ledger, QuarantineItem, QuarantineLog};
 use std::time::Duration;
@@ -28,16 +29,6 @@ pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<O
     }
 }
 
-/// True once the item is synced in the quarantine log. It is tried until then: the cursor must not pass it before.
-pub async fn quarantine_until_synced(
-    quarantine: &QuarantineLog,
-    ledger: &Ledger,
-    stop: &watch::Receiver<bool>,
-    item: &QuarantineItem,
-) -> bool {
-    keep_all(quarantine, ledger, stop, std::slice::from_ref(item), || false).await
-}
-
 /// Stores many items with one sync, and returns false if the process ends first. While the quarantine is full it waits,
 /// unless `may_drop` allows it to return with items that are not [kept](QuarantineItem::is_kept).
 pub async fn keep_all(
@@ -52,8 +43,8 @@ pub async fn keep_all(
         let pause = match unless_stopped(&stop, quarantine.keep_all(items)).await {
             None => break false,
             Some(Ok(())) => break true,
-            Some(Err(refusal)) if refusal.reason == "full" && may_drop() => break true,
-            Some(Err(refusal)) if refusal.reason == "full" => {
+            Some(Err(refusal)) if refusal.reason == FULL && may_drop() => break true,
+            Some(Err(refusal)) if refusal.reason == FULL => {
                 ledger.quarantine_full(true);
                 CHECK_SPACE_EVERY
             }

@@ -6,6 +6,7 @@
 mod logs;
 mod operator;
 mod profiles;
+mod refusals;
 mod traces;
 
 use e2e::gateway::{Gateway, Setup};

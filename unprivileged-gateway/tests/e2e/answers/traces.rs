@@ -14,7 +14,7 @@ fn span(sender: u32, seq: u64, trace: &[u8], span: &[u8]) -> Vec<u8> {
     record
 }
 
-fn good(sender: u32, seq: u64) -> Vec<u8> {
+pub(super) fn good(sender: u32, seq: u64) -> Vec<u8> {
     let id = [&u64::from(sender).to_be_bytes()[..], &(seq + 1).to_be_bytes()].concat();
     span(sender, seq, &id, &id[8..])
 }

@@ -79,7 +79,8 @@ pub fn start(
         }
         for shard in 0..store.shard_count() {
             let logs = to.signals.iter().filter_map(|signal| store.shards(*signal).get(shard));
-            let lanes: Option<Vec<_>> = logs.map(|log| SignalSender::new(&id, log, store, telemetry, stop)).collect();
+            let sender = |log| SignalSender::new(&id, log, store, telemetry, to.common.on_quarantine_full, stop);
+            let lanes: Option<Vec<_>> = logs.map(sender).collect();
             let mut lanes = lanes.ok_or_else(|| failed("it was not registered".into()))?;
             if lanes.is_empty() {
                 break;

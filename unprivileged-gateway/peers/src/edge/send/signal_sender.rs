@@ -7,12 +7,13 @@ use super::super::message_reader::{MessageReader, ReadFailure};
 use super::super::until_set;
 use super::super::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use super::in_flight::InFlight;
+use config::OnQuarantineFull;
 use model::signal::Signal;
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::{Counts, CursorTracker};
-use store::reader::quarantine_until_synced;
+use store::reader::keep_all;
 use store::reader::retry::Backoff;
 use store::{Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
@@ -58,6 +59,7 @@ pub(super) struct SignalSender {
     rounds: watch::Receiver<u64>,
     ledger: Arc<Ledger>,
     quarantine: QuarantineLog,
+    on_quarantine_full: OnQuarantineFull,
     stop: watch::Receiver<bool>,
     /// Of this start.
     epoch: Epoch,
@@ -89,6 +91,7 @@ impl SignalSender {
         log: &SignalLog,
         store: &Store,
         telemetry: &Telemetry,
+        on_quarantine_full: OnQuarantineFull,
         stop: &watch::Receiver<bool>,
     ) -> Option<SignalSender> {
         Some(SignalSender {
@@ -98,6 +101,7 @@ impl SignalSender {
             rounds: log.committer.rounds(),
             ledger: log.ledger(id)?,
             quarantine: store.quarantine().clone(),
+            on_quarantine_full,
             stop: stop.clone(),
             epoch: store.folder().epoch(),
             unfit: None,
@@ -355,11 +359,16 @@ impl SignalSender {
             } else if let Some((reason, why)) = self.unfit(&frame) {
                 let item = QuarantineItem::new(&self.id, self.signal, frame.seq, reason, &why, "frame")
                     .with_payload(frame_codec::raw_payload(&frame), items);
-                if !quarantine_until_synced(&self.quarantine, &self.ledger, &self.stop, &item).await {
+                let rule = || self.ledger.drop_rule(frame.seq);
+                let may_drop = || self.on_quarantine_full == OnQuarantineFull::Drop || rule().is_some();
+                if !keep_all(&self.quarantine, &self.ledger, &self.stop, std::slice::from_ref(&item), may_drop).await {
                     return false;
                 }
-                let counts = Counts::quarantined(reason, items, item.bytes());
-                in_flight.gap(frame.seq + 1, items, Cause::Quarantined, counts);
+                let (cause, counts) = match item.is_kept() {
+                    true => (Cause::Quarantined, Counts::quarantined(reason, items, item.bytes())),
+                    false => (Cause::Excluded, Counts::dropped(rule().unwrap_or(store::QUARANTINE_FULL), items)),
+                };
+                in_flight.gap(frame.seq + 1, items, cause, counts);
             } else {
                 in_flight.frame(frame);
             }
