@@ -115,7 +115,7 @@ static_checks() {
     step "lint" cargo clippy --locked --workspace --all-targets --profile ci --target-dir "$CARGO_TARGET_DIR/clippy" -- -D warnings
     step "lint of scripts" scripts/lint.sh
     step "advisories" scripts/advisories.sh
-    step "sabotage: the log's tests turn red when a rule is taken away" unprivileged-gateway/wal/tests/sabotage/run.sh
+    step "sabotage: the simulators fail when a rule is taken away" scripts/sabotage.sh
     step "instructions a record" instructions
     step "nix" nix_files
 }

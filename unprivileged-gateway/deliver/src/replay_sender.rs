@@ -174,7 +174,9 @@ async fn retry_for(sender: &Sender, request: Bytes, timeout: Duration, is_retrie
             Meaning::Failed(failure) if is_retried(failure) && begun.elapsed() + pause <= timeout => {
                 tokio::time::sleep(pause).await;
             }
-            Meaning::Failed(failure) if is_retried(failure) || failure.is_transient() => return Outcome::Closed(response.text),
+            Meaning::Failed(failure) if is_retried(failure) || failure.is_transient() => {
+                return Outcome::Closed(response.text);
+            }
             // The records may be the cause, so the replay continues. One such item would otherwise block all later ones.
             _ => return Outcome::Refused(response.text),
         }

@@ -55,7 +55,7 @@ fn report(loaded: &Loaded, answers: &[PreflightResult], out: &mut dyn Write, err
         (0, _) => writeln!(out, "{subject}: fine, {}", loaded.findings.count()),
         (failed, _) => writeln!(
             err,
-            "{subject}: the configuration is sound, but {failed} of {} could not be reached",
+            "{subject}: the configuration is sound, but {failed} of {} checks have failed",
             answers.len()
         ),
     }

@@ -63,7 +63,8 @@ pub fn loki(bytes: Vec<u8>) -> Result<Decoded, Malformed> {
         }
         streams.push(labels.to_owned());
     }
-    if streams.is_empty() {
+    // `gateway check` sends an empty push.
+    if streams.is_empty() && !bytes.is_empty() {
         return Err(Malformed);
     }
     Ok(Decoded { lane: RecordKind::Loki, bytes, streams })

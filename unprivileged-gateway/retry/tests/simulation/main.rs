@@ -26,7 +26,7 @@ fn no_mix_of_faults_breaks_a_rule() {
             }
             Err(violation) => broken.push(format!("seed {seed}: {violation}")),
         }
-        if broken.len() >= 10 {
+        if broken.len() >= 3 {
             break;
         }
     }

@@ -24,7 +24,11 @@ fn remote_write(sink: &Sink) -> String {
 /// Logs go to Loki and to OTLP over HTTP, spans to OTLP over gRPC, and metrics to remote write.
 fn every_protocol(sink: &Sink) -> Setup {
     let setup = Setup { send: remote_write(sink), ..Setup::default() }.loki("l", sink.loki, "");
-    setup.otlp("grpc", sink.otlp_grpc, "signals: [ traces ]").otlp("http", sink.otlp_http, "protocol: http, signals: [ logs ]")
+    setup.otlp("grpc", sink.otlp_grpc, "signals: [ traces ]").otlp(
+        "http",
+        sink.otlp_http,
+        "protocol: http, signals: [ logs ]",
+    )
 }
 
 /// Returns a request with one sample of each of `series` series.
@@ -74,12 +78,18 @@ async fn a_backend_that_refuses_everything_is_reported_and_waited_for() {
     let setup = every_protocol(&sink);
     let gateway = setup.start();
     let page = Fault { invalid: Some(InvalidResponse::Html), ..Fault::default() };
-    let faults = [(status(400, "unsupported path"), "unsupported path"), (page, "Sign in"), (status(404, "no route"), "no route")];
+    let faults = [
+        (status(400, "unsupported path"), "unsupported path"),
+        (page, "Sign in"),
+        (status(404, "no route"), "no route"),
+    ];
     for (round, (fault, text)) in (0..).zip(faults) {
         sink.fault(fault);
         send_round(&setup, round);
         for (_, name) in DESTINATIONS {
-            let row = wait_for("the refusal is reported", SETTLED, || Some(row(&gateway, name)).filter(|row| row["refusal"].is_object()));
+            let row = wait_for("the refusal is reported", SETTLED, || {
+                Some(row(&gateway, name)).filter(|row| row["refusal"].is_object())
+            });
             let reported = row["refusal"]["text"].as_str().unwrap();
             assert!(reported.contains(text) && reported.contains("from http://127.0.0.1:"), "{row:#}");
             assert!(row["state"] == "retrying" && row["waiting"]["records"] == 10, "{row:#}");
@@ -156,7 +166,11 @@ async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
     assert!(sink.report(false).listeners["remote_write"].requests < 500, "each sample was tried alone");
     // This receiver has a window for old samples.
     let any = Some("127.0.0.1:0".parse().unwrap());
-    let options = loadgen::sink::Options { remote_write: any, order: loadgen::sink::series::OrderingRules::Any, ..Default::default() };
+    let options = loadgen::sink::Options {
+        remote_write: any,
+        order: loadgen::sink::series::OrderingRules::Any,
+        ..Default::default()
+    };
     let tolerant = Sink::start(options).await.unwrap();
     gateway.terminate();
     let setup = Setup { send: remote_write(&tolerant), ..setup };
@@ -167,10 +181,13 @@ async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
 
 /// Sends lines that Loki rejects by name until the quarantine is full. Returns the number of acknowledged lines.
 fn flood(setup: &Setup, is_full: impl Fn() -> bool) -> u64 {
-    let noise = |seq: u64| (0..100).map(|i| format!("{:016x}", (seq * 100 + i).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect::<String>();
+    let noise = |seq: u64| {
+        (0..100).map(|i| format!("{:016x}", (seq * 100 + i).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect::<String>()
+    };
     let mut sent = 0;
     wait_for("the quarantine is full", SETTLED, || {
-        let records: Vec<_> = (sent..sent + 300).map(|seq| line(BAD, seq, 0, &[(6, &attribute("a", &noise(seq)))])).collect();
+        let records: Vec<_> =
+            (sent..sent + 300).map(|seq| line(BAD, seq, 0, &[(6, &attribute("a", &noise(seq)))])).collect();
         sent += if post(setup, "logs", &request("cart", &records)).status == 200 { 300 } else { 0 };
         is_full().then_some(sent)
     })
@@ -198,7 +215,8 @@ async fn with_the_rule_to_drop_a_full_quarantine_keeps_its_records_and_stops_not
     let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(400), stream: Some("service_name=\"cart\"".into()), ..Fault::default() });
-    let setup = Setup { storage_max: "32MiB".into(), ..Setup::default() }.loki("l", sink.loki, "on_quarantine_full: drop");
+    let setup =
+        Setup { storage_max: "32MiB".into(), ..Setup::default() }.loki("l", sink.loki, "on_quarantine_full: drop");
     let gateway = setup.start();
     let sent = flood(&setup, || gateway.destination("loki", "l").dropped > 0);
     idle(&gateway, "loki", "l");
