@@ -288,7 +288,10 @@ impl<R: Request> Engine<R> {
         let retry_at = entry.retry_at.map(|(soon, due)| if can_confirm { soon } else { due });
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return retry_at };
         // A throttled request that has waited too long is offered at once, so that it is either accepted or given up.
-        let paced = group.pace.as_ref().map(|pace| pace.due.min(entry.waiting_since + self.options.patience));
+        let paced = group
+            .pace
+            .as_ref()
+            .map(|pace| pace.due.min(self.health.deadline(entry.waiting_since, self.options.patience)));
         let affordable = group.affordable_at().filter(|_| !self.is_overdue(key, entry, now));
         retry_at.max(paced).max(affordable)
     }
@@ -299,7 +302,7 @@ impl<R: Request> Engine<R> {
         let group = &self.backlog.groups[&id];
         let is_transient = group.last_failure.is_some_and(Failure::is_transient);
         let limit = if is_transient { self.options.patience } else { SEARCH_FOR };
-        now >= since + limit || self.backlog.is_overfull(key, group, &self.options)
+        now >= self.health.deadline(since, limit) || self.backlog.is_overfull(key, group, &self.options)
     }
 
     fn split_if_large(&mut self, key: Key) -> bool {

@@ -47,6 +47,8 @@ pub(crate) struct Health {
     pub(crate) trials: u32,
     pub(crate) last_failure: Failure,
     pub(crate) worked_at: Option<Instant>,
+    /// When the last outage ended.
+    recovered_at: Option<Instant>,
     /// The failures in a row that no isolated source explains, and [`Serials::sent`] at the last of them.
     run: (u32, u64),
     /// After an outage the concurrency begins at one, so that many gateways do not overload the destination together.
@@ -67,6 +69,7 @@ impl Health {
             trials: 0,
             last_failure: Failure::Unreachable,
             worked_at: None,
+            recovered_at: None,
             run: (0, 0),
             concurrency: usize::MAX,
             learnt_bytes: (usize::MAX, 0),
@@ -76,10 +79,16 @@ impl Health {
     /// Records a response that shows that the destination reads the records.
     pub(crate) fn works(&mut self, now: Instant) {
         if std::mem::take(&mut self.is_down) {
-            self.concurrency = 1;
+            (self.concurrency, self.recovered_at) = (1, Some(now));
         }
         (self.trial_at, self.trials, self.run.0, self.worked_at) = (None, 0, 0, Some(now));
         self.awaits_proof = false;
+    }
+
+    /// Returns when a wait of `period` ends that began at `since`. It begins again after an outage, which is not the
+    /// fault of any source.
+    pub(crate) fn deadline(&self, since: Instant, period: Duration) -> Instant {
+        self.recovered_at.map_or(since, |at| at.max(since)) + period
     }
 
     pub(crate) fn failures_in_a_row(&self) -> u32 {

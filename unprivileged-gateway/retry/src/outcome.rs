@@ -152,7 +152,7 @@ impl<R: Request> Engine<R> {
 
     /// Isolates the sources of a request that were refused for their rate. Returns the request if it has waited too long.
     fn throttle(&mut self, key: Key, entry: Entry<R>, throttle: Throttle, now: Instant) -> Option<(R, Fate)> {
-        if now >= entry.waiting_since + self.options.patience {
+        if now >= self.health.deadline(entry.waiting_since, self.options.patience) {
             return Some((entry.request, Fate::OverLimit));
         }
         let (part_of, sources) = number(entry.request.records().iter().map(|record| record.source));

@@ -131,7 +131,7 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
     assert_eq!(line.holds, 10, "the log remembers what it holds of this probe start");
     sink.fault(Fault::default());
     wait_for("ten windows arrive", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 10));
-    let text = r#"{"code":"invalid_argument","message":"too old"}"#.to_owned();
+    let text = r#"{"code":"invalid_argument","message":"too old: outside of ingestion window"}"#.to_owned();
     sink.fault(Fault { status: Some(400), text: Some(text), ..Fault::default() });
     line.windows(11..=11);
     let ledger = wait_for("the refusal is settled", TIMEOUT, || {

@@ -53,11 +53,9 @@ fn report(loaded: &Loaded, answers: &[PreflightResult], out: &mut dyn Write, err
     match (failed, loaded.findings.warnings()) {
         (0, 0) => writeln!(out, "{subject}: fine"),
         (0, _) => writeln!(out, "{subject}: fine, {}", loaded.findings.count()),
-        (failed, _) => writeln!(
-            err,
-            "{subject}: the configuration is sound, but {failed} of {} checks have failed",
-            answers.len()
-        ),
+        (failed, _) => {
+            writeln!(err, "{subject}: the configuration is sound, but {failed} of {} checks have failed", answers.len())
+        }
     }
 }
 

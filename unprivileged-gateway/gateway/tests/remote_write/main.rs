@@ -179,7 +179,7 @@ async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
             _ => Fault::default(),
         });
         let mut process = child(dir.path(), &url(&sink), false);
-        // Moments spread over a commit, over a second of cursors and over the first `sent_upto`, the same in every run.
+        // The moments are spread over a commit and over a second of cursors, and are the same in every run.
         tokio::time::sleep(Duration::from_millis(300 + round * 617 % 1_900)).await;
         process.kill().expect("a process of ours");
         process.wait().expect("a process of ours");

@@ -39,6 +39,13 @@ fn an_outage_of_an_hour_costs_a_request_every_few_seconds() {
 }
 
 #[test]
+fn an_outage_does_not_use_up_the_patience_of_a_throttled_stream() {
+    let limit = Fault::StreamLimit { source: 2, bytes_per_s: 10_000.0 };
+    let faults = vec![(seconds(200), Fault::Everything(Status::NotSent)), (seconds(260), limit)];
+    assert_eq!(run(Scenario { faults, records: (1, 1), ..Scenario::healthy(Protocol::Loki) }).rejected, 0);
+}
+
+#[test]
 fn a_thousand_failing_records_a_second_do_not_delay_the_others() {
     for protocol in [Protocol::Loki, Protocol::Otlp, Protocol::RemoteWrite] {
         for status in [400, 403, 413, 429, 500, 503] {

@@ -77,7 +77,7 @@ async fn a_backend_that_refuses_everything_is_reported_and_waited_for() {
     let sink = sink().await;
     let setup = every_protocol(&sink);
     let gateway = setup.start();
-    let page = Fault { invalid: Some(InvalidResponse::Html), ..Fault::default() };
+    let page = Fault { invalid: Some(InvalidResponse::Html), ..status(200, "<html><title>Sign in</title></html>") };
     let faults = [
         (status(400, "unsupported path"), "unsupported path"),
         (page, "Sign in"),
