@@ -124,6 +124,40 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
 }
 
 #[tokio::test]
+async fn the_credentials_of_destinations_are_shown_nowhere() {
+    let _guard = shared().await;
+    let (mut setup, server) = (Setup::default(), echo_server());
+    let url = |address: SocketAddr| format!("http://{address}/push?t={SECRET}%2Fquery");
+    let closed = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
+    let oauth2 = json!({ "client_id": "me", "client_secret": SECRET, "token_url": format!("http://{server}/token") });
+    let headers = json!({ "X-Custom": format!("{SECRET}-header") });
+    let send = json!({
+        "loki": {
+            "bearer": { "url": url(server), "bearer": format!("{SECRET}-bearer"), "headers": headers },
+            "fetched": { "url": url(server), "oauth2": oauth2 },
+            "closed": { "url": url(closed) },
+        },
+        "otlp": { "http": { "endpoint": url(server), "protocol": "http", "headers": headers } },
+        "remote_write": { "own": { "url": url(server), "headers": headers } },
+        "pyroscope": { "idle": { "url": url(server) } },
+    });
+    setup.extra = format!("scrape: {{ self: {{ interval: 1s }} }}\nsend: {send}\n");
+    // The HTTP libraries log at the lower levels too.
+    let mut gateway = setup.spawn(&[setup.command(), vec!["--log-level=trace".into()]].concat());
+    gateway.wait_ready(e2e::gateway::READY_MAX);
+    send_line(&setup, "shop", "a line");
+    for (kind, name) in
+        [("loki", "bearer"), ("loki", "fetched"), ("loki", "closed"), ("otlp", "http"), ("remote_write", "own")]
+    {
+        let expected = if name == "closed" { "refused" } else { "echo" };
+        wait_for(&format!("{kind}/{name} reports `{expected}`"), TIMEOUT, || {
+            gateway.destination(kind, name).last_error.contains(expected).then_some(())
+        });
+    }
+    assert_no_secret(&setup);
+}
+
+#[tokio::test]
 async fn the_control_characters_of_a_sender_reach_no_terminal() {
     let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
