@@ -352,7 +352,7 @@ pub enum OnQuarantineFull {
 }
 
 impl OnQuarantineFull {
-    fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         *self == OnQuarantineFull::Wait
     }
 }

@@ -4,7 +4,7 @@
 
 use crate::Config;
 use crate::check::Checker;
-use crate::destination::{ClientTls, Common, DestinationTls, From, OnRemove};
+use crate::destination::{ClientTls, Common, DestinationTls, From, OnQuarantineFull, OnRemove};
 use crate::server::ServerTls;
 use crate::unit::{self, AddressText, DurationText};
 use crate::validate::join;
@@ -103,6 +103,10 @@ struct EdgeForm {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::duration_if_set")]
     #[schemars(with = "Option<DurationText>")]
     max_age: Option<Duration>,
+    /// What happens to rejected records while the quarantine is full: delivery waits for space, or they are dropped and counted.
+    #[serde(default, skip_serializing_if = "OnQuarantineFull::is_default")]
+    #[schemars(extend("default" = "wait"))]
+    on_quarantine_full: OnQuarantineFull,
 }
 
 fn all_signals() -> Vec<Signal> {
@@ -115,7 +119,8 @@ fn yes() -> bool {
 
 impl std::convert::From<EdgeForm> for EdgeDestination {
     fn from(form: EdgeForm) -> EdgeDestination {
-        let EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove, max_age } = form;
+        let EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove, max_age, on_quarantine_full } =
+            form;
         let common = Common {
             tls: Some(DestinationTls::On(tls.clone())),
             from,
@@ -123,6 +128,7 @@ impl std::convert::From<EdgeForm> for EdgeDestination {
             intake,
             on_remove,
             max_age,
+            on_quarantine_full,
             ..Common::default()
         };
         EdgeDestination { endpoint, signals, congestion, tls, common }
@@ -132,8 +138,8 @@ impl std::convert::From<EdgeForm> for EdgeDestination {
 impl std::convert::From<EdgeDestination> for EdgeForm {
     fn from(edge: EdgeDestination) -> EdgeForm {
         let EdgeDestination { endpoint, signals, congestion, tls, common } = edge;
-        let Common { from, was, intake, on_remove, max_age, .. } = common;
-        EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove, max_age }
+        let Common { from, was, intake, on_remove, max_age, on_quarantine_full, .. } = common;
+        EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove, max_age, on_quarantine_full }
     }
 }
 

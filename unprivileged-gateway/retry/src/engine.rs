@@ -275,8 +275,10 @@ impl<R: Request> Engine<R> {
     fn queues<'a>(&self, entry: &'a Entry<R>) -> impl Iterator<Item = Queue> + 'a {
         let is_ordered = match self.options.order {
             Order::Strict => true,
-            Order::Within(_) => !(entry.is_single && entry.is_suspect),
-            Order::Any => false,
+            _ if entry.is_single && entry.is_suspect => false,
+            Order::Within(_) => true,
+            // A source without budget sends one request at a time, or all of its overdue ones would be retried together.
+            Order::Any => entry.group.is_some_and(|id| self.backlog.groups[&id].affordable_at().is_some()),
         };
         let ordinary = if is_ordered && entry.group.is_none() { entry.request.queues() } else { &[] };
         ordinary.iter().copied().map(Queue::Ordinary).chain(entry.group.filter(|_| is_ordered).map(Queue::Group))

@@ -123,9 +123,14 @@ impl Group {
         }
     }
 
+    /// Whether any of its requests was accepted lately.
+    pub(crate) fn was_accepted(&self, now: Instant) -> bool {
+        self.accepted_at.is_some_and(|at| now < at + REMEMBER_FOR)
+    }
+
     /// Whether it is proven that all records of the group fail, so that its requests need not be split.
     pub(crate) fn fails_entirely(&self, noise: &Noise, now: Instant) -> bool {
-        self.accepted_at.is_none_or(|at| now >= at + REMEMBER_FOR)
+        !self.was_accepted(now)
             && self.failed_singles >= SAMPLES
             && (self.last_failure.is_none() || self.failures.confirmed >= noise.proof(false))
     }

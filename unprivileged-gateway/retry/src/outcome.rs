@@ -2,6 +2,7 @@
 
 use crate::backlog::{Entry, Key, REQUESTS_MAX};
 use crate::engine::Purpose;
+use crate::evidence::Failures;
 use crate::group::GroupId;
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, QUICK_PAUSE, WORKING_FOR, backoff, requested_pause};
 use crate::split::number;
@@ -12,6 +13,9 @@ use std::time::{Duration, Instant};
 const SAMPLE_AFTER: u32 = 3;
 /// A request that gets [`Failure::Limited`] this often may be above the destination's burst.
 const ABOVE_BURST_AFTER: u32 = 3;
+/// After every this many confirmed failures, a request is attempted this many more times in a row.
+const RUN_EVERY: u32 = 4;
+const RUN_LENGTH: u32 = 6;
 /// For this long after an accepted request, the failures of a source that is known to fail are put down to its records.
 const EXPLAINED_FOR: Duration = Duration::from_secs(10);
 
@@ -271,6 +275,7 @@ impl<R: Request> Engine<R> {
                 _ if !is_flood => return Step::Split,
                 // Without a precedent the request may fail for its size, and then its parts would be accepted.
                 Some(_) if !has_precedent && awaits_precedent => return Step::Retry,
+                Some(Failure::TooLarge) if awaits_precedent && !group.was_accepted(now) => return Step::Retry,
                 _ if !has_precedent || failure == Some(Failure::TooLarge) => return Step::Split,
                 _ => {}
             }
@@ -304,11 +309,15 @@ impl<R: Request> Engine<R> {
         };
         let due = backoff(first, entry.failures.unconfirmed, &mut self.rng);
         let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof(false));
-        let soon = match entry.failures.count % 3 {
-            _ if is_limited || beyond_proof > 0 => backoff(FIRST_PAUSE, beyond_proof, &mut self.rng),
-            // Two attempts in a row break the rhythm of a balancer that sends every second request to a broken replica.
-            0 => return None,
-            _ => QUICK_PAUSE,
+        // A balancer that takes its replicas in turn could give every attempt between two accepted requests to a broken
+        // one. A run of attempts without a pause reaches each replica.
+        let Failures { confirmed, unconfirmed, .. } = entry.failures;
+        if !is_limited && confirmed % RUN_EVERY == RUN_EVERY - 1 && unconfirmed < RUN_LENGTH {
+            return None;
+        }
+        let soon = match is_limited || beyond_proof > 0 {
+            true => backoff(FIRST_PAUSE, beyond_proof, &mut self.rng),
+            false => QUICK_PAUSE.mul_f64(2.0 * self.rng.f64()),
         };
         Some((now + soon, now + due.max(soon)))
     }

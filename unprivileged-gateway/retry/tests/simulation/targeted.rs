@@ -57,7 +57,7 @@ fn a_thousand_failing_records_a_second_do_not_delay_the_others() {
             });
             let limit = if status == 429 { seconds(3) } else { Duration::from_millis(500) };
             assert!(run.worst_delay < limit && run.rejected == 30_000, "{protocol:?} {status} {run:?}");
-            assert!(run.requests < 10_000, "{protocol:?} {status} {run:?}");
+            assert!(run.requests < 15_000, "{protocol:?} {status} {run:?}");
         }
     }
 }
