@@ -7,7 +7,7 @@ run:
 test:
 	@scripts/test.sh
 
-# Scenarios with real backends, named by BULKHEAD_LOKI_BIN and others: docs/backends.md. `make real SCENARIO=tempo` runs some of them.
+# Scenarios with real servers, most of which it installs: docs/backends.md. `make real SCENARIO=nginx` runs some.
 real:
 	@scripts/real.sh $(SCENARIO) $(SCENE)
 

@@ -75,3 +75,24 @@ need_conda() {
     command -v "$1" >/dev/null 2>&1 && return 0
     command -v micromamba >/dev/null 2>&1 && micromamba create -y -q -p "$folder" -c conda-forge "$2" >/dev/null
 }
+
+# go_program NAME PACKAGE@VERSION [FLAG...]: the path of a Go program that neither Debian nor conda-forge has. It is
+# compiled once under target/tools, with FLAGs for `go build`; with COMPILE=no it is only looked for. Prints nothing
+# when it cannot be had.
+go_program() {
+    local name=$1 package=$2 folder
+    shift 2
+    folder=$(target_dir)/tools/$name-${package##*@}
+    if [ ! -x "$folder/$name" ] && [ "${COMPILE:-yes}" = yes ] && need_conda go go; then
+        printf 'compiling %s, which takes some minutes the first time\n' "$package" >&2
+        mkdir -p "$folder"
+        # `go install` rejects modules with `replace` directives, so the program is a tool of an empty module.
+        # Without optimisation it compiles sooner; nothing measures its speed.
+        (
+            export CGO_ENABLED=0
+            cd "$folder" && rm -f go.mod go.sum && go mod init tools && go get -tool "$package" &&
+                nice go build -gcflags='all=-N -l -dwarf=false' "$@" -o "$name" "${package%@*}"
+        ) >"$folder/log" 2>&1 || printf '%s cannot be compiled; see %s\n' "$package" "$folder/log" >&2
+    fi
+    [ -x "$folder/$name" ] && printf '%s' "$folder/$name"
+}

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# `make real`: scenarios with the real Loki, Tempo, Pyroscope and Prometheus that the environment names; docs/backends.md explains how. Arguments go
-# to unprivileged-gateway/tests/real: parts of scenarios' names, `--short`, or a measurement (`work`, `standstill`).
+# `make real`: scenarios with real servers; docs/backends.md describes them. It installs nginx, Prometheus,
+# VictoriaMetrics, VictoriaLogs and Jaeger under target/tools, and uses Loki, Tempo and Pyroscope if the environment
+# names them. Arguments go to unprivileged-gateway/tests/real: parts of scenarios' names, `--short`, or a measurement
+# (`work`, `standstill`).
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -17,8 +19,38 @@ if [ -z "${BULKHEAD_BIN_DIR:-}" ]; then
     BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 fi
 
+# provide VARIABLE COMMAND...: sets VARIABLE to the path that COMMAND prints, unless the user has set it.
+# The scenarios of an empty variable are reported as skipped.
+provide() {
+    local variable=$1 path
+    shift
+    if [ -z "${!variable+set}" ] && path=$("$@"); then export "$variable=$path"; fi
+}
+
+# The scenarios make nginx's certificates with openssl.
+find_nginx() {
+    need openssl openssl "nginx's certificates" >&2 || return 1
+    unpacked nginx usr/sbin/nginx || { need_conda nginx nginx && command -v nginx; }
+}
+
+provide BULKHEAD_NGINX_BIN find_nginx
+provide BULKHEAD_VICTORIAMETRICS_BIN unpacked victoria-metrics usr/bin/victoria-metrics
 # An older Prometheus, which answers differently.
-if [ -z "${BULKHEAD_PROMETHEUS:-}" ] && older=$(unpacked prometheus usr/bin/prometheus); then export BULKHEAD_PROMETHEUS=$older; fi
+provide BULKHEAD_PROMETHEUS unpacked prometheus usr/bin/prometheus
+
+# Neither Debian 12 nor conda-forge has Prometheus 3, VictoriaLogs, or a Jaeger that accepts OTLP. `--short` is part of
+# `make test`, so it uses them only if an earlier run has compiled them.
+COMPILE=yes
+case " $* " in *" --short "* | *" work "* | *" standstill "*) COMPILE=no ;; esac
+provide BULKHEAD_PROMETHEUS_BIN go_program prometheus github.com/prometheus/prometheus/cmd/prometheus@v0.316.0 \
+    -tags=remove_all_sd -ldflags='-s -X github.com/prometheus/common/version.Version=3.16.0'
+provide BULKHEAD_VICTORIALOGS_BIN go_program victoria-logs \
+    github.com/VictoriaMetrics/VictoriaLogs/app/victoria-logs@v1.52.2 \
+    -ldflags='-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=victoria-logs-v1.52.2'
+provide BULKHEAD_JAEGER_BIN go_program jaeger github.com/jaegertracing/jaeger/cmd/jaeger@v1.75.0 \
+    -ldflags='-s -X github.com/jaegertracing/jaeger/internal/version.latestVersion=v2.12.0'
+[ -n "${BULKHEAD_PROMETHEUS_BIN:-}" ] || echo "SKIP real backends, Prometheus 3: BULKHEAD_PROMETHEUS_BIN is not set"
+
 # The measurements write Loki's own format, which is packed with snappy.
 if snappy=$(unpacked libsnappy1v5 "usr/lib/$(uname -m)-linux-gnu/libsnappy.so.1"); then export BULKHEAD_LIBSNAPPY=$snappy; fi
 

@@ -1,7 +1,7 @@
 """Runs scenarios with real backends and prints what came of them. `make real` starts it; see docs/backends.md.
 
-Programs come from the environment: BULKHEAD_LOKI_BIN, BULKHEAD_TEMPO_BIN, BULKHEAD_PYROSCOPE_BIN and BULKHEAD_PROMETHEUS_BIN, and an older
-Prometheus as BULKHEAD_PROMETHEUS. What is not named is skipped.
+The environment names the programs, for example BULKHEAD_LOKI_BIN or BULKHEAD_NGINX_BIN, and an older Prometheus as
+BULKHEAD_PROMETHEUS. scripts/real.sh sets the variables of those that it installs. What is not named is skipped.
 """
 
 import argparse
@@ -16,6 +16,7 @@ from pathlib import Path
 
 import journey  # noqa: F401 - registers its scenarios
 import loki  # noqa: F401
+import misconfiguration  # noqa: F401
 import prometheus  # noqa: F401
 import pyroscope  # noqa: F401
 import standstill
@@ -29,6 +30,10 @@ VARIABLES = {
     "tempo": ["BULKHEAD_TEMPO_BIN"],
     "pyroscope": ["BULKHEAD_PYROSCOPE_BIN"],
     "prometheus": ["BULKHEAD_PROMETHEUS_BIN", "BULKHEAD_PROMETHEUS"],
+    "victoriametrics": ["BULKHEAD_VICTORIAMETRICS_BIN"],
+    "victorialogs": ["BULKHEAD_VICTORIALOGS_BIN"],
+    "jaeger": ["BULKHEAD_JAEGER_BIN"],
+    "nginx": ["BULKHEAD_NGINX_BIN"],
     "sdk": ["BULKHEAD_SDK_PYTHON"],
 }
 
@@ -46,7 +51,7 @@ def programs() -> dict[str, list[Program]]:
 
 
 def perform(stage: Stage, scenario: Scenario, program: Program, all_programs: dict[str, Program]) -> Result:
-    result = Result(scenario, "-" if scenario.needs else program.version())
+    result = Result(scenario, "-" if scenario.server == "all" else program.version)
     begun = time.monotonic()
     trial = Trial(stage, program, all_programs, scenario.name)
     try:
@@ -57,6 +62,7 @@ def perform(stage: Stage, scenario: Scenario, program: Program, all_programs: di
     except Exception:  # noqa: BLE001 - a scenario that breaks must not end the others
         result.error = traceback.format_exc(limit=-3)
     result.seconds = time.monotonic() - begun
+    result.figures, result.missing = trial.figures, trial.missing
     print(f"{'FAILED' if result.error else 'ok':6} {scenario.server} {result.version} {scenario.name}", flush=True)
     return result
 
@@ -71,7 +77,7 @@ def run_all(stage: Stage, scenarios: list[Scenario], found: dict[str, list[Progr
         if missing:
             results.append(Result(scenario, "-", skipped=f"{', '.join(missing)} is not set"))
             continue
-        fitting = [program for program in found[needed[0]] if scenario.fits(program.version())]
+        fitting = [program for program in found[needed[0]] if scenario.fits(program.version)]
         if not fitting:
             results.append(Result(scenario, "-", skipped="for another version"))
         is_selected += [(scenario, program) for program in fitting]
@@ -81,23 +87,25 @@ def run_all(stage: Stage, scenarios: list[Scenario], found: dict[str, list[Progr
 
 def show(results: list[Result]) -> None:
     width = max((len(result.scenario.name) for result in results), default=0)
-    print(f"\n{'server':11}{'version':9}{'scenario':{width + 2}}{'result':9}seconds")
+    print(f"\n{'server':17}{'version':9}{'scenario':{width + 2}}{'result':9}seconds")
     for result in sorted(results, key=lambda result: (result.scenario.server, result.version, result.scenario.name)):
         outcome = "skipped" if result.skipped else "FAILED" if result.error else "ok"
         seconds = "" if result.skipped else f"{result.seconds:7.1f}"
-        print(f"{result.scenario.server:11}{result.version:9}{result.scenario.name:{width + 2}}{outcome:9}{seconds}")
+        print(f"{result.scenario.server:17}{result.version:9}{result.scenario.name:{width + 2}}{outcome:9}{seconds}")
     for result in results:
-        if result.error:
-            print(f"\n{result.scenario.server} {result.version} {result.scenario.name}:\n  {result.error}")
+        if lines := result.figures + ([f"FAILED: {result.error}"] if result.error else []):
+            print(f"\n{result.scenario.server} {result.version} {result.scenario.name}:", *lines, sep="\n  ")
     print()
-    for reason in sorted({f"{result.scenario.server}: {result.skipped}" for result in results if result.skipped}):
+    reasons = {f"{result.scenario.server}: {result.skipped}" for result in results if result.skipped}
+    reasons |= {f"{server}: {VARIABLES[server][0]} is not set" for result in results for server in result.missing}
+    for reason in sorted(reasons):
         print(f"SKIP real backends, {reason}")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make real", description=__doc__)
     parser.add_argument("--gateway", type=Path, required=True, help="executable of the gateway")
-    parser.add_argument("--short", action="store_true", help="one scenario for each server")
+    parser.add_argument("--short", action="store_true", help="the main scenarios only, with short faults")
     parser.add_argument("--jobs", type=int, default=4, help="scenarios at a time")
     parser.add_argument("--keep", action="store_true", help="leave the folder with all logs")
     parser.add_argument(
@@ -121,7 +129,7 @@ def main() -> int:
         wanted = [scenario for scenario in SCENARIOS if scenario.short or not options.short]
         if options.scenarios:
             wanted = [scenario for scenario in wanted if any(part in f"{scenario.server} {scenario.name}" for part in options.scenarios)]
-        stage = Stage(gateway, folder)
+        stage = Stage(gateway, folder, options.short)
         with stage.cleanup:
             results = run_all(stage, wanted, found, options.jobs)
         show(results)

@@ -1,6 +1,9 @@
 """An application with OpenTelemetry's own SDK. Reads a number a line, serves that many orders, and answers when all of them are sent.
 
-Each order is a log record within two spans, and one more of a counter. Usage: application.py ENDPOINT
+Each order is a log record within two spans, an increment of a counter, and a value of the gauge `last_order`. The gauge
+has one series for each of 20 tills, so in rounds of up to 20 orders every order has a sample of its own.
+
+Usage: application.py ENDPOINT METRIC_INTERVAL_MS
 """
 
 import logging
@@ -19,9 +22,10 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
 TIMEOUT_S = 60
+TILLS = 20
 
 
-def main(endpoint: str) -> None:
+def main(endpoint: str, metric_interval_ms: float) -> None:
     resource = Resource.create({"service.name": "checkout"})
     tracers = TracerProvider(resource=resource)
     tracers.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(f"{endpoint}/v1/traces", timeout=TIMEOUT_S)))
@@ -31,16 +35,20 @@ def main(endpoint: str) -> None:
     log = logging.getLogger("orders")
     log.addHandler(LoggingHandler(logger_provider=loggers))
     log.setLevel(logging.INFO)
-    reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{endpoint}/v1/metrics", timeout=TIMEOUT_S), 1_000)
+    exporter = OTLPMetricExporter(f"{endpoint}/v1/metrics", timeout=TIMEOUT_S)
+    reader = PeriodicExportingMetricReader(exporter, metric_interval_ms)
     meters = MeterProvider([reader], resource=resource)
     metrics.set_meter_provider(meters)
 
     tracer, orders = trace.get_tracer("checkout"), metrics.get_meter("checkout").create_counter("orders", "{order}", "Orders served.")
+    last_order = metrics.get_meter("checkout").create_gauge("last_order")
     served = 0
     for line in sys.stdin:
         for _ in range(int(line)):
             with tracer.start_as_current_span("POST /order") as span, tracer.start_as_current_span("insert"):
                 log.info("order %d", served, extra={"trace": format(span.get_span_context().trace_id, "032x")})
+                span.set_attribute("order", served)
+                last_order.set(served, {"till": str(served % TILLS)})
                 orders.add(1)
                 served += 1
         flushed = [tracers.force_flush(TIMEOUT_S * 1000), loggers.force_flush(TIMEOUT_S * 1000), meters.force_flush(TIMEOUT_S * 1000)]
@@ -48,4 +56,4 @@ def main(endpoint: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(sys.argv[1], float(sys.argv[2]))

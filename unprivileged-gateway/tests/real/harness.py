@@ -67,11 +67,18 @@ def wait_equal(what: str, probe: Callable[[], object], wanted: object, seconds: 
     raise Failed(f"{what}: {str(last)[:300]} instead of {str(wanted)[:300]} after {seconds:.0f} s")
 
 
+PORTS_IN_USE: set[int] = set()
+
+
 def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        port: int = listener.getsockname()[1]
-        return port
+    """No port is returned twice: a server may bind its port long after it was chosen."""
+    while True:
+        with socket.socket() as listener:
+            listener.bind(("127.0.0.1", 0))
+            port: int = listener.getsockname()[1]
+            if port not in PORTS_IN_USE:
+                PORTS_IN_USE.add(port)
+                return port
 
 
 @dataclass
@@ -159,12 +166,15 @@ class Server(Process):
     def is_ready(self) -> bool:
         return call(self.port, self.ready).status == 200
 
-    def fetch(self, path: str, query: Mapping[str, object] | None = None, tenant: str = "") -> Json:
-        """A GET request of a page that gives JSON."""
+    def get(self, path: str, query: Mapping[str, object] | None = None, tenant: str = "") -> Answer:
+        """The response to a GET request. Raises `ValueError` unless its status is 200."""
         answer = call(self.port, f"{path}?{urlencode(query or {})}", headers={"X-Scope-OrgID": tenant} if tenant else {})
         if answer.status != 200:
             raise ValueError(f"HTTP {answer.status} from {path}: {answer.text()[:200]}")
-        return answer.json()
+        return answer
+
+    def fetch(self, path: str, query: Mapping[str, object] | None = None, tenant: str = "") -> Json:
+        return self.get(path, query, tenant).json()
 
     def metric(self, name: str, *labels: str) -> float:
         return metric(self.port, name, *labels)
@@ -194,10 +204,24 @@ class Gateway(Process):
             **(more or {}),
         }
 
-    def arguments(self) -> list[str]:
+    def write_config(self) -> str:
         file = self.folder / "gateway.yaml"
         file.write_text(json.dumps(self.config, indent=1, ensure_ascii=False))  # JSON is YAML
-        return ["run", "-c", str(file)]
+        return str(file)
+
+    def arguments(self) -> list[str]:
+        return ["run", "-c", self.write_config()]
+
+    def reload(self) -> None:
+        """Applies the changes of `config`."""
+        self.write_config()
+        answer = call(self.http, "/-/reload", b"")
+        expect(f"the status of the reload ({answer.text()[:300]})", answer.status, 200)
+
+    def command(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """Runs `gateway WORDS` with this configuration."""
+        command = [str(self.program), *words, "-c", self.write_config()]
+        return subprocess.run(command, capture_output=True, text=True, timeout=120, env=ENVIRONMENT, check=False)
 
     def is_ready(self) -> bool:
         return call(self.http, "/-/ready").status == 200
@@ -263,3 +287,35 @@ class Target:
     def __exit__(self, *_: object) -> None:
         self.server.shutdown()
         self.server.server_close()
+
+
+class Application:
+    """The process of `application.py`. Without `periodic` it exports metrics only at the end of each round."""
+
+    def __init__(self, endpoint: str, python: Path, log: Path, periodic: bool = True) -> None:
+        script = Path(__file__).with_name("application.py")
+        command = [str(python), str(script), endpoint, "1000" if periodic else "inf"]
+        with log.open("wb") as errors:
+            self.child = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True, env=ENVIRONMENT
+            )
+
+    def begin(self, orders: int) -> None:
+        assert self.child.stdin is not None
+        self.child.stdin.write(f"{orders}\n")
+        self.child.stdin.flush()
+
+    def finish(self) -> int:
+        """Orders served so far, once the gateway has accepted everything about them."""
+        assert self.child.stdout is not None
+        output = self.child.stdout.readline().split()
+        if len(output) != 2 or output[1] != "True":
+            raise Failed(f"the SDK did not deliver: {output}")
+        return int(output[0])
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.child.kill()
+        self.child.wait()

@@ -5,13 +5,10 @@ requests that Grafana makes. Tempo is killed when it has written what it took: i
 What the gateway sent just before its own kill is sent again; Tempo and Pyroscope keep such repeats.
 """
 
-import subprocess
 from collections import Counter
 from functools import partial
-from pathlib import Path
-from typing import Self
 
-from harness import ENVIRONMENT, Failed, Gateway, Process, Target, expect, wait_equal
+from harness import Application, Failed, Gateway, Process, Target, expect, wait_equal
 from loki import query as loki_streams
 from pyroscope import ticks
 from records import SECOND, form, now, pprof
@@ -21,37 +18,6 @@ from tempo import spans_of
 
 ORDERS = 200
 TENANT = "journey"
-
-
-class Application:
-    """The process of `application.py`."""
-
-    def __init__(self, endpoint: str, python: Path, log: Path) -> None:
-        script = Path(__file__).with_name("application.py")
-        with log.open("wb") as errors:
-            self.child = subprocess.Popen(
-                [python, script, endpoint], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True, env=ENVIRONMENT
-            )
-
-    def begin(self, orders: int) -> None:
-        assert self.child.stdin is not None
-        self.child.stdin.write(f"{orders}\n")
-        self.child.stdin.flush()
-
-    def finish(self) -> int:
-        """Orders served so far, once the gateway has accepted everything about them."""
-        assert self.child.stdout is not None
-        output = self.child.stdout.readline().split()
-        if len(output) != 2 or output[1] != "True":
-            raise Failed(f"the SDK did not deliver: {output}")
-        return int(output[0])
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.child.kill()
-        self.child.wait()
 
 
 class World:

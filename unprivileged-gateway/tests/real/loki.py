@@ -139,12 +139,16 @@ def a_loki_without_structured_metadata_gets_the_lines(trial: Trial) -> None:
 
 @scenario("loki")
 def a_loki_that_blocks_a_tenant_is_not_taken_for_one_that_stores(trial: Trial) -> None:
-    """Its default answer is HTTP 260, a success to most clients."""
+    """Its default answer is HTTP 260, a success to most clients. The lines wait until the block ends."""
     shop = Shop(trial, block_ingestion_until="2060-01-01T00:00:00Z")
-    shop.send("web", [Line(f"order {n}") for n in range(7)])
-    wait_for("Loki has dropped them", lambda: shop.loki.metric("loki_discarded_samples_total", shop.tenant) >= 7)
+    lines = [Line(f"order {n}") for n in range(7)]
+    shop.send("web", lines)
+    wait_for("Loki has discarded them", lambda: shop.loki.metric("loki_discarded_samples_total", shop.tenant) >= 7)
     wait_for("the status says why", lambda: "blocked" in str(shop.gateway.destination(DESTINATION)))
-    expect("lines counted as sent", shop.gateway.destination(DESTINATION)["sent"], 0)
+    expect("sent, quarantined, waiting", shop.gateway.counts(DESTINATION), (0, 0, 7))
+    shop.loki.limit(shop.tenant, block_ingestion_until="2020-01-01T00:00:00Z")
+    shop.wait_lines("web", lines)
+    shop.settled(7)
 
 
 @scenario("loki")

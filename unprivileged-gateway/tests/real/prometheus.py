@@ -1,14 +1,20 @@
 """Prometheus: samples that it refuses, and what happens to the rest of their request. Old and new versions answer differently."""
 
-from harness import Json, Target, expect, wait_equal, wait_for
+import signal
+import threading
+
+from harness import Gateway, Json, Target, expect, free_port, wait_equal, wait_for
 from records import HOUR, SECOND, gauges, now
-from servers import Prometheus
+from servers import Prometheus, VictoriaMetrics
 from stage import Trial, scenario
 from wire import blob, double, sint, text, uint, varint
 
 DESTINATION = "remote_write/p"
 WINDOW = {"tsdb": {"out_of_order_time_window": "30m"}}
 PROTOBUF = "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited"
+TEXT = "text/plain; version=0.0.4"
+# The values that `send_series` sends.
+SERIES = list(range(20))
 
 
 class Shop:
@@ -23,10 +29,7 @@ class Shop:
         self.gateway.accept("metrics", gauges("web", values))
 
     def samples(self, name: str) -> list[float]:
-        """Values of the last hours in the order of their time, as the table view of Grafana reads them."""
-        query = {"query": f"{name}[5h]", "time": now() / SECOND + 3 * 3600}
-        series = self.server.fetch("/api/v1/query", query)["data"]["result"]
-        return [float(value) for one in series for _, value in one["values"]]
+        return self.server.samples(name)
 
     def wait_samples(self, name: str, wanted: list[float]) -> None:
         wait_equal(f"samples of {name}", lambda: self.samples(name), wanted)
@@ -35,7 +38,7 @@ class Shop:
 @scenario("prometheus", short=True)
 def a_scraped_target_and_otlp_metrics_are_found(trial: Trial) -> None:
     page = b"# HELP orders_total Orders.\n# TYPE orders_total counter\norders_total 7\n"
-    with Target(lambda _: (page, "text/plain; version=0.0.4")) as target:
+    with Target(lambda _: (page, TEXT)) as target:
         shop = Shop(trial, scrape={"static": {"shop": {"targets": [target.address], "interval": "1s"}}})
         shop.send(("queue_length", 3.0, now()))
         shop.wait_samples("queue_length", [3.0])
@@ -47,7 +50,7 @@ def a_scraped_target_and_otlp_metrics_are_found(trial: Trial) -> None:
 def a_sample_that_is_too_old_delays_no_other(trial: Trial) -> None:
     """Prometheus before 2.50 answers 500 to it where it has a window for late samples, and keeps nothing of the request."""
     old = f"# TYPE old gauge\nold 1 {(now() - 3 * HOUR) // 1_000_000}\n# TYPE good gauge\ngood 1\n".encode()
-    with Target(lambda _: (old, "text/plain; version=0.0.4")) as target:
+    with Target(lambda _: (old, TEXT)) as target:
         shop = Shop(trial, WINDOW, scrape={"static": {"shop": {"targets": [target.address], "interval": "1s"}}})
         shop.send(("a", 1.0, now()), ("b", 2.0, now() - 3 * HOUR), ("c", 3.0, now()))
         shop.wait_samples("a", [1.0])
@@ -84,7 +87,7 @@ def a_series_that_is_always_refused_costs_little(trial: Trial) -> None:
 
     def page(_: str) -> tuple[bytes, str]:
         old = f"old 1 {(now() - 3 * HOUR) // 1_000_000}"
-        return f"# TYPE stock gauge\n{series}# TYPE old gauge\n{old}\n".encode(), "text/plain; version=0.0.4"
+        return f"# TYPE stock gauge\n{series}# TYPE old gauge\n{old}\n".encode(), TEXT
 
     refused = ("prometheus_http_requests_total", 'code="400"', "/api/v1/write")
     with Target(page) as target:
@@ -94,7 +97,11 @@ def a_series_that_is_always_refused_costs_little(trial: Trial) -> None:
         wait_for("ten more", lambda: len(shop.samples('stock{item="7"}')) >= scrapes + 10)
         each = (shop.server.metric(*refused) - before) / 10
         expect(f"at most two refused requests for each scrape ({each})", each <= 2, True)
-        expect("entries in quarantine are few", len(shop.gateway.quarantine()) <= 5, True)
+        wait_for("each refused sample is in quarantine", lambda: shop.gateway.counts(DESTINATION)[1] >= scrapes + 10)
+        status = shop.gateway.destination(DESTINATION)
+        expect("dropped samples", status["dropped"], 0)
+        pages = len(shop.samples("up"))
+        expect(f"at most one for each of {pages} scrapes ({status})", status["quarantined"] <= pages + 1, True)
 
 
 def histogram_page() -> bytes:
@@ -116,3 +123,127 @@ def histograms_that_are_left_out_leave_no_exemplars(trial: Trial) -> None:
         wait_for("five scrapes", lambda: len(shop.samples("plain")) >= 5)
         expect("refused requests", shop.server.metric("prometheus_http_requests_total", 'code="400"', "/api/v1/write"), 0.0)
         expect("quarantine", shop.gateway.quarantine(), [])
+
+
+@scenario("prometheus", short=True)
+def a_backlog_behind_newer_samples_is_replayed(trial: Trial) -> None:
+    backlog_behind_newer_samples(trial, restart=False)
+
+
+@scenario("prometheus")
+def a_backlog_behind_newer_samples_is_replayed_after_a_restart(trial: Trial) -> None:
+    """The gateway cannot know whether it sent these samples before, and must not assume that it did."""
+    backlog_behind_newer_samples(trial, restart=True)
+
+
+def backlog_behind_newer_samples(trial: Trial, restart: bool) -> None:
+    """As after scaling during an outage: one replica has a target's backlog, and another has written newer samples."""
+    items, scrapes, newer = 50, 10, 1_000
+    # Each scrape consumes one value. An empty page proves that the scrape before it is complete.
+    values = list(range(scrapes))
+    exhausted = threading.Event()
+    other_scrapes = 0
+
+    def page(_: str) -> tuple[bytes, str]:
+        if not values:
+            exhausted.set()
+            return b"", TEXT
+        value = values.pop(0)
+        return "".join(f'stock{{item="{item}"}} {value}\n' for item in range(items)).encode(), TEXT
+
+    def other_page(_: str) -> tuple[bytes, str]:
+        nonlocal other_scrapes
+        other_scrapes += 1
+        return b"fresh 1\n", TEXT
+
+    def job(name: str, target: Target) -> Json:
+        return {"static": {name: {"targets": [target.address], "interval": "1s"}}}
+
+    def send() -> Json:
+        return {"remote_write": {"p": {"url": server.push_url()}}}
+
+    server = trial.keep(Prometheus(trial.program.path, trial.folder / "prometheus"))
+    with Target(page) as moving, Target(other_page) as staying:
+        behind = trial.gateway(send(), scrape=job("shop", moving))
+        wait_for("all scrapes during the outage", exhausted.is_set)
+        behind.config["scrape"] = job("other", staying)
+        behind.reload()
+        # The removed target's series are marked as stale, which must not collide with the second replica's scrape.
+        wait_for("three scrapes of the other target", lambda: other_scrapes >= 3)
+
+        # On another port, so that the second replica reaches Prometheus first.
+        port, server.port = server.port, free_port()
+        server.start().wait_ready()
+        values.append(newer)
+        ahead = trial.gateway(send(), scrape=job("shop", moving))
+        wait_equal("the newer samples", lambda: server.samples("stock"), [newer] * items)
+        ahead.end(signal.SIGTERM)
+        server.end(signal.SIGTERM)
+
+        if restart:
+            behind.end(signal.SIGTERM)
+            behind.start().wait_ready()
+        server.port = port
+        server.start().wait_ready()
+        wait_for("samples of the other target", lambda: len(server.samples("fresh")) >= 3)
+        wait_equal("the backlog", lambda: behind.counts(DESTINATION)[2], 0)
+        status = behind.destination(DESTINATION)
+        expect("dropped samples", status["dropped"], 0)
+        expect("stored samples", server.samples("stock"), [newer] * items)
+        expect(f"all of them are in quarantine ({status})", status["quarantined"] >= items * scrapes, True)
+
+        server.end(signal.SIGTERM)
+        server.storage = WINDOW
+        server.start().wait_ready()
+        replay = behind.command("wal", "quarantine", "replay")
+        expect(f"the exit code of the replay ({replay.stdout}{replay.stderr})", replay.returncode, 0)
+        expect("samples after the replay", server.samples("stock"), [*range(scrapes), newer] * items)
+        trial.figures.append(f"{status['quarantined']} samples were quarantined and replayed")
+
+
+def only_protocol(number: int) -> tuple[str, ...]:
+    """The flag that limits Prometheus 3 to one version of remote write."""
+    message = "io.prometheus.write.v2.Request" if number == 2 else "prometheus.WriteRequest"
+    return (f"--web.remote-write-receiver.accepted-protobuf-messages={message}",)
+
+
+@scenario("prometheus", since=(3, 0))
+def samples_arrive_by_protocol_2(trial: Trial) -> None:
+    server = trial.keep(Prometheus(trial.program.path, trial.folder / "prometheus", only_protocol(2)))
+    server.start().wait_ready()
+    gateway = trial.gateway({"remote_write": {"p": {"url": server.push_url(), "protocol": 2}}})
+    check = gateway.command("check")
+    expect(f"the exit code of `check` ({check.stdout}{check.stderr})", check.returncode, 0)
+    send_series(gateway)
+    wait_equal("samples", lambda: server.samples("level"), SERIES)
+    wait_equal("sent, quarantined, waiting", lambda: gateway.counts(DESTINATION), (len(SERIES), 0, 0))
+
+
+def send_series(gateway: Gateway) -> None:
+    begin = now() - len(SERIES) * SECOND
+    for value in SERIES:
+        gateway.accept("metrics", gauges("web", [("level", value, begin + value * SECOND)]))
+
+
+@scenario("prometheus")
+@scenario("victoriametrics")
+def protocol_2_to_a_receiver_of_protocol_1_loses_nothing(trial: Trial) -> None:
+    """Prometheus 3 answers 415. Prometheus 2 and VictoriaMetrics answer 204 and store nothing."""
+    path, folder = trial.program.path, trial.folder / "receiver"
+    flags = () if trial.program.version.startswith("2.") else only_protocol(1)
+    server = Prometheus(path, folder, flags) if trial.program.server == "prometheus" else VictoriaMetrics(path, folder)
+    trial.keep(server).start().wait_ready()
+    settings = {"url": f"http://127.0.0.1:{server.port}/api/v1/write", "protocol": 2}
+    gateway = trial.gateway({"remote_write": {"p": settings}})
+    send_series(gateway)
+
+    def names_the_cause() -> bool:
+        error = gateway.destination(DESTINATION)["last_error"]
+        return error is not None and any(word in error["text"] for word in ("protocol", "HTTP 415"))
+
+    wait_for("the status names the cause", names_the_cause)
+    expect("sent, quarantined, waiting", gateway.counts(DESTINATION), (0, 0, len(SERIES)))
+    settings["protocol"] = 1
+    gateway.reload()
+    wait_equal("samples", lambda: server.samples("level"), SERIES)
+    wait_equal("sent, quarantined, waiting", lambda: gateway.counts(DESTINATION), (len(SERIES), 0, 0))

@@ -1,10 +1,12 @@
-"""The four backends with settings that suit a test: small, quick to be ready, no usage reports.
+"""The backends, with settings that suit a test: small, quick to be ready, no usage reports.
 
 Limits are set for each tenant in a file that Loki, Tempo and Pyroscope read again every second, so that scenarios share one process.
 """
 
 import json
 import threading
+import time
+from collections.abc import Mapping
 from pathlib import Path
 
 from harness import Json, Server, call, free_port, wait_for
@@ -150,3 +152,80 @@ class Prometheus(Server):
 
     def push_url(self) -> str:
         return f"http://127.0.0.1:{self.port}/api/v1/write"
+
+    def samples(self, selector: str) -> list[float]:
+        """The values of the last hours, series by series in the order of their time, as Grafana's table reads them."""
+        query = {"query": f"{selector}[5h]", "time": time.time() + 3 * 3600}
+        series = self.fetch("/api/v1/query", query)["data"]["result"]
+        return [float(value) for one in series for _, value in one["values"]]
+
+
+class Victoria(Server):
+    """VictoriaMetrics and VictoriaLogs share their flags, and return results as one JSON object per line."""
+
+    ready = "/health"
+
+    def arguments(self) -> list[str]:
+        return [f"-httpListenAddr=127.0.0.1:{self.port}", f"-storageDataPath={self.folder / 'data'}"]
+
+    def rows(self, path: str, query: Mapping[str, str]) -> list[Json]:
+        return [json.loads(line) for line in self.get(path, query).body.splitlines()]
+
+
+class VictoriaMetrics(Victoria):
+    name = "victoriametrics"
+
+    def samples(self, selector: str) -> list[float]:
+        """The values of all matching series. Without the flush, new series would be found some seconds later."""
+        self.get("/internal/force_flush")
+        return [float(value) for row in self.rows("/api/v1/export", {"match[]": selector}) for value in row["values"]]
+
+
+class VictoriaLogs(Victoria):
+    name = "victorialogs"
+
+    def lines(self) -> list[str]:
+        return [row["_msg"] for row in self.rows("/select/logsql/query", {"query": "* | fields _msg"})]
+
+
+class Jaeger(Server):
+    """Jaeger 2, which keeps traces in memory. Its own `port` is that of the query API."""
+
+    name = "jaeger"
+    ready = "/api/services"
+    TRACES_MAX = 1_000_000
+
+    def __init__(self, program: Path, folder: Path) -> None:
+        super().__init__(program, folder)
+        self.otlp_grpc, self.otlp_http = free_port(), free_port()
+
+    def arguments(self) -> list[str]:
+        def listen(grpc: int, http: int) -> Json:
+            return {"grpc": {"endpoint": f"127.0.0.1:{grpc}"}, "http": {"endpoint": f"127.0.0.1:{http}"}}
+
+        extensions = {
+            "jaeger_storage": {"backends": {"memory": {"memory": {"max_traces": self.TRACES_MAX}}}},
+            "jaeger_query": {"storage": {"traces": "memory"}, **listen(free_port(), self.port)},
+        }
+        config = {
+            "extensions": extensions,
+            "receivers": {"otlp": {"protocols": listen(self.otlp_grpc, self.otlp_http)}},
+            "exporters": {"jaeger_storage_exporter": {"trace_storage": "memory"}},
+            "service": {
+                "extensions": list(extensions),
+                "pipelines": {"traces": {"receivers": ["otlp"], "exporters": ["jaeger_storage_exporter"]}},
+                "telemetry": {"metrics": {"level": "none"}},
+            },
+        }
+        file = self.folder / "jaeger.yaml"
+        file.write_text(json.dumps(config, indent=1))
+        return [f"--config={file}"]
+
+    def is_ready(self) -> bool:
+        """The receivers start after the query API. They answer 404 to this path."""
+        return super().is_ready() and call(self.otlp_http, "/").status == 404
+
+    def traces(self, service: str) -> list[Json]:
+        """The traces as Jaeger's web UI requests them, except that repeated spans are not merged."""
+        query = {"service": service, "limit": self.TRACES_MAX, "raw": "true"}
+        return self.fetch("/api/traces", query)["data"] or []

@@ -1,12 +1,13 @@
 """Scenarios, and what they run on: the programs under test and the servers that several scenarios share."""
 
+import gzip
 import re
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,17 +25,24 @@ class Program:
     server: str
     path: Path
 
+    @cached_property
     def version(self) -> str:
-        output = subprocess.run([self.path, "--version"], capture_output=True, text=True, timeout=60, check=False)
-        found = re.search(r"version (\d+\.\d+\.\d+)", output.stdout + output.stderr)
-        return found[1] if found else "?"
+        argument = {"nginx": "-v", "jaeger": "version"}.get(self.server, "--version")
+        output = subprocess.run([self.path, argument], capture_output=True, text=True, timeout=60, check=False)
+        printed = output.stdout + output.stderr
+        # Debian's VictoriaMetrics prints no version, but the changelog of its package begins with it.
+        changelog = self.path.parent.parent / "share/doc" / self.path.name / "changelog.Debian.gz"
+        if not printed.strip() and changelog.exists():
+            printed = gzip.decompress(changelog.read_bytes()).decode(errors="replace")
+        found = re.search(r"\d+\.\d+\.\d+", printed)
+        return found[0] if found else "?"
 
 
 class Stage:
-    """Everything that outlives one scenario."""
+    """Everything that outlives one scenario. With `short`, scenarios wait no longer than they need to."""
 
-    def __init__(self, gateway: Path, folder: Path) -> None:
-        self.gateway, self.folder = gateway, folder
+    def __init__(self, gateway: Path, folder: Path, short: bool) -> None:
+        self.gateway, self.folder, self.short = gateway, folder, short
         self.cleanup = ExitStack()
         self.shared: dict[Path, Tenants] = {}
         self.lock = threading.Lock()
@@ -56,8 +64,12 @@ class Trial:
 
     def __init__(self, stage: Stage, program: Program, programs: Mapping[str, Program], name: str) -> None:
         self.stage, self.program, self.programs, self.name = stage, program, programs, name
-        self.folder = stage.folder / f"{name}-{program.version()}"
+        self.folder = stage.folder / f"{name}-{program.server}-{program.version}"
         self.cleanup = ExitStack()
+        # What was measured, to be printed with the result.
+        self.figures: list[str] = []
+        # Servers that the scenario ran without. They are reported as skipped.
+        self.missing: set[str] = set()
 
     def keep(self, process: P) -> P:
         """Ends the process with the scenario."""
@@ -96,7 +108,7 @@ SCENARIOS: list[Scenario] = []
 def scenario(
     server: str, since: tuple[int, int] = (0, 0), before: tuple[int, int] = (99, 0), short: bool = False, needs: tuple[str, ...] = ()
 ) -> Callable[[Callable[[Trial], None]], Callable[[Trial], None]]:
-    """Registers a function as a scenario. `needs`: servers that it uses in addition."""
+    """Registers a function as a scenario. `needs` lists the programs that it requires; the default is `server`."""
 
     def register(run: Callable[[Trial], None]) -> Callable[[Trial], None]:
         SCENARIOS.append(Scenario(server, run, since, before, short, needs))
@@ -112,4 +124,5 @@ class Result:
     error: str = ""
     seconds: float = 0.0
     skipped: str = ""
-    begun: float = field(default_factory=time.monotonic)
+    figures: list[str] = field(default_factory=list)
+    missing: set[str] = field(default_factory=set)

@@ -1,0 +1,119 @@
+"""nginx as a reverse proxy in front of the backends, and the mistakes that an operator makes with it.
+
+Each route has a port of its own. A fault applies to all routes and takes effect by a reload, so requests in flight
+have 2 s to finish. Certificates are made by the `openssl` program.
+"""
+
+import os
+import signal
+import subprocess
+from dataclasses import dataclass, field
+from enum import Enum
+from pathlib import Path
+
+from harness import Server, call, free_port, wait_for
+
+
+class Fault(Enum):
+    """A misconfiguration of nginx."""
+
+    WRONG_SCHEME = "TLS is turned on where the gateway sends plain HTTP, and off where it expects TLS"
+    CLIENT_CERTIFICATE = "a client certificate is required"
+    WRONG_PATH = "requests are passed to a path that the backend does not have"
+    SIGN_IN_PAGE = "every request gets a sign-in page with status 200"
+    REDIRECT = "every request is redirected to the sign-in page"
+    BODY_LIMIT = "a request body may have one byte"
+
+
+SIGN_IN = 'default_type text/html; return 200 "<!DOCTYPE html><html><body><h1>Sign in</h1></body></html>";'
+
+
+@dataclass(frozen=True)
+class Route:
+    """A port of nginx, and the port of the backend behind it."""
+
+    upstream: int
+    tls: bool
+    grpc: bool
+    port: int = field(default_factory=free_port)
+
+    def origin(self) -> str:
+        return f"{'https' if self.tls else 'http'}://127.0.0.1:{self.port}"
+
+    def server_block(self, fault: Fault | None) -> str:
+        tls = self.tls != (fault is Fault.WRONG_SCHEME) or fault is Fault.CLIENT_CERTIFICATE
+        forward = f"{'grpc_pass grpc' if self.grpc else 'proxy_pass http'}://127.0.0.1:{self.upstream};"
+        location = {
+            Fault.WRONG_PATH: f"rewrite ^ /wrong$uri break; {forward}",
+            Fault.SIGN_IN_PAGE: SIGN_IN,
+            Fault.REDIRECT: "return 308 /sign-in;",
+            None: forward,
+        }.get(fault, forward)
+        return f"""
+            server {{
+                listen 127.0.0.1:{self.port}{" ssl" if tls else ""}{" http2" if self.grpc else ""};
+                ssl_verify_client {"on" if fault is Fault.CLIENT_CERTIFICATE else "off"};
+                client_max_body_size {"1" if fault is Fault.BODY_LIMIT else "16m"};
+                location = /sign-in {{ {SIGN_IN} }}
+                location / {{ {location} }}
+            }}"""
+
+
+def openssl_certificate(folder: Path, name: str, *options: str) -> Path:
+    """Writes NAME.key and NAME.crt. Without options the certificate is that of a new CA."""
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{name}.key"]
+    command = ["openssl", "req", "-x509", "-days", "2", "-subj", f"/CN={name}", *key, "-out", f"{name}.crt", *options]
+    subprocess.run(command, cwd=folder, capture_output=True, check=True)
+    return folder / f"{name}.crt"
+
+
+class Nginx(Server):
+    """Its own `port` serves the number of the configuration that is in force."""
+
+    name = "nginx"
+
+    def __init__(self, program: Path, folder: Path, routes: list[Route]) -> None:
+        super().__init__(program, folder)
+        self.routes = routes
+        self.generation = 0
+        self.ca_file = openssl_certificate(folder, "ca")
+        extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
+        openssl_certificate(folder, "server", "-CA", "ca.crt", "-CAkey", "ca.key", *extensions)
+
+    def write_config(self, fault: Fault | None) -> None:
+        self.generation += 1
+        # The defaults are directories of the system, which only root may create.
+        temporary = (f"{use}_temp_path {use};" for use in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        # Started by root, the workers would run as `nobody`, who cannot enter the scenario's directory.
+        user = "user root;" if os.geteuid() == 0 else ""
+        (self.folder / "nginx.conf").write_text(f"""
+            daemon off; pid nginx.pid; error_log stderr; worker_shutdown_timeout 2s; {user}
+            events {{}}
+            http {{
+                access_log access.log; {" ".join(temporary)}
+                proxy_http_version 1.1;
+                ssl_certificate server.crt; ssl_certificate_key server.key; ssl_client_certificate ca.crt;
+                server {{ listen 127.0.0.1:{self.port}; return 200 "{self.generation}"; }}
+                {"".join(route.server_block(fault) for route in self.routes)}
+            }}""")
+
+    def arguments(self) -> list[str]:
+        self.write_config(None)
+        return ["-p", str(self.folder), "-c", str(self.folder / "nginx.conf"), "-e", "stderr"]
+
+    def is_ready(self) -> bool:
+        return call(self.port, "/").text() == str(self.generation)
+
+    def reload(self, fault: Fault | None) -> None:
+        """Returns when the worker of the previous configuration has exited, so that it accepts no further request."""
+        assert self.child is not None
+        children = Path(f"/proc/{self.child.pid}/task/{self.child.pid}/children")
+        previous = set(children.read_text().split())
+        self.write_config(fault)
+        self.child.send_signal(signal.SIGHUP)
+        self.wait_ready()
+        wait_for("nginx's previous worker exits", lambda: previous.isdisjoint(children.read_text().split()))
+
+    def end(self, how: signal.Signals = signal.SIGTERM) -> None:
+        """The default is SIGTERM because the workers would outlive a master that is killed."""
+        super().end(how)
