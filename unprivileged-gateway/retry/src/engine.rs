@@ -18,6 +18,8 @@ const SEARCH_FOR: Duration = Duration::from_secs(60);
 const BLOCKED_MAX: usize = 64;
 /// While the destination is down, at most one trial in this many repeats an accepted record.
 const CONTROL_EVERY: u32 = 8;
+/// Transient failures are nearly always an outage unless a source is known to fail, and a repeat may be stored twice.
+const CONTROL_EVERY_TRANSIENT: u32 = 64;
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 
 /// The requests to one destination, for one signal.
@@ -190,6 +192,8 @@ impl<R: Request> Engine<R> {
             let Engine { backlog, health, .. } = engine;
             let group = entry.group.map(|id| &backlog.groups[&id]).filter(|_| !health.is_down);
             let is_proven = entry.is_single && entry.failures.confirmed >= health.noise.proof(false);
+            // A known reason, such as the age of samples, says nothing about the requests that were not sent yet.
+            let group = group.filter(|group| group.last_failure.is_some());
             group.is_some_and(|group| is_proven || group.fails_entirely(&health.noise, now))
         })
     }
@@ -339,7 +343,11 @@ impl<R: Request> Engine<R> {
         // A repeated record may be stored twice, so that is the last resort unless the destination ignores it.
         let may_repeat = self.options.is_idempotent || !self.has_capacity();
         let is_turn = match is_down {
-            true => !last_failure.is_transient() && trials % CONTROL_EVERY == CONTROL_EVERY - 1,
+            true if last_failure == Failure::Unreachable => false,
+            true if last_failure.is_transient() && !self.backlog.groups.values().any(|group| group.is_explained) => {
+                (trials + 1).is_multiple_of(CONTROL_EVERY_TRANSIENT)
+            }
+            true => (trials + 1).is_multiple_of(CONTROL_EVERY),
             false => trials % 2 == 0,
         };
         if let Some(control) = self.control.take_if(|_| may_repeat && is_turn) {

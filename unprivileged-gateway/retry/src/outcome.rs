@@ -99,7 +99,9 @@ impl<R: Request> Engine<R> {
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::Invalid => {
-                self.health.works(now);
+                // The destination has read and judged these records, which confirms the failures of others as a
+                // success does. After a crash a whole window of repeats may get no other response.
+                self.health.accepted(serial, failures, now);
                 settled.extend(self.failed(key, entry, response(None), now));
             }
             Verdict::Failed(failed) if is_trial => {
