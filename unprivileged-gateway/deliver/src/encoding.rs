@@ -3,12 +3,11 @@
 use crate::loki::{self, StreamRates};
 use crate::pyroscope::Packer;
 use crate::remote_write::series::SeriesEncoder;
-use crate::transform::{EncodePosition, PushBatch, RecipientFilter};
+use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
 use config::{Config, DestinationRef};
 use model::chunk::join::LineAssembler;
 use model::signal::Signal;
 use retry::{Options, Order};
-use std::collections::BTreeSet;
 use std::time::Duration;
 use store::Store;
 use store::reader::file_lines;
@@ -64,7 +63,7 @@ impl Encoding {
         filter: RecipientFilter<'_>,
         frames: &[Frame],
         walk: &mut EncodePosition,
-        (deferred, is_isolated): (&BTreeSet<String>, &dyn Fn(&str) -> bool),
+        (deferred, is_isolated): SpecialStreams<'_>,
     ) -> Option<PushBatch> {
         match self {
             Encoding::Loki(encoder, rates) => filter.loki(encoder, rates, frames, walk, (deferred, is_isolated)),

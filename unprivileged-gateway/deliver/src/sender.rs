@@ -26,7 +26,7 @@ pub(crate) struct Sender {
 
 enum Transport {
     Http(HttpClient),
-    Grpc(GrpcClient),
+    Grpc(Box<GrpcClient>),
 }
 
 /// What is particular to a protocol when a request is sent.
@@ -117,7 +117,7 @@ impl Sender {
             headers.insert(TENANT, HeaderValue::from_str(tenant).map_err(|_| why())?);
         }
         let transport = match grpc {
-            Some(client) => Transport::Grpc(client),
+            Some(client) => Transport::Grpc(Box::new(client)),
             None => Transport::Http(HttpClient::new(id, &url, to.common())?),
         };
         Ok(Sender { url, headers, credentials: Credentials::new(id, to.common())?, transport, backend })

@@ -99,6 +99,9 @@ impl EncodePosition {
     }
 }
 
+/// The Loki streams that are left out, and a test for those that get pushes of their own.
+pub(super) type SpecialStreams<'a> = (&'a BTreeSet<String>, &'a dyn Fn(&str) -> bool);
+
 /// Selects the records for one destination, leaving out those it already has.
 #[derive(Clone, Copy)]
 pub(super) struct RecipientFilter<'a> {
@@ -314,7 +317,7 @@ impl RecipientFilter<'_> {
         rates: &mut StreamRates,
         frames: &[Frame],
         walk: &mut EncodePosition,
-        (held, is_isolated): (&BTreeSet<String>, &dyn Fn(&str) -> bool),
+        (held, is_isolated): SpecialStreams<'_>,
     ) -> Option<PushBatch> {
         let first = frames[..walk.part.frames.end].get(walk.at)?.seq;
         let mut last = first;

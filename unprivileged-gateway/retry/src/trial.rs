@@ -78,7 +78,7 @@ impl<R: Request> Backlog<R> {
             round == 0 || failure.is_transient() && order != Order::Strict && round % ANY_RECORD_EVERY != 1;
         // The newest source is tried second, because failing records collect at the front.
         let turn = trial as usize % sources.len();
-        let source = &sources[if turn % 2 == 0 { turn / 2 } else { sources.len() - 1 - turn / 2 }];
+        let source = &sources[if turn.is_multiple_of(2) { turn / 2 } else { sources.len() - 1 - turn / 2 }];
         Some(if keeps_order { source.first } else { source.random })
     }
 }

@@ -69,7 +69,7 @@ async fn logs_are_decoded_in_parts() {
     let (empty, pages) = (|number, count| field(number, &[]).repeat(count), ["logs?limit=1000", "stored/logs"]);
     let (setup, _gateway) = check("many records", "logs", &request(&[], &empty(2, 1_000_000)), &pages);
     let export = "ulimit -d 200000 && exec \"$0\" wal export -c \"$1\" >/dev/null";
-    let status = Command::new("sh").args(["-c", &export]).arg(binary("gateway")).arg(setup.write()).status();
+    let status = Command::new("sh").args(["-c", export]).arg(binary("gateway")).arg(setup.write()).status();
     assert!(status.expect("a shell").success(), "the export needs more than 200 MB");
 
     for (what, body) in [
