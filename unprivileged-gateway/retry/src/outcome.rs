@@ -64,7 +64,8 @@ impl<R: Request> Engine<R> {
                 return Vec::new();
             }
         };
-        // The entry still counts against its group's memory here.
+        // The entry still counts against the memory here.
+        let was_full = !self.has_capacity();
         let is_overdue = self.backlog.entries.get(&key).is_some_and(|entry| self.is_overdue(key, entry, now));
         let Some(mut entry) = self.backlog.remove(key) else { return Vec::new() };
         entry.is_in_flight = false;
@@ -99,9 +100,12 @@ impl<R: Request> Engine<R> {
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::Invalid => {
-                // The destination has read and judged these records, which confirms the failures of others as a
-                // success does. After a crash a whole window of repeats may get no other response.
-                self.health.accepted(serial, failures, now);
+                // After a crash, repeats that are all refused may fill the memory behind a record that fails. Nothing
+                // can be accepted then, so a response that judges other records has to serve as the proof.
+                match is_trial && self.control.is_none() && was_full {
+                    true => self.health.accepted(serial, failures, now),
+                    false => self.health.works(now),
+                }
                 settled.extend(self.failed(key, entry, response(None), now));
             }
             Verdict::Failed(failed) if is_trial => {

@@ -3,13 +3,14 @@
 use crate::backend::{Backend, Response};
 use crate::request::{Item, Request};
 use crate::scenario::{BAD_SOURCE, Fault, Hated, Scenario};
-use retry::{Engine, Fate, Meaning, Settled};
+use retry::{Engine, Fate, Settled};
 use std::collections::HashSet;
 use std::time::Duration;
 
 /// Good records arrive within this time once the faults are over. It covers the longest pause and the backlog.
 const PROMPT: Duration = Duration::from_secs(40);
 
+/// A tiny window can fill with records that fail. Only rare trials then end the wait, which is a stated limit.
 const WINDOW_OF_FAILURES: Duration = Duration::from_secs(400);
 
 pub(crate) type Checked = Result<(), String>;
@@ -120,13 +121,9 @@ impl Oracle {
         let restarted = scenario.restarts.iter().map(|(at, _)| *at).filter(|at| *at <= now);
         let delay = now.saturating_sub(restarted.fold(free_since, Duration::max));
         self.worst_delay = self.worst_delay.max(delay);
-        // If failing records fill a small window, only a repeated record ends the wait, and with these failures it is rare.
-        let is_transient =
-            matches!(scenario.hatred.0.meaning("", &[]), Meaning::Failed(failure) if failure.is_transient());
-        let may_fill_window = matches!(scenario.hated, Hated::Share(_)) && scenario.window_bytes < 1 << 20;
-        require(delay <= if is_transient && may_fill_window { WINDOW_OF_FAILURES } else { PROMPT }, || {
-            format!("rule 4: {item:?} was delayed by {delay:?}")
-        })
+        let may_fill_window = scenario.hated != Hated::None && scenario.window_bytes < 1 << 20;
+        let limit = if may_fill_window { WINDOW_OF_FAILURES } else { PROMPT };
+        require(delay <= limit, || format!("rule 4: {item:?} was delayed by {delay:?}"))
     }
 
     /// The engine holds exactly the records that it was given and has not returned.
