@@ -16,6 +16,8 @@ const ABOVE_BURST_AFTER: u32 = 3;
 /// After every this many confirmed failures, a request is attempted this many more times in a row.
 const RUN_EVERY: u32 = 4;
 const RUN_LENGTH: u32 = 6;
+/// The number of trials, about two seconds, after which a refused record counts as left over.
+const LEFT_OVER_TRIALS: u32 = 9;
 /// For this long after an accepted request, the failures of a source that is known to fail are put down to its records.
 const EXPLAINED_FOR: Duration = Duration::from_secs(10);
 
@@ -209,7 +211,7 @@ impl<R: Request> Engine<R> {
         let is_unlikely = entry.failures.count
             >= self.health.noise.unlikely_run(entry.is_suspect || entry.is_explained)
             && (is_confirmed || self.health.has_worked_within(working_for, now));
-        let is_suspect = failure.is_none() || is_unlikely;
+        let is_suspect = failure.is_none() || is_unlikely || self.is_left_over(&entry);
         let records = if is_suspect || entry.group.is_some() { entry.request.records() } else { Vec::new() };
         entry.is_single |= is_suspect && records.len() <= 1;
         self.charge(&entry, response, now);
@@ -287,11 +289,22 @@ impl<R: Request> Engine<R> {
             }
         }
         let is_proven = entry.failures.confirmed >= noise.proof(has_precedent || fails_entirely)
-            || is_flood && has_precedent && self.health.has_worked_within(EXPLAINED_FOR, now);
+            || is_flood && has_precedent && self.health.has_worked_within(EXPLAINED_FOR, now)
+            || failure == Some(Failure::Refused) && self.is_left_over(entry);
         match failure {
             Some(failure) if !is_proven || failure.is_transient() && !is_overdue => Step::Retry,
             _ => Step::Reject,
         }
+    }
+
+    /// Whether everything else was accepted and only single records like this one keep failing. On a quiet system no
+    /// further request comes that could complete the usual proof.
+    fn is_left_over(&self, entry: &Entry<R>) -> bool {
+        let has_failed_alone = |entry: &Entry<R>| entry.is_single && entry.is_explained;
+        self.health.trials >= LEFT_OVER_TRIALS
+            && self.health.noise.explains(1)
+            && has_failed_alone(entry)
+            && self.backlog.entries.values().all(has_failed_alone)
     }
 
     fn begin_sampling(&mut self, entry: &Entry<R>) -> bool {

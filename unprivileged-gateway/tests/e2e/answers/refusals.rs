@@ -153,6 +153,18 @@ async fn a_program_whose_lines_all_fail_is_named_and_delays_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_record_is_quarantined_although_nothing_is_sent_after_it() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    sink.fault(Fault { stream: Some("service_name=\"cart\"".into()), ..status(403, "blocked by a filter") });
+    let setup = Setup::default().loki("l", sink.loki, "");
+    let gateway = setup.start();
+    accepted(&setup, "logs", &[request("cart", &lines(BAD, 1, 0)), request("shop", &lines(GOOD, 4, 0))].concat());
+    idle(&gateway, "loki", "l");
+    assert_eq!(assert_alone(&quarantine(&setup), &["blocked by a filter"]), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
     let _guard = shared().await;
     let sink = sink().await;
