@@ -304,6 +304,7 @@ impl<R: Request> Engine<R> {
         self.health.trials >= LEFT_OVER_TRIALS
             && self.health.noise.explains(1)
             && has_failed_alone(entry)
+            && self.health.worked_at > entry.failed_at
             && self.backlog.entries.values().all(has_failed_alone)
     }
 
