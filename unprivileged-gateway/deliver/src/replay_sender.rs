@@ -172,6 +172,7 @@ async fn retry_for(sender: &Sender, request: Bytes, timeout: Duration, is_retrie
         match response.meaning {
             _ if response.is_plain_success() => return Outcome::Taken,
             Meaning::Failed(failure) if is_retried(failure) && begun.elapsed() + pause <= timeout => {
+                // The backoff gives the backend time to recover, and the guard keeps it within the timeout.
                 tokio::time::sleep(pause).await;
             }
             Meaning::Failed(failure) if is_retried(failure) || failure.is_transient() => {

@@ -162,6 +162,7 @@ impl EdgeSender {
                     pause
                 }
             };
+            // Records keep expiring during the pause before the next connection attempt.
             let paused = while_dropping(lanes, tokio::time::sleep(pause));
             tokio::select! { () = until_set(&mut stop) => {} () = paused => {} }
         }

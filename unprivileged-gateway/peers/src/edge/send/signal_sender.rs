@@ -150,6 +150,7 @@ impl SignalSender {
     pub(super) async fn keep_dropping(&self) {
         loop {
             self.drop_expired().await;
+            // Records expire by age, so there is no event to wait for.
             tokio::time::sleep(DROP_EVERY).await;
         }
     }
