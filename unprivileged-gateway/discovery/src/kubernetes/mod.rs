@@ -141,6 +141,4 @@ async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, pace: 
 }
 
 #[cfg(test)]
-mod job_tests;
-#[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! Watches against the test API: what is reported, what is kept, and what happens when the server misbehaves.
 
+mod jobs;
+
 use super::*;
 use config::Kubernetes;
 use loadgen::kube::{Api, Options, generate};

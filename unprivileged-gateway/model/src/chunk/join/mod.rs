@@ -413,5 +413,4 @@ fn slice(bytes: Cow<'_, [u8]>, part: impl for<'b> Fn(&'b [u8]) -> &'b [u8]) -> C
 }
 
 #[cfg(test)]
-#[path = "join_tests.rs"]
 mod tests;

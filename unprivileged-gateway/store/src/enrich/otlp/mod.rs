@@ -62,5 +62,4 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
 }
 
 #[cfg(test)]
-#[path = "otlp_tests.rs"]
 mod tests;

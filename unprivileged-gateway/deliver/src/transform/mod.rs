@@ -468,5 +468,4 @@ impl Joined {
 }
 
 #[cfg(test)]
-#[path = "transform_tests.rs"]
 mod tests;

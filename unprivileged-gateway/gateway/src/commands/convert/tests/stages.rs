@@ -19,7 +19,7 @@ const MAX: usize = 1 << 20;
 
 /// The stages of the converted test file; `chance`: whether to include those that sample.
 fn stages(chance: bool) -> StagePipeline {
-    let text = include_str!("../../../../convert/tests/alloy/stages.alloy").to_owned();
+    let text = include_str!("../../../../../convert/tests/alloy/stages.alloy").to_owned();
     let done = convert::convert(SourceFormat::Alloy, vec![Input { name: "stages.alloy".to_owned(), text }]);
     let yaml = done.unwrap_or_else(|unreadable| panic!("{unreadable}")).yaml;
     let stages: Vec<Stage> =

@@ -1,7 +1,7 @@
 //! Jobs against the test API: what is watched for them, and what they say when a watch is refused.
 
-use super::tests::{clients, short_delays, until};
-use super::*;
+use super::super::*;
+use super::{clients, short_delays, until};
 use crate::Job;
 use loadgen::kube::{Api, Options, generate};
 use loadgen::sink::fault::Fault;
@@ -21,7 +21,7 @@ impl Scenario {
         for kind in ["ServiceMonitor", "PodMonitor", "Probe", "ScrapeConfig"] {
             api.apply(generate::definition(kind)).unwrap();
         }
-        api.apply_yaml(include_str!("../role/objects.yaml")).unwrap();
+        api.apply_yaml(include_str!("../../role/objects.yaml")).unwrap();
         Scenario { api, outputs: WatchOutputs::default(), watches: JoinSet::new() }
     }
 

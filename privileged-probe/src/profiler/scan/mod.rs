@@ -446,5 +446,4 @@ fn read_container(proc: &Path) -> ContainerRef {
 }
 
 #[cfg(test)]
-#[path = "scan_tests.rs"]
 mod tests;

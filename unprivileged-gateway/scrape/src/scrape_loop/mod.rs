@@ -342,5 +342,4 @@ impl<M: Default> Drop for BorrowedState<M> {
 }
 
 #[cfg(test)]
-#[path = "scrape_loop_tests.rs"]
 mod tests;

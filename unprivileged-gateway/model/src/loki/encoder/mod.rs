@@ -18,7 +18,6 @@ use crate::wire::{Fields, Value, WireError, put_varint};
 use crate::{Malformed, otlp};
 use std::sync::Arc;
 
-#[path = "file_lines.rs"]
 pub(super) mod file_lines;
 
 /// Collects entries of one destination until [`Encoder::finish`] makes pushes of them.
@@ -542,5 +541,4 @@ fn locate(request: &[u8], error: EncodeError) -> Malformed {
 }
 
 #[cfg(test)]
-#[path = "encoder_tests.rs"]
 mod tests;
