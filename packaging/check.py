@@ -18,7 +18,15 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 BIN = Path(sys.argv[1]).resolve()
 # Libraries of gcr.io/distroless/cc-debian12, and the newest glibc symbols that Debian 12 has.
-BASE = {"libc.so.6", "libm.so.6", "libgcc_s.so.1", "libssl.so.3", "libcrypto.so.3", "ld-linux-x86-64.so.2", "ld-linux-aarch64.so.1"}
+BASE = {
+    "libc.so.6",
+    "libm.so.6",
+    "libgcc_s.so.1",
+    "libssl.so.3",
+    "libcrypto.so.3",
+    "ld-linux-x86-64.so.2",
+    "ld-linux-aarch64.so.1",
+}
 GLIBC = (2, 36)
 # What `systemd-analyze security` may report at most, in tenths.
 EXPOSURE = {"bulkhead-gateway.service": 13, "bulkhead-probe.service": 16}
@@ -39,7 +47,9 @@ def check(holds, what):
 
 
 def run(*command):
-    done = subprocess.run([str(word) for word in command], cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    done = subprocess.run(
+        [str(word) for word in command], cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    )
     return done.returncode == 0, done.stdout.strip()
 
 
@@ -54,7 +64,10 @@ def dockerfile():
     text = re.sub(r"\\\n", " ", (ROOT / "Dockerfile").read_text())
     listed = re.findall(r"^\s+\.\./(\S+)$", (ROOT / "nix/source.nix").read_text(), re.M)
     admitted = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
-    check(listed and sorted(admitted) == sorted(listed), f".dockerignore and nix/source.nix differ in {sorted(set(admitted) ^ set(listed))}")
+    check(
+        listed and sorted(admitted) == sorted(listed),
+        f".dockerignore and nix/source.nix differ in {sorted(set(admitted) ^ set(listed))}",
+    )
     for path in admitted:
         check((ROOT / path).exists(), f".dockerignore lets in {path}, which does not exist")
     rust = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
@@ -68,10 +81,16 @@ def dockerfile():
         check(re.search(r"^USER \d+:\d+$", body, re.M), f"the image {name} does not say by number who it runs as")
         check(f'ENTRYPOINT [ "{program}" ]' in body, f"the image {name} does not start {program}")
         copied = re.search(rf"^COPY --from=(\S+) /bulkhead/target/release/{name} {program}$", body, re.M)
-        check(copied and f"--bin {name}" in stages.get(copied[1], ""), f"no stage builds what the image {name} copies to {program}")
+        check(
+            copied and f"--bin {name}" in stages.get(copied[1], ""),
+            f"no stage builds what the image {name} copies to {program}",
+        )
         needed = set(re.findall(r"NEEDED.*\[(.+)\]", output("readelf", "--dynamic", "--wide", BIN / name)))
         check(needed and needed <= BASE, f"{name} needs {sorted(needed - BASE)}, which the image's base has not")
-        versions = {tuple(map(int, v.split("."))) for v in re.findall(r"GLIBC_([\d.]+)", output("readelf", "--version-info", "--wide", BIN / name))}
+        versions = {
+            tuple(map(int, v.split(".")))
+            for v in re.findall(r"GLIBC_([\d.]+)", output("readelf", "--version-info", "--wide", BIN / name))
+        }
         check(versions and max(versions) <= GLIBC, f"{name} needs glibc {max(versions)}, Debian 12 has {GLIBC}")
 
 
@@ -90,25 +109,49 @@ def package(work):
     for line in output("dpkg-deb", "--contents", deb).splitlines():
         mode, owner, *_, path = line.split()
         wanted = "-rwxr-xr-x" if "/bin/" in path else "-rw-r--r--"
-        check(owner == "root/root" and (mode == wanted or mode == "drwxr-xr-x"), f"{path} in the package is {mode} {owner}")
+        check(
+            owner == "root/root" and (mode == wanted or mode == "drwxr-xr-x"),
+            f"{path} in the package is {mode} {owner}",
+        )
     kept = (control / "conffiles").read_text().split()
     check(sorted(kept) == ["/etc/bulkhead/gateway.yaml", "/etc/bulkhead/probe.yaml"], f"kept on an upgrade: {kept}")
-    check(re.search(r"^Depends:.*\blibc6 \(>= ", (control / "control").read_text(), re.M), "the package does not say which libc6 it needs")
+    check(
+        re.search(r"^Depends:.*\blibc6 \(>= ", (control / "control").read_text(), re.M),
+        "the package does not say which libc6 it needs",
+    )
 
     for script in ["postinst", "prerm", "postrm"]:
         fine, text = run("sh", "-n", control / script)
         check(fine, f"{script} is no shell script: {text}")
     begin = (control / "postinst").read_text()
-    order = [begin.find(words) for words in ["systemd-sysusers bulkhead.conf", "sysctl.d/60-bulkhead.conf", "deb-systemd-invoke"]]
-    check(-1 not in order and order == sorted(order), "postinst starts the services before their group and the kernel setting are there")
-    check(re.search(r"deb-systemd-invoke stop bulkhead-gateway\.service", (control / "prerm").read_text()), "prerm does not stop the gateway")
-    check(re.search(r"= purge \]; then\n\s+rm -rf /var/lib/private/bulkhead ", (control / "postrm").read_text()), "postrm does not leave data until purge")
+    order = [
+        begin.find(words)
+        for words in ["systemd-sysusers bulkhead.conf", "sysctl.d/60-bulkhead.conf", "deb-systemd-invoke"]
+    ]
+    check(
+        -1 not in order and order == sorted(order),
+        "postinst starts the services before their group and the kernel setting are there",
+    )
+    check(
+        re.search(r"deb-systemd-invoke stop bulkhead-gateway\.service", (control / "prerm").read_text()),
+        "prerm does not stop the gateway",
+    )
+    check(
+        re.search(r"= purge \]; then\n\s+rm -rf /var/lib/private/bulkhead ", (control / "postrm").read_text()),
+        "postrm does not leave data until purge",
+    )
     return root
 
 
 def units(root):
     # The targets they hang on are systemd's own.
-    shutil.copytree("/lib/systemd/system", root / "usr/lib/systemd/system", dirs_exist_ok=True, symlinks=True, ignore=shutil.ignore_patterns("bulkhead-*"))
+    shutil.copytree(
+        "/lib/systemd/system",
+        root / "usr/lib/systemd/system",
+        dirs_exist_ok=True,
+        symlinks=True,
+        ignore=shutil.ignore_patterns("bulkhead-*"),
+    )
     (root / "lib").symlink_to("usr/lib")
     # From procps, which the package requests.
     shutil.copy(shutil.which("kill"), root / "usr/bin/kill")
@@ -116,7 +159,13 @@ def units(root):
         _, text = run("systemd-analyze", "verify", "--man=no", f"--root={root}", unit)
         ours = [line for line in text.splitlines() if "bulkhead" in line]
         check(not ours, f"systemd about {unit}: {ours}")
-        fine, text = run("systemd-analyze", "security", "--offline=true", f"--threshold={most}", root / "usr/lib/systemd/system" / unit)
+        fine, text = run(
+            "systemd-analyze",
+            "security",
+            "--offline=true",
+            f"--threshold={most}",
+            root / "usr/lib/systemd/system" / unit,
+        )
         print(text.splitlines()[-1].lstrip("→ "))
         check(fine, f"{unit} is more exposed than {most / 10}")
 
@@ -149,7 +198,11 @@ def main():
         settings(root, Path(work))
     for what in wrong:
         print(f"error: {what}")
-    print(f"the .deb and the Dockerfile: {len(wrong)} things are wrong" if wrong else "the .deb and the Dockerfile hold together")
+    print(
+        f"the .deb and the Dockerfile: {len(wrong)} things are wrong"
+        if wrong
+        else "the .deb and the Dockerfile hold together"
+    )
     sys.exit(bool(wrong))
 
 

@@ -39,7 +39,11 @@ def lifecycle(machine):
     held = driver.run_scenario(ROOT / "vm-tests/smoke.py", [machine])
 
     before = machine.succeed("systemctl show -P MainPID bulkhead-gateway")
-    machine.succeed("dpkg --install /root/bulkhead.deb", f"systemctl is-active {UNITS}", "cmp /root/gateway.yaml /etc/bulkhead/gateway.yaml")
+    machine.succeed(
+        "dpkg --install /root/bulkhead.deb",
+        f"systemctl is-active {UNITS}",
+        "cmp /root/gateway.yaml /etc/bulkhead/gateway.yaml",
+    )
     machine.succeed(f"[ $(systemctl show -P MainPID bulkhead-gateway) != {before.strip()} ]")
 
     machine.succeed("dpkg --remove bulkhead", f"test -e {DATA}", "cmp /root/gateway.yaml /etc/bulkhead/gateway.yaml")
@@ -48,14 +52,22 @@ def lifecycle(machine):
     left = machine.succeed("find /etc /usr /var/lib -name '*bulkhead*' -not -path '/var/lib/dpkg/*'")
     if left:
         raise driver.Failed(f"a purge leaves this behind:\n{left}")
-    return [*held, "installed again it continues as it was set up", "removed it stops and keeps its data", "purged it leaves nothing"]
+    return [
+        *held,
+        "installed again it continues as it was set up",
+        "removed it stops and keeps its data",
+        "purged it leaves nothing",
+    ]
 
 
 def main(work):
     folder = Path(tempfile.mkdtemp(prefix="bulkhead-deb-"))
     (node,) = image.nodes("smoke").values()
     # Of the modules' machine only the destinations.
-    ours = {kind: {path: what for path, what in node[kind].items() if re.search("backends|loadgen|systemd$", path)} for kind in ["files", "links", "programs"]}
+    ours = {
+        kind: {path: what for path, what in node[kind].items() if re.search("backends|loadgen|systemd$", path)}
+        for kind in ["files", "links", "programs"]
+    }
     root = folder / "root"
     image.tree(work, ours, work / "programs", root)
     subprocess.run([ROOT / "packaging/deb.sh", work / "programs", folder, "-Zgzip", "-z1"], check=True)

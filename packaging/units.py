@@ -28,7 +28,9 @@ def here(line):
     for store, debian in PLACES.items():
         line = line.replace(store, debian)
     if "/nix/store" in line:
-        raise SystemExit(f"error: packaging/units.py does not know where Debian keeps what `{line}` names: add it to PLACES")
+        raise SystemExit(
+            f"error: packaging/units.py does not know where Debian keeps what `{line}` names: add it to PLACES"
+        )
     return line
 
 
@@ -45,7 +47,9 @@ def wanted(node):
         lines += ["", "[Install]"] + [f"WantedBy={target}" for target in targets]
         files[unit] = lines
     files["sysusers.conf"] = node["files"]["/etc/sysusers.d/nixos.conf"]
-    files["sysctl.conf"] = [line for line in node["files"]["/etc/sysctl.d/60-nixos.conf"] if "perf_event_paranoid" in line]
+    files["sysctl.conf"] = [
+        line for line in node["files"]["/etc/sysctl.d/60-nixos.conf"] if "perf_event_paranoid" in line
+    ]
     return {name: "\n".join(lines) + "\n" for name, lines in files.items()}
 
 
@@ -53,14 +57,18 @@ def main():
     (node,) = json.loads(NODE.read_text()).values()
     files = wanted(node)
     if len(files) != 5:
-        raise SystemExit(f"error: {NODE.relative_to(ROOT)} has {sorted(files)}, not two services, a socket, groups and kernel settings")
+        raise SystemExit(
+            f"error: {NODE.relative_to(ROOT)} has {sorted(files)}, not two services, a socket, groups and kernel settings"
+        )
     stale = [name for name, text in files.items() if not (HERE / name).is_file() or (HERE / name).read_text() != text]
     if sys.argv[1:] == ["--write"]:
         for name in stale:
             (HERE / name).write_text(files[name])
             print(f"wrote packaging/deb/{name}")
     elif stale:
-        raise SystemExit(f"error: packaging/deb/{{{','.join(stale)}}} differ from the NixOS modules: python3 packaging/units.py --write")
+        raise SystemExit(
+            f"error: packaging/deb/{{{','.join(stale)}}} differ from the NixOS modules: python3 packaging/units.py --write"
+        )
 
 
 main()

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Lints shell scripts and Python, and checks the types of the Python that has them. Part of `make lint` and `make test`.
+# Lints prose, shell scripts, Python and workflows. Both `make lint` and `make test` run it.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
+
+python3 -B scripts/prose.py
 
 if need shellcheck shellcheck "linting shell scripts"; then
     find . \( -name target -o -name node_modules \) -prune -o -name '*.sh' -print0 | xargs -0 shellcheck -x .ci/run
@@ -14,6 +16,7 @@ fi
 tools=$(target_dir)/tools/lint
 if python_tools "$tools" scripts/lint-requirements.txt; then
     "$tools/bin/ruff" check --no-cache .
+    "$tools/bin/ruff" format --no-cache --check --quiet .
     # OpenTelemetry's SDK is installed in another environment.
     for sources in unprivileged-gateway/{tests/{real,contract,manual},benches/instructions.py} helm/tests/cluster; do
         "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources"

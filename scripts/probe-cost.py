@@ -7,6 +7,7 @@ Three figures, because each is blind to something: work done by the busy loops (
 processor time of the probe, its parser sandbox and its parsers (no kernel time in interrupts), and time inside the BPF program (kernel.bpf_stats_enabled).
 The gateway runs in both kinds of round and is not counted. Needs root, gcc and setpriv.
 """
+
 import argparse
 import os
 import pathlib
@@ -75,9 +76,26 @@ def end(process):
 
 def start_probe(folder, hz):
     caps = "-all,+bpf,+perfmon,+sys_ptrace"
-    command = ["setpriv", f"--reuid={UID_PROBE}", f"--regid={UID_PROBE}", "--groups=0", "--no-new-privs", f"--bounding-set={caps}",
-               f"--inh-caps={caps}", f"--ambient-caps={caps}", folder / "probe", "--socket", folder / "run/probe.sock",
-               "--state", folder / "state", "--no-logs", "--hz", str(hz), "--peer-uid", str(UID_GATEWAY)]
+    command = [
+        "setpriv",
+        f"--reuid={UID_PROBE}",
+        f"--regid={UID_PROBE}",
+        "--groups=0",
+        "--no-new-privs",
+        f"--bounding-set={caps}",
+        f"--inh-caps={caps}",
+        f"--ambient-caps={caps}",
+        folder / "probe",
+        "--socket",
+        folder / "run/probe.sock",
+        "--state",
+        folder / "state",
+        "--no-logs",
+        "--hz",
+        str(hz),
+        "--peer-uid",
+        str(UID_GATEWAY),
+    ]
     probe = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=open(folder / "probe.log", "ab"))
     deadline = time.monotonic() + 20
     while not (folder / "run/probe.sock").exists():
@@ -94,8 +112,10 @@ def one_round(folder, seconds, hz):
     cost = {}
     if probe:
         cost = {"cpu": -sum(cpu_seconds(p) for p in [probe.pid, *children(probe.pid)]), "bpf": bpf_seconds(probe.pid)}
-    loops = [subprocess.Popen(["taskset", "-c", str(cpu), folder / "busy"], stdout=subprocess.PIPE, text=True)
-             for cpu in sorted(os.sched_getaffinity(0))]
+    loops = [
+        subprocess.Popen(["taskset", "-c", str(cpu), folder / "busy"], stdout=subprocess.PIPE, text=True)
+        for cpu in sorted(os.sched_getaffinity(0))
+    ]
     time.sleep(seconds)
     if probe:
         cost["cpu"] += sum(cpu_seconds(p) for p in [probe.pid, *children(probe.pid)])
@@ -126,7 +146,18 @@ def main():
     gateway = None
     try:
         (folder / "busy.c").write_text(BUSY)
-        subprocess.run(["gcc", "-O2", "-fomit-frame-pointer", "-fno-optimize-sibling-calls", "-o", folder / "busy", folder / "busy.c"], check=True)
+        subprocess.run(
+            [
+                "gcc",
+                "-O2",
+                "-fomit-frame-pointer",
+                "-fno-optimize-sibling-calls",
+                "-o",
+                folder / "busy",
+                folder / "busy.c",
+            ],
+            check=True,
+        )
         for name, uid in [("run", UID_PROBE), ("state", UID_PROBE), ("wal", UID_GATEWAY)]:
             (folder / name).mkdir(mode=0o755)
             os.chown(folder / name, uid, uid)
@@ -134,11 +165,32 @@ def main():
             shutil.copy(args.bin / name, folder / name)
         if stats_was is not None:
             stats.write_text("1")
-        environment = {"PATH": os.environ["PATH"], "STATE_DIRECTORY": str(folder / "wal"), "BULKHEAD_PROBE_SOCKET": str(folder / "run/probe.sock")}
-        gateway = subprocess.Popen(["setpriv", f"--reuid={UID_GATEWAY}", f"--regid={UID_GATEWAY}", "--clear-groups", "--bounding-set=-all",
-                                    "--inh-caps=-all", "--no-new-privs", folder / "gateway", "--http", "127.0.0.1:22345",
-                                    "--otlp-grpc", "127.0.0.1:22317", "--otlp-http", "127.0.0.1:22318"],
-                                   env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        environment = {
+            "PATH": os.environ["PATH"],
+            "STATE_DIRECTORY": str(folder / "wal"),
+            "BULKHEAD_PROBE_SOCKET": str(folder / "run/probe.sock"),
+        }
+        gateway = subprocess.Popen(
+            [
+                "setpriv",
+                f"--reuid={UID_GATEWAY}",
+                f"--regid={UID_GATEWAY}",
+                "--clear-groups",
+                "--bounding-set=-all",
+                "--inh-caps=-all",
+                "--no-new-privs",
+                folder / "gateway",
+                "--http",
+                "127.0.0.1:22345",
+                "--otlp-grpc",
+                "127.0.0.1:22317",
+                "--otlp-http",
+                "127.0.0.1:22318",
+            ],
+            env=environment,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         without, with_probe, cpu, bpf = [], [], [], []
         for number in range(args.rounds):
             for hz in [0, args.hz] if number % 2 == 0 else [args.hz, 0]:
@@ -147,12 +199,24 @@ def main():
                 if cost:
                     cpu.append(100 * cost["cpu"] / args.seconds)
                     bpf.append(None if cost["bpf"] is None else 100 * cost["bpf"] / args.seconds)
-                print(f"round {number + 1} {'with' if hz else 'without'} probe: work {work}" + (f", cpu {cpu[-1]:.2f} % of one core, bpf {bpf[-1]} %" if cost else ""), flush=True)
+                print(
+                    f"round {number + 1} {'with' if hz else 'without'} probe: work {work}"
+                    + (f", cpu {cpu[-1]:.2f} % of one core, bpf {bpf[-1]} %" if cost else ""),
+                    flush=True,
+                )
         ratios = [w / o for w, o in zip(with_probe, without)]
-        print(f"work with / without: median {statistics.median(ratios):.4f} (from {min(ratios):.4f} to {max(ratios):.4f})")
-        print(f"probe, sandbox and parsers: median {statistics.median(cpu):.2f} % of one core (from {min(cpu):.2f} to {max(cpu):.2f})")
+        print(
+            f"work with / without: median {statistics.median(ratios):.4f} (from {min(ratios):.4f} to {max(ratios):.4f})"
+        )
+        print(
+            f"probe, sandbox and parsers: median {statistics.median(cpu):.2f} % of one core (from {min(cpu):.2f} to {max(cpu):.2f})"
+        )
         known = [b for b in bpf if b is not None]
-        print(f"BPF program: median {statistics.median(known):.2f} % of one core (from {min(known):.2f} to {max(known):.2f})" if known else "BPF program: not counted by this kernel")
+        print(
+            f"BPF program: median {statistics.median(known):.2f} % of one core (from {min(known):.2f} to {max(known):.2f})"
+            if known
+            else "BPF program: not counted by this kernel"
+        )
         print(f"{args.rounds} rounds of {args.seconds:.0f} s each way, {os.cpu_count()} processors busy, {args.hz} Hz")
     finally:
         if gateway:

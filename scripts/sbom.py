@@ -17,13 +17,25 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 def main(programs):
-    host = next(line.split()[1] for line in subprocess.check_output(["rustc", "-vV"], text=True).splitlines() if line.startswith("host:"))
+    host = next(
+        line.split()[1]
+        for line in subprocess.check_output(["rustc", "-vV"], text=True).splitlines()
+        if line.startswith("host:")
+    )
     command = ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", host]
     metadata = json.loads(subprocess.check_output(command, cwd=ROOT))
     packages = {package["id"]: package for package in metadata["packages"]}
     nodes = {node["id"]: node for node in metadata["resolve"]["nodes"]}
-    locked = {(p["name"], p["version"]): p.get("checksum") for p in tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]}
-    roots = [id for id, p in packages.items() if id in metadata["workspace_members"] and any(t["name"] in programs and "bin" in t["kind"] for t in p["targets"])]
+    locked = {
+        (p["name"], p["version"]): p.get("checksum")
+        for p in tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]
+    }
+    roots = [
+        id
+        for id, p in packages.items()
+        if id in metadata["workspace_members"]
+        and any(t["name"] in programs and "bin" in t["kind"] for t in p["targets"])
+    ]
     if len(roots) != len(programs):
         raise SystemExit(f"error: not every one of {' '.join(programs)} is a program of this workspace")
 
@@ -34,7 +46,11 @@ def main(programs):
             for dependency in nodes[todo.pop()]["deps"]:
                 id = dependency["pkg"]
                 macro = any("proc-macro" in target["kind"] for target in packages[id]["targets"])
-                if id not in found and kinds & {kind["kind"] for kind in dependency["dep_kinds"]} and not (macro and kinds == {None}):
+                if (
+                    id not in found
+                    and kinds & {kind["kind"] for kind in dependency["dep_kinds"]}
+                    and not (macro and kinds == {None})
+                ):
                     found.add(id)
                     todo.append(id)
         return found
@@ -64,10 +80,22 @@ def main(programs):
 
     version = packages[roots[0]]["version"]
     order = sorted(everything, key=reference)
-    product = {"type": "application", "bom-ref": "bulkhead", "name": "bulkhead", "version": version, "licenses": [{"expression": "Apache-2.0"}]}
+    product = {
+        "type": "application",
+        "bom-ref": "bulkhead",
+        "name": "bulkhead",
+        "version": version,
+        "licenses": [{"expression": "Apache-2.0"}],
+    }
     made = datetime.fromtimestamp(int(os.environ.get("SOURCE_DATE_EPOCH", "0")), UTC)
     tree = [{"ref": "bulkhead", "dependsOn": sorted(map(reference, roots))}]
-    tree += [{"ref": reference(id), "dependsOn": sorted({reference(d["pkg"]) for d in nodes[id]["deps"] if d["pkg"] in everything})} for id in order]
+    tree += [
+        {
+            "ref": reference(id),
+            "dependsOn": sorted({reference(d["pkg"]) for d in nodes[id]["deps"] if d["pkg"] in everything}),
+        }
+        for id in order
+    ]
     bill = {
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",

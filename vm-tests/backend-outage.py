@@ -17,5 +17,7 @@ with subtest("a backend that answers invalid data changes nothing"):
 
 with subtest("when it works again, it gets all of them"):
     machine.succeed("curl -sf -X POST http://127.0.0.1:9999/fault -d '{}'")
-    output = machine.succeed("loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked, .lost]'")
+    output = machine.succeed(
+        "loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked, .lost]'"
+    )
     assert output.strip() == f"[{accepted},0]", output

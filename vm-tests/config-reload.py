@@ -34,5 +34,7 @@ with subtest("systemctl reload takes the corrected one"):
 with subtest("the same process all along, and every record arrived once"):
     assert machine.succeed("systemctl show -P MainPID bulkhead-gateway") == process
     machine.succeed("systemctl stop load")
-    output = machine.succeed("loadgen verify --ledger /run/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'")
+    output = machine.succeed(
+        "loadgen verify --ledger /run/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'"
+    )
     assert output.strip() == "[true,0]", output

@@ -25,5 +25,7 @@ with subtest("with room again, they are taken"):
 with subtest("what was acknowledged arrives, what was refused does not"):
     machine.succeed("systemctl start backends")
     for name in ("full", "after"):
-        output = machine.succeed(f"loadgen verify --ledger /run/{name} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.lost, .stored_though_refused]'")
+        output = machine.succeed(
+            f"loadgen verify --ledger /run/{name} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.lost, .stored_though_refused]'"
+        )
         assert output.strip() == "[0,0]", output

@@ -11,14 +11,18 @@ for machine in (core, edge):
 
 
 def send(signal, port):
-    edge.succeed(f"loadgen run --endpoint {port} --signal {signal} --saturate --records 2000 --timeout 60 --out /root/{signal}")
+    edge.succeed(
+        f"loadgen run --endpoint {port} --signal {signal} --saturate --records 2000 --timeout 60 --out /root/{signal}"
+    )
 
 
 def verify(signal):
     """Compares what the edge acknowledged with what reached the core's backends."""
     text = base64.b64encode(edge.succeed(f"cat /root/{signal}").encode()).decode()
     core.succeed(f"echo {text} | base64 -d >/root/{signal}")
-    output = core.succeed(f"loadgen verify --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 100, .lost, .duplicated]'")
+    output = core.succeed(
+        f"loadgen verify --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 100, .lost, .duplicated]'"
+    )
     assert output.strip() == "[true,0,0]", output
 
 

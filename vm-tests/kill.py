@@ -12,16 +12,22 @@ with subtest("systemd starts a killed gateway again, three times"):
         machine.succeed("curl -sf -X POST http://127.0.0.1:9999/fault -d '{\"status\":503}'")
         machine.succeed("systemctl kill --signal=KILL bulkhead-gateway bulkhead-probe")
         machine.succeed("curl -sf -X POST http://127.0.0.1:9999/fault -d '{}'")
-        machine.wait_until_succeeds(f"test $(systemctl show -P MainPID bulkhead-gateway) -gt 1 && ! test -e /proc/{pid}", timeout=60)
+        machine.wait_until_succeeds(
+            f"test $(systemctl show -P MainPID bulkhead-gateway) -gt 1 && ! test -e /proc/{pid}", timeout=60
+        )
         machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=60)
 
 with subtest("also one that hangs: its pulse stops"):
     pid = machine.succeed("systemctl show -P MainPID bulkhead-gateway").strip()
     machine.succeed(f"kill -STOP {pid}")
-    machine.wait_until_succeeds(f"test $(systemctl show -P MainPID bulkhead-gateway) -gt 1 && ! test -e /proc/{pid}", timeout=180)
+    machine.wait_until_succeeds(
+        f"test $(systemctl show -P MainPID bulkhead-gateway) -gt 1 && ! test -e /proc/{pid}", timeout=180
+    )
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=60)
 
 with subtest("every record that was acknowledged is at the backend"):
     machine.wait_until_fails("systemctl is-active load", timeout=180)
-    output = machine.succeed("loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 1000, .lost]'")
+    output = machine.succeed(
+        "loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 1000, .lost]'"
+    )
     assert output.strip() == "[true,0]", output

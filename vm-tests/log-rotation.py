@@ -19,5 +19,6 @@ with subtest("five volumes, each renamed as soon as it is written"):
 
 with subtest("every line arrives"):
     machine.wait_until_succeeds(
-        f"curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender=7&upto={5 * lines}' | jq -e '.missing == 0'", timeout=120
+        f"curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender=7&upto={5 * lines}' | jq -e '.missing == 0'",
+        timeout=120,
     )

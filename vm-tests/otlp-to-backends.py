@@ -15,18 +15,28 @@ span = {
 }
 sent = {
     "logs": {"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": [line]}]}]},
-    "metrics": {"resourceMetrics": [{"resource": resource, "scopeMetrics": [{"metrics": [{"name": "sold", "gauge": {"dataPoints": [point]}}]}]}]},
+    "metrics": {
+        "resourceMetrics": [
+            {"resource": resource, "scopeMetrics": [{"metrics": [{"name": "sold", "gauge": {"dataPoints": [point]}}]}]}
+        ]
+    },
     "traces": {"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": [span]}]}]},
 }
 
 with subtest("the gateway takes logs, metrics and traces from another machine"):
     for signal, body in sent.items():
-        shop.succeed(f"curl -sf -H 'content-type: application/json' -d '{json.dumps(body)}' http://gateway:4318/v1/{signal}")
+        shop.succeed(
+            f"curl -sf -H 'content-type: application/json' -d '{json.dumps(body)}' http://gateway:4318/v1/{signal}"
+        )
 
 with subtest("the page stays at home"):
     shop.fail("curl -s -m 3 http://gateway:12345/-/ready")
 
 with subtest("each arrives at its backend"):
-    gateway.wait_until_succeeds("curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender=42&upto=1' | jq -e '.missing == 0'", timeout=60)
+    gateway.wait_until_succeeds(
+        "curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender=42&upto=1' | jq -e '.missing == 0'", timeout=60
+    )
     gateway.wait_until_succeeds("curl -sf http://127.0.0.1:9999/series | jq -e '.samples >= 1'", timeout=60)
-    gateway.wait_until_succeeds("curl -sf http://127.0.0.1:9999/report | jq -e '.doors[\"otlp/grpc\"].records >= 1'", timeout=60)
+    gateway.wait_until_succeeds(
+        "curl -sf http://127.0.0.1:9999/report | jq -e '.doors[\"otlp/grpc\"].records >= 1'", timeout=60
+    )

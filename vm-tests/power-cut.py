@@ -5,7 +5,9 @@ machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=1
 
 with subtest("records are acknowledged while no backend takes them"):
     machine.succeed("systemctl stop backends")
-    machine.succeed("loadgen run --endpoint grpc://127.0.0.1:4317 --signal logs --saturate --records 5000 --timeout 60 --out /run/ledger")
+    machine.succeed(
+        "loadgen run --endpoint grpc://127.0.0.1:4317 --signal logs --saturate --records 5000 --timeout 60 --out /run/ledger"
+    )
     # Copy the sender's ledger off the machine before the power cut.
     ledger = base64.b64encode(machine.succeed("cat /run/ledger").encode()).decode()
 
@@ -14,5 +16,7 @@ with subtest("after the power cut the gateway is ready, and all of them arrive")
     machine.start()
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
     machine.succeed(f"echo {ledger} | base64 -d >/run/ledger")
-    output = machine.succeed("loadgen verify --ledger /run/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 100, .lost]'")
+    output = machine.succeed(
+        "loadgen verify --ledger /run/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 100, .lost]'"
+    )
     assert output.strip() == "[true,0]", output

@@ -6,9 +6,13 @@ gateway = machine.succeed("systemctl show -P MainPID bulkhead-gateway").strip()
 
 with subtest("the probe has no network"):
     machine.fail(f"nsenter --target {probe} --net curl -s -m 3 http://127.0.0.1:12345/-/ready")
-    machine.succeed(f"test $(nsenter --target {probe} --net ls /sys/class/net | wc -l) -le 1 || test $(nsenter --target {probe} --net ip -o link | wc -l) = 1")
+    machine.succeed(
+        f"test $(nsenter --target {probe} --net ls /sys/class/net | wc -l) -le 1 || test $(nsenter --target {probe} --net ip -o link | wc -l) = 1"
+    )
 
-with subtest("the probe keeps SYS_PTRACE, the gateway nothing; neither is root, gains anything, or calls what it likes"):
+with subtest(
+    "the probe keeps SYS_PTRACE, the gateway nothing; neither is root, gains anything, or calls what it likes"
+):
     for pid, held in {probe: "0000000000080000", gateway: "0000000000000000"}.items():
         for line in (f"CapPrm:.{held}", f"CapEff:.{held}", "CapAmb:.0000000000000000", "NoNewPrivs:.1", "Seccomp:.2"):
             machine.succeed(f"grep -q '^{line}$' /proc/{pid}/status")

@@ -6,7 +6,9 @@ machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=6
 
 with subtest("logs and traces: each one that was acknowledged arrives"):
     for signal, port in {"logs": "grpc://127.0.0.1:4317", "traces": "http://127.0.0.1:4318"}.items():
-        machine.succeed(f"loadgen run --endpoint {port} --signal {signal} --saturate --records 2000 --timeout 60 --out /root/{signal}")
+        machine.succeed(
+            f"loadgen run --endpoint {port} --signal {signal} --saturate --records 2000 --timeout 60 --out /root/{signal}"
+        )
         machine.succeed(f"loadgen verify --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 30")
 
 with subtest("metrics: this machine's own arrive by remote write"):

@@ -3,12 +3,18 @@ start_all()
 
 def sees(machine, names, own=None):
     """Until a member sees these members, itself among them, and all thirty targets are shared out among them."""
-    peers = f'[.peers[] | select(.state != "terminating" and .state != "dead")] | (map(.name) | sort) == {sorted(names)!r}'.replace("'", '"')
+    peers = f'[.peers[] | select(.state != "terminating" and .state != "dead")] | (map(.name) | sort) == {sorted(names)!r}'.replace(
+        "'", '"'
+    )
     machine.wait_until_succeeds(f"curl -sf http://127.0.0.1:12345/api/v0/web/cluster | jq -e '{peers}'", timeout=180)
 
 
 def owned(machine):
-    return int(machine.succeed("curl -sf http://127.0.0.1:12345/api/v0/web/cluster | jq '[.peers[] | select(.isSelf)][0].owned_targets'"))
+    return int(
+        machine.succeed(
+            "curl -sf http://127.0.0.1:12345/api/v0/web/cluster | jq '[.peers[] | select(.isSelf)][0].owned_targets'"
+        )
+    )
 
 
 with subtest("three members find each other, and each target has one owner"):

@@ -11,7 +11,9 @@ for version in machine.succeed("ls /etc/golden").split():
             "systemctl restart backends",
         )
         # The stored lines are older than the week that Loki accepts by default.
-        machine.wait_until_succeeds("""curl -sf -d '{"loki":{"reject_old_samples":false}}' http://127.0.0.1:9999/settings""", timeout=60)
+        machine.wait_until_succeeds(
+            """curl -sf -d '{"loki":{"reject_old_samples":false}}' http://127.0.0.1:9999/settings""", timeout=60
+        )
         machine.succeed("systemctl start bulkhead-gateway")
         for signal in ("logs", "traces"):
             output = machine.succeed(

@@ -31,7 +31,10 @@ def main() -> list[str]:
                 wrong.append(f"{where}: docs/metrics.md has no metric {name}")
 
     rules = RULES.read_text()
-    verify(RULES.name, "\n".join(line for line in rules.splitlines() if not line.lstrip().startswith(("#", "- name:", "summary:"))))
+    verify(
+        RULES.name,
+        "\n".join(line for line in rules.splitlines() if not line.lstrip().startswith(("#", "- name:", "summary:"))),
+    )
     # One may occur twice, with another severity.
     alerts = set(re.findall(r"- alert: (\w+)", rules))
     pages = {page.stem for page in (ROOT / "docs/runbook").glob("*.md")}
@@ -41,7 +44,11 @@ def main() -> list[str]:
     index = (ROOT / "docs/alerts.md").read_text()
     wrong += [f"docs/alerts.md lacks {name}" for name in alerts if f"(runbook/{name}.md)" not in index]
     for page in (ROOT / "docs/runbook").glob("*.md"):
-        wrong += [f"{page.name} points to {link}" for link in re.findall(r"\]\((\w+)\.md\)", page.read_text()) if link not in pages]
+        wrong += [
+            f"{page.name} points to {link}"
+            for link in re.findall(r"\]\((\w+)\.md\)", page.read_text())
+            if link not in pages
+        ]
     fired = re.search(r"value: (\d+)", TESTS.read_text())
     if not fired or int(fired[1]) != len(alerts):
         wrong.append(f"{TESTS.name} has {fired and fired[1]} alerts fire, and there are {len(alerts)}")
@@ -56,22 +63,40 @@ def main() -> list[str]:
                 verify(f"{path.stem}, {panel['title']}", target["expr"])
     if not documented():
         wrong.append("docs/ has no question in PromQL any more: is the block's language gone?")
-    print(f"{len(alerts)} alerts, each with a page; {len(boards.BOARDS)} dashboards with {panels} panels; {len(listed)} metrics are known")
+    print(
+        f"{len(alerts)} alerts, each with a page; {len(boards.BOARDS)} dashboards with {panels} panels; {len(listed)} metrics are known"
+    )
     return wrong
 
 
 def documented() -> list[str]:
     """PromQL queries of the documents, one a line."""
-    blocks = [block for page in sorted((ROOT / "docs").rglob("*.md")) for block in re.findall(r"^```promql\n(.*?)^```$", page.read_text(), re.M | re.S)]
+    blocks = [
+        block
+        for page in sorted((ROOT / "docs").rglob("*.md"))
+        for block in re.findall(r"^```promql\n(.*?)^```$", page.read_text(), re.M | re.S)
+    ]
     return [line for block in blocks for line in block.splitlines() if line.strip()]
 
 
 def as_rules() -> dict:
     """The dashboards' and documents' questions as recording rules, which promtool can read: what Grafana puts in is there already."""
-    texts = {boards.fetch(text) for _, panels in boards.BOARDS.values() for _, _, questions, _ in panels for text, _ in questions}
-    filled = sorted(re.sub(r"\$(cluster|namespace|job|instance)\b", ".*", text.replace("$__rate_interval", "5m")) for text in texts)
+    texts = {
+        boards.fetch(text)
+        for _, panels in boards.BOARDS.values()
+        for _, _, questions, _ in panels
+        for text, _ in questions
+    }
+    filled = sorted(
+        re.sub(r"\$(cluster|namespace|job|instance)\b", ".*", text.replace("$__rate_interval", "5m")) for text in texts
+    )
     groups = {"boards": filled, "documents": documented()}
-    return {"groups": [{"name": name, "rules": [{"record": f"{name}:{n}", "expr": text} for n, text in enumerate(texts)]} for name, texts in groups.items()]}
+    return {
+        "groups": [
+            {"name": name, "rules": [{"record": f"{name}:{n}", "expr": text} for n, text in enumerate(texts)]}
+            for name, texts in groups.items()
+        ]
+    }
 
 
 if __name__ == "__main__":
@@ -82,7 +107,11 @@ if __name__ == "__main__":
         with tempfile.NamedTemporaryFile("w", suffix=".json") as questions:
             json.dump(as_rules(), questions)
             questions.flush()
-            for arguments in (["check", "rules", questions.name], ["check", "rules", str(RULES)], ["test", "rules", str(TESTS)]):
+            for arguments in (
+                ["check", "rules", questions.name],
+                ["check", "rules", str(RULES)],
+                ["test", "rules", str(TESTS)],
+            ):
                 if subprocess.run([sys.argv[1], *arguments], check=False).returncode:
                     mistakes.append("promtool")
     else:

@@ -9,6 +9,7 @@ the golden file, and `gateway check --offline`; the same, without a golden file,
 `helm install` renders. Then what must be refused (refused.yaml), the rights that values lead to (rights.yaml),
 and the key that is made in a cluster (lookup.py).
 """
+
 import copy
 import difflib
 import pathlib
@@ -32,7 +33,14 @@ KUBERNETES = ("1.30", "1.36")
 # rules.py checks these; the scenario `examples` of `make cluster` can validate them against their definitions.
 CUSTOM = ("ServiceMonitor", "PodMonitor", "PrometheusRule", "ScaledObject", "HTTPRoute")
 # What the kubelet would put into the pod's environment.
-POD = {"POD_NAME": "bulkhead-0", "POD_NAMESPACE": NAMESPACE, "POD_IP": "10.0.0.5", "K8S_NODE_NAME": "n1", "SITE": "north", "PATH": "/usr/bin:/bin"}
+POD = {
+    "POD_NAME": "bulkhead-0",
+    "POD_NAMESPACE": NAMESPACE,
+    "POD_IP": "10.0.0.5",
+    "K8S_NODE_NAME": "n1",
+    "SITE": "north",
+    "PATH": "/usr/bin:/bin",
+}
 
 
 RULES = """
@@ -70,8 +78,14 @@ class Score:
 def render(chart, values):
     """Files by path, and the objects in them."""
     chart.validate_schema(values)
-    files = {path.split("/", 1)[1]: text for path, text in chart.render(values, name=RELEASE, namespace=NAMESPACE).items() if text.strip()}
-    objects = [o for path, text in sorted(files.items()) if not path.endswith(".txt") for o in yaml.load_all(text, Strict) if o]
+    files = {
+        path.split("/", 1)[1]: text
+        for path, text in chart.render(values, name=RELEASE, namespace=NAMESPACE).items()
+        if text.strip()
+    }
+    objects = [
+        o for path, text in sorted(files.items()) if not path.endswith(".txt") for o in yaml.load_all(text, Strict) if o
+    ]
     return files, objects
 
 
@@ -93,7 +107,9 @@ def against_golden(case, files, update):
         golden.parent.mkdir(exist_ok=True)
         golden.write_text(now)
     old = golden.read_text() if golden.exists() else ""
-    return list(difflib.unified_diff(old.splitlines(), now.splitlines(), f"golden/{case}.yaml", "rendered", lineterm="", n=1))[:40]
+    return list(
+        difflib.unified_diff(old.splitlines(), now.splitlines(), f"golden/{case}.yaml", "rendered", lineterm="", n=1)
+    )[:40]
 
 
 def verified(gateway, objects):
@@ -102,7 +118,9 @@ def verified(gateway, objects):
         with tempfile.TemporaryDirectory() as folder:
             for file, text in files.items():
                 (pathlib.Path(folder) / file).write_text(text)
-            answer = subprocess.run([gateway, "check", "--offline", "-c", folder], env=POD, capture_output=True, text=True)
+            answer = subprocess.run(
+                [gateway, "check", "--offline", "-c", folder], env=POD, capture_output=True, text=True
+            )
             if answer.returncode:
                 yield f"{rules.name(workload)}, exit {answer.returncode}:\n{answer.stdout}{answer.stderr}"
 
@@ -174,10 +192,18 @@ def awake(rendered):
 def main():
     gateway, update, score = sys.argv[1], "--update" in sys.argv, Score()
     cases = {"default": {}}
-    cases |= {f.name.removesuffix("-values.yaml"): helm.values_from_yaml(f.read_text()) for f in sorted(CHART.glob("ci/*-values.yaml"))}
-    converted = {"from " + f.name.removesuffix("-values.gateway.yaml"): f for f in sorted(CONVERTED.glob("*-values.gateway.yaml"))}
+    cases |= {
+        f.name.removesuffix("-values.yaml"): helm.values_from_yaml(f.read_text())
+        for f in sorted(CHART.glob("ci/*-values.yaml"))
+    }
+    converted = {
+        "from " + f.name.removesuffix("-values.gateway.yaml"): f
+        for f in sorted(CONVERTED.glob("*-values.gateway.yaml"))
+    }
     cases |= {case: helm.values_from_yaml(f.read_text()) for case, f in converted.items()}
-    print(f"Helm {helm.helm_sdk_version()}, Kubernetes {' and '.join(KUBERNETES)}\n{'case':18}{'objects':>9}{'assertions':>12}")
+    print(
+        f"Helm {helm.helm_sdk_version()}, Kubernetes {' and '.join(KUBERNETES)}\n{'case':18}{'objects':>9}{'assertions':>12}"
+    )
     rendered = {}
 
     def verify(case, objects, before):
@@ -201,7 +227,9 @@ def main():
                 score.report(f"{case}: renders", [e])
                 continue
             if case not in converted:
-                score.report(f"{case}: golden file (after a wanted change: make chart)", against_golden(case, files, update))
+                score.report(
+                    f"{case}: golden file (after a wanted change: make chart)", against_golden(case, files, update)
+                )
             verify(case, objects, before)
         verify("helm install", lookup.install(chart, RELEASE, NAMESPACE), score.total())
         wrongs = yaml.safe_load((HERE / "refused.yaml").read_text())
@@ -215,7 +243,9 @@ def main():
         score.report("every rule sees the damage it is for", awake(rendered.values()))
         score.report("rules and dashboards are picked up", picked_up())
         made = list(lookup.complaints(chart, RELEASE, NAMESPACE))
-        score.report("where Helm can look into a cluster, the key is made once and the minimum of replicas starts", made)
+        score.report(
+            "where Helm can look into a cluster, the key is made once and the minimum of replicas starts", made
+        )
     print(f"{score.passed} passed, {len(score.failed)} failed")
     sys.exit(bool(score.failed))
 

@@ -7,6 +7,7 @@ A comment `# -- text` documents the key below it,
 `# @schema {...}` narrows the type that follows from its default. Limitation: values.yaml is read line by line for its comments, so keys must be in
 block style above the documented ones.
 """
+
 import difflib
 import json
 import pathlib
@@ -26,9 +27,20 @@ FORMS = {
     "address-or-off": r"off|.*:[0-9]+",
 }
 QUANTITIES = {"type": "object", "additionalProperties": {"type": ["string", "number"]}}
-RESOURCES = {"type": "object", "additionalProperties": False, "properties": {"requests": QUANTITIES, "limits": QUANTITIES}}
-PORT = {"name": {"type": "string", "maxLength": 15}, "port": {"type": "integer", "minimum": 1, "maximum": 65535}, "protocol": {"enum": ["TCP", "UDP"]}}
-PORTS = {"type": "array", "items": {"type": "object", "additionalProperties": False, "required": ["name", "port"], "properties": PORT}}
+RESOURCES = {
+    "type": "object",
+    "additionalProperties": False,
+    "properties": {"requests": QUANTITIES, "limits": QUANTITIES},
+}
+PORT = {
+    "name": {"type": "string", "maxLength": 15},
+    "port": {"type": "integer", "minimum": 1, "maximum": 65535},
+    "protocol": {"enum": ["TCP", "UDP"]},
+}
+PORTS = {
+    "type": "array",
+    "items": {"type": "object", "additionalProperties": False, "required": ["name", "port"], "properties": PORT},
+}
 
 
 def comments(text):
@@ -57,7 +69,9 @@ def value_at(values, path):
 
 
 def leaf(default, text, narrower):
-    kind = {str: "string", bool: "boolean", int: "integer", list: "array", dict: "object", type(None): "null"}[type(default)]
+    kind = {str: "string", bool: "boolean", int: "integer", list: "array", dict: "object", type(None): "null"}[
+        type(default)
+    ]
     schema = {"description": text}
     if "$ref" in narrower:
         # Draft 7 looks at nothing beside a reference.
@@ -110,14 +124,25 @@ def schema(values, documented):
     # Helm puts `global` of a parent chart in here too, whatever it holds.
     top["properties"]["global"]["additionalProperties"] = True
     definitions["Config"] = config
-    return {"$schema": "http://json-schema.org/draft-07/schema#", "title": "Values of the chart bulkhead", **top, "definitions": definitions}
+    return {
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "Values of the chart bulkhead",
+        **top,
+        "definitions": definitions,
+    }
 
 
 def table(values, documented):
     rows = ["| value | default | meaning |", "|---|---|---|"]
     for path, (text, narrower) in documented.items():
         default = value_at(values, path)
-        shown = "see values.yaml" if "Config" in str(narrower) else f"`{json.dumps(default)}`" if default not in ("", None) else ""
+        shown = (
+            "see values.yaml"
+            if "Config" in str(narrower)
+            else f"`{json.dumps(default)}`"
+            if default not in ("", None)
+            else ""
+        )
         rows.append(f"| `{path}` | {shown} | {text} |".replace("|  |", "| |"))
     return "\n".join(rows)
 
@@ -140,7 +165,13 @@ def main():
             continue
         if "--check" in sys.argv[1:]:
             stale.append(str(path.relative_to(ROOT)))
-            print("\n".join(list(difflib.unified_diff(old.splitlines(), now.splitlines(), "there", "made", lineterm="", n=1))[:20]))
+            print(
+                "\n".join(
+                    list(difflib.unified_diff(old.splitlines(), now.splitlines(), "there", "made", lineterm="", n=1))[
+                        :20
+                    ]
+                )
+            )
         else:
             path.write_text(now)
     if stale:

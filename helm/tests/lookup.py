@@ -3,6 +3,7 @@
 Implements enough of the API to answer what Helm requests when a template looks something up. The first rendering finds no
 Secret and must make one, the second finds it and must not touch it. Limitation: it authorizes every request.
 """
+
 import base64
 import http.server
 import json
@@ -11,13 +12,21 @@ import threading
 import helm_python as helm
 import yaml
 
-KINDS = {"kind": "APIResourceList", "groupVersion": "v1", "resources": [
-    {"name": "namespaces", "singularName": "", "namespaced": False, "kind": "Namespace", "verbs": ["get"]},
-    {"name": "secrets", "singularName": "", "namespaced": True, "kind": "Secret", "verbs": ["get"]},
-]}
-APPS = {"kind": "APIResourceList", "groupVersion": "apps/v1", "resources": [
-    {"name": "statefulsets", "singularName": "", "namespaced": True, "kind": "StatefulSet", "verbs": ["get"]},
-]}
+KINDS = {
+    "kind": "APIResourceList",
+    "groupVersion": "v1",
+    "resources": [
+        {"name": "namespaces", "singularName": "", "namespaced": False, "kind": "Namespace", "verbs": ["get"]},
+        {"name": "secrets", "singularName": "", "namespaced": True, "kind": "Secret", "verbs": ["get"]},
+    ],
+}
+APPS = {
+    "kind": "APIResourceList",
+    "groupVersion": "apps/v1",
+    "resources": [
+        {"name": "statefulsets", "singularName": "", "namespaced": True, "kind": "StatefulSet", "verbs": ["get"]}
+    ],
+}
 
 
 class Cluster(http.server.ThreadingHTTPServer):
@@ -27,22 +36,33 @@ class Cluster(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Answer)
         system = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kube-system"}}
         self.objects = {"/api/v1": KINDS, "/apis/apps/v1": APPS, "/api/v1/namespaces/kube-system": system}
-        self.objects[f"/apis/apps/v1/namespaces/{namespace}/statefulsets"] = {"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": []}
+        self.objects[f"/apis/apps/v1/namespaces/{namespace}/statefulsets"] = {
+            "apiVersion": "apps/v1",
+            "kind": "StatefulSetList",
+            "items": [],
+        }
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def kubeconfig(self):
         server = f"http://127.0.0.1:{self.server_port}"
-        return json.dumps({
-            "apiVersion": "v1", "kind": "Config", "current-context": "c",
-            "clusters": [{"name": "c", "cluster": {"server": server}}], "users": [{"name": "u", "user": {}}],
-            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
-        })
+        return json.dumps(
+            {
+                "apiVersion": "v1",
+                "kind": "Config",
+                "current-context": "c",
+                "clusters": [{"name": "c", "cluster": {"server": server}}],
+                "users": [{"name": "u", "user": {}}],
+                "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+            }
+        )
 
 
 class Answer(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         found = self.server.objects.get(self.path.split("?")[0])
-        body = json.dumps(found or {"apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404}).encode()
+        body = json.dumps(
+            found or {"apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404}
+        ).encode()
         self.send_response(200 if found else 404)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
@@ -60,7 +80,9 @@ def install(chart, release, namespace, there=()):
     try:
         with helm.Config(kubeconfig_content=cluster.kubeconfig(), namespace=namespace) as config:
             files = config.render(chart, {}, name=release, namespace=namespace)
-        return [o for path, text in sorted(files.items()) if path.endswith(".yaml") for o in yaml.safe_load_all(text) if o]
+        return [
+            o for path, text in sorted(files.items()) if path.endswith(".yaml") for o in yaml.safe_load_all(text) if o
+        ]
     finally:
         cluster.shutdown()
         cluster.server_close()

@@ -3,6 +3,7 @@
 The schemas check that every object is well formed, these check that they fit each other. A rule is a generator of complaints over all objects of one
 rendering. Each comes with a mutation that it must detect; `check.py` applies it to a copy and requires a complaint.
 """
+
 import re
 
 import yaml
@@ -79,7 +80,12 @@ def every_selector_finds_pods(objects):
 def every_port_that_is_named_exists(objects):
     for o in of(objects, "Service", "NetworkPolicy"):
         labels = o["spec"].get("selector") or o["spec"]["podSelector"]["matchLabels"]
-        there = {(p["name"], p["protocol"]) for t in selected(objects, labels) for c in containers(t) for p in c.get("ports", [])}
+        there = {
+            (p["name"], p["protocol"])
+            for t in selected(objects, labels)
+            for c in containers(t)
+            for p in c.get("ports", [])
+        }
         wanted = [(p["targetPort"], p["protocol"]) for p in o["spec"].get("ports", [])]
         wanted += [(p["port"], p["protocol"]) for i in o["spec"].get("ingress", []) for p in i["ports"]]
         yield from (f"{name(o)} wants port {port}, which no container has" for port in wanted if port not in there)
@@ -107,7 +113,10 @@ def folders(objects):
     maps = {o["metadata"]["name"]: o.get("data", {}) for o in of(objects, "ConfigMap")}
     for o in of(objects, "Deployment", "StatefulSet", "DaemonSet"):
         config = next(v for v in o["spec"]["template"]["spec"]["volumes"] if v["name"] == "config")
-        yield o, {file: text for s in config["projected"]["sources"] for file, text in maps[s["configMap"]["name"]].items()}
+        yield (
+            o,
+            {file: text for s in config["projected"]["sources"] for file, text in maps[s["configMap"]["name"]].items()},
+        )
 
 
 def configurations(objects):
@@ -136,7 +145,9 @@ def autoscaling_finds_its_workload_and_something_to_measure(objects):
         if not found:
             yield f"{name(o)} scales {target['kind']}/{target['name']}, which is not there"
             continue
-        if "replicas" in found[0]["spec"] and "bulkhead/keeps-replicas" not in found[0]["metadata"].get("annotations", {}):
+        if "replicas" in found[0]["spec"] and "bulkhead/keeps-replicas" not in found[0]["metadata"].get(
+            "annotations", {}
+        ):
             yield f"{name(found[0])} has a number of replicas, against which {name(o)} would work"
         if spec["minReplicas"] > spec["maxReplicas"]:
             yield f"{name(o)}: {spec['minReplicas']} > {spec['maxReplicas']}"
@@ -146,7 +157,9 @@ def autoscaling_finds_its_workload_and_something_to_measure(objects):
                     yield f"{name(o)} measures {metric['resource']['name']}, of which {c['name']} requests nothing"
 
 
-@rule(lambda all: template(all, "StatefulSet")["containers"][0]["securityContext"].update(allowPrivilegeEscalation=True))
+@rule(
+    lambda all: template(all, "StatefulSet")["containers"][0]["securityContext"].update(allowPrivilegeEscalation=True)
+)
 def all_but_the_collector_meet_the_restricted_level(objects):
     """Pod Security Standards, `restricted`, key by key."""
     for o, t in pods(objects):
@@ -156,7 +169,16 @@ def all_but_the_collector_meet_the_restricted_level(objects):
         if any(spec.get(key) for key in ("hostPID", "hostIPC", "hostNetwork")):
             yield f"{name(o)} shares a namespace with the node"
         kinds = {key for v in spec.get("volumes", []) for key in v if key != "name"}
-        if kinds - {"configMap", "secret", "projected", "emptyDir", "ephemeral", "persistentVolumeClaim", "downwardAPI", "csi"}:
+        if kinds - {
+            "configMap",
+            "secret",
+            "projected",
+            "emptyDir",
+            "ephemeral",
+            "persistentVolumeClaim",
+            "downwardAPI",
+            "csi",
+        }:
             yield f"{name(o)} mounts {sorted(kinds)}"
         for c in containers(t):
             yield from (f"{name(o)}, {c['name']}: {what}" for what in unrestricted(spec.get("securityContext", {}), c))
@@ -179,7 +201,11 @@ def unrestricted(pod, container):
         yield "takes a port of the node"
 
 
-@rule(lambda all: template(all, "DaemonSet")["containers"][0]["securityContext"]["capabilities"]["add"].append("SYS_ADMIN"))
+@rule(
+    lambda all: template(all, "DaemonSet")["containers"][0]["securityContext"]["capabilities"]["add"].append(
+        "SYS_ADMIN"
+    )
+)
 def the_collector_has_exactly_what_it_needs(objects):
     for o in of(objects, "DaemonSet"):
         spec = o["spec"]["template"]["spec"]
@@ -190,12 +216,16 @@ def the_collector_has_exactly_what_it_needs(objects):
                 yield f"{c['name']} has the capabilities {held}"
             if own.get("privileged") or own["allowPrivilegeEscalation"] or not own["readOnlyRootFilesystem"]:
                 yield f"{c['name']} is privileged, may become so, or may write its own programs"
-        yield from (f"the gateway beside the probe {what}" for what in unrestricted(spec["securityContext"], gateway(o)))
+        yield from (
+            f"the gateway beside the probe {what}" for what in unrestricted(spec["securityContext"], gateway(o))
+        )
         paths = [v["hostPath"]["path"] for v in spec["volumes"] if "hostPath" in v]
         yield from (f"{path} of the node is mounted" for path in paths if not NODE_PATHS.fullmatch(path))
         if spec.get("hostNetwork") or spec.get("automountServiceAccountToken") is not False:
             yield "the collector has the node's network, or the probe a token of the API"
-        tokens = [c["name"] for c in containers(o["spec"]["template"]) if any(m["name"] == "token" for m in c["volumeMounts"])]
+        tokens = [
+            c["name"] for c in containers(o["spec"]["template"]) if any(m["name"] == "token" for m in c["volumeMounts"])
+        ]
         if tokens != ["gateway"]:
             yield f"{tokens} have a token of the API"
 
@@ -231,18 +261,31 @@ def rights_are_few_and_bound_to_an_account(objects):
     for o in of(objects, "ClusterRole", "Role"):
         for right in o["rules"]:
             right = {"apiGroups": [], "resources": [], **right}
-            if "*" in right["apiGroups"] + right["resources"] + right["verbs"] or set(right["verbs"]) - {"get", "list", "watch"}:
+            if "*" in right["apiGroups"] + right["resources"] + right["verbs"] or set(right["verbs"]) - {
+                "get",
+                "list",
+                "watch",
+            }:
                 yield f"{name(o)} allows more than looking: {right}"
-            if {"secrets", "configmaps"} & set(right["resources"]) and (right["verbs"] != ["get"] or not right.get("resourceNames")):
+            if {"secrets", "configmaps"} & set(right["resources"]) and (
+                right["verbs"] != ["get"] or not right.get("resourceNames")
+            ):
                 yield f"{name(o)} opens more secrets than those it names"
     for o in of(objects, "ClusterRoleBinding", "RoleBinding"):
         if not of(objects, o["roleRef"]["kind"]) or any(s["name"] not in accounts for s in o["subjects"]):
             yield f"{name(o)} binds what is not there"
-    yield from (f"{name(o)} runs under an account that is not there" for o, t in pods(objects)
-                if t["spec"].get("serviceAccountName", "") not in accounts and o["kind"] != "Job")
+    yield from (
+        f"{name(o)} runs under an account that is not there"
+        for o, t in pods(objects)
+        if t["spec"].get("serviceAccountName", "") not in accounts and o["kind"] != "Job"
+    )
 
 
-@rule(lambda all: next(o["spec"] for o in of(all, "Service") if o["spec"].get("ports") and o["spec"].get("clusterIP")).pop("publishNotReadyAddresses"))
+@rule(
+    lambda all: next(
+        o["spec"] for o in of(all, "Service") if o["spec"].get("ports") and o["spec"].get("clusterIP")
+    ).pop("publishNotReadyAddresses")
+)
 def members_find_each_other_and_see_when_they_are_one_too_many(objects):
     services = {o["metadata"]["name"]: o for o in of(objects, "Service")}
     for o, text in configurations(objects):
@@ -254,14 +297,22 @@ def members_find_each_other_and_see_when_they_are_one_too_many(objects):
         labels = dict(pair.split("=") for pair in join["kubernetes"].split("/", 1)[1].split(","))
         if selected(objects, labels) != [o["spec"]["template"]]:
             yield f"{join['kubernetes']} does not select exactly the replicas"
-        if not any({"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]} in role["rules"] for role in of(objects, "Role")):
+        if not any(
+            {"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]} in role["rules"]
+            for role in of(objects, "Role")
+        ):
             yield "a replica may not list the others"
         spec = services.get(host, {"spec": {}})["spec"]
         if spec.get("clusterIP") != "None" or not spec.get("publishNotReadyAddresses"):
             yield f"{host}, where members look for each other, is no Service that shows each of them immediately"
         if config["node"]["name"] != "${POD_NAME}":
             yield "members share a name"
-        own = {"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": [o["metadata"]["name"]], "verbs": ["get"]}
+        own = {
+            "apiGroups": ["apps"],
+            "resources": ["statefulsets"],
+            "resourceNames": [o["metadata"]["name"]],
+            "verbs": ["get"],
+        }
         if o["kind"] == "StatefulSet" and not any(own in role["rules"] for role in of(objects, "Role")):
             yield f"a replica may not look at {name(o)}"
         if o["kind"] == "StatefulSet" and o["spec"]["serviceName"] != host:
@@ -278,7 +329,9 @@ def what_was_answered_outlives_the_pod_or_is_known_not_to(objects):
             yield f"{name(o)} closes its listeners before the Service has dropped it"
         if spec["template"]["spec"]["terminationGracePeriodSeconds"] < 30 + delay:
             yield f"{name(o)} is killed before it has handed over"
-        kept = "volumeClaimTemplates" in spec or any("hostPath" in v for v in spec["template"]["spec"]["volumes"] if v["name"] == "state")
+        kept = "volumeClaimTemplates" in spec or any(
+            "hostPath" in v for v in spec["template"]["spec"]["volumes"] if v["name"] == "state"
+        )
         if kept == config["storage"].get("ephemeral", False):
             yield f"{name(o)}: the gateway believes the opposite of what its volume is"
         if "volumeClaimTemplates" in spec and spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] != "Retain":
@@ -291,7 +344,11 @@ def objects_of_the_prometheus_operator_hold_together(objects):
     for o in of(objects, "ServiceMonitor", "PodMonitor"):
         ends = o["spec"].get("endpoints" if o["kind"] == "ServiceMonitor" else "podMetricsEndpoints", [])
         labels = o["spec"].get("selector", {}).get("matchLabels", {})
-        found = [s for s in of(objects, "Service") if labels.items() <= s["metadata"]["labels"].items()] if o["kind"] == "ServiceMonitor" else []
+        found = (
+            [s for s in of(objects, "Service") if labels.items() <= s["metadata"]["labels"].items()]
+            if o["kind"] == "ServiceMonitor"
+            else []
+        )
         requested = [p for s in found for p in s["spec"].get("ports", []) if ends and p["name"] == ends[0]["port"]]
         if not ends or o["kind"] == "ServiceMonitor" and len(requested) != 1:
             yield f"{name(o)} scrapes {len(requested)} ports"
@@ -307,7 +364,12 @@ def external(objects):
 
 @rule(lambda all: external(all)[0]["spec"]["ports"].append({"name": "http-metrics"}))
 def no_external_service_exposes_the_api(objects):
-    yield from (f"{name(o)} exposes the API" for o in external(objects) for p in o["spec"]["ports"] if p["name"] == "http-metrics")
+    yield from (
+        f"{name(o)} exposes the API"
+        for o in external(objects)
+        for p in o["spec"]["ports"]
+        if p["name"] == "http-metrics"
+    )
 
 
 @rule(lambda all: external(all)[0]["spec"]["ports"][0].update(appProtocol="http"))
@@ -315,13 +377,22 @@ def azure_probes_no_port_with_a_get_request(objects):
     for o in external(objects):
         for p in o["spec"]["ports"]:
             annotation = f"service.beta.kubernetes.io/port_{p['port']}_health-probe_protocol"
-            if o["metadata"].get("annotations", {}).get(annotation, p.get("appProtocol", "tcp")).lower() in ("http", "https"):
+            if o["metadata"].get("annotations", {}).get(annotation, p.get("appProtocol", "tcp")).lower() in (
+                "http",
+                "https",
+            ):
                 yield f"{name(o)}: port {p['port']} would be probed with GET /"
 
 
 @rule(lambda all: external(all)[0]["spec"].pop("externalTrafficPolicy"))
 def a_policy_by_address_sees_the_sender(objects):
-    blocks = {p["ipBlock"]["cidr"] for o in of(objects, "NetworkPolicy") for i in o["spec"]["ingress"] for p in i.get("from", []) if "ipBlock" in p}
+    blocks = {
+        p["ipBlock"]["cidr"]
+        for o in of(objects, "NetworkPolicy")
+        for i in o["spec"]["ingress"]
+        for p in i.get("from", [])
+        if "ipBlock" in p
+    }
     for o in external(objects):
         if blocks and o["spec"].get("externalTrafficPolicy") != "Local":
             yield f"{name(o)} replaces the sender's address"
@@ -331,7 +402,11 @@ def a_policy_by_address_sees_the_sender(objects):
 @rule(lambda all: template(all, "Job").update(tolerations=[{"key": "other"}]))
 def the_check_runs_where_the_workload_does(objects):
     workload = (of(objects, "StatefulSet", "Deployment") or of(objects, "DaemonSet"))[0]["spec"]["template"]["spec"]
-    yield from (f"the check has another {key}" for key in ("nodeSelector", "tolerations") if template(objects, "Job").get(key) != workload.get(key))
+    yield from (
+        f"the check has another {key}"
+        for key in ("nodeSelector", "tolerations")
+        if template(objects, "Job").get(key) != workload.get(key)
+    )
 
 
 @rule(lambda all: gateway(first(all, "DaemonSet", "StatefulSet"))["volumeMounts"].clear())
@@ -340,7 +415,11 @@ def every_file_of_the_configuration_is_mounted(objects):
         mounts = tuple(m["mountPath"] + "/" for m in gateway(o)["volumeMounts"])
         if o["spec"]["template"]["spec"].get("automountServiceAccountToken", True):
             mounts += ("/var/run/secrets/kubernetes.io/serviceaccount/",)
-        yield from (f"{name(o)} lacks {path}" for path in re.findall(r"(?:_file|directory): (/\S+)", text) if not f"{path}/".startswith(mounts))
+        yield from (
+            f"{name(o)} lacks {path}"
+            for path in re.findall(r"(?:_file|directory): (/\S+)", text)
+            if not f"{path}/".startswith(mounts)
+        )
 
 
 @rule(lambda all: first(all, "ServiceMonitor")["spec"]["endpoints"][0].pop("scheme"))
@@ -354,4 +433,8 @@ def the_monitor_uses_tls_where_the_gateway_does(objects):
 
 @rule(lambda all: first(all, "PodDisruptionBudget")["spec"].pop("unhealthyPodEvictionPolicy"))
 def a_broken_pod_blocks_no_drain(objects):
-    yield from (name(o) for o in of(objects, "PodDisruptionBudget") if o["spec"].get("unhealthyPodEvictionPolicy") != "AlwaysAllow")
+    yield from (
+        name(o)
+        for o in of(objects, "PodDisruptionBudget")
+        if o["spec"].get("unhealthyPodEvictionPolicy") != "AlwaysAllow"
+    )

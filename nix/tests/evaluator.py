@@ -4,6 +4,7 @@ Evaluation is real; packages are stubs. Store and state are in a
 folder of their own, so that no root and no daemon are needed and /nix stays as it is. Limitation: what only nixpkgs' own packages can
 show (that they build) is not seen here.
 """
+
 import json
 import os
 import pathlib
@@ -26,13 +27,27 @@ class Evaluator:
         self.work = pathlib.Path(work).resolve()
         self.work.mkdir(parents=True, exist_ok=True)
         self.store = self.work / "store"
-        config = ["experimental-features = nix-command flakes", "build-users-group =", "sandbox = false", "substituters =",
-                  "warn-dirty = false", "allow-import-from-derivation = false"]
-        folders = {"NIX_STORE_DIR": "store", "NIX_STATE_DIR": "state", "NIX_LOG_DIR": "log", "NIX_CONF_DIR": "config", "HOME": "home"}
+        config = [
+            "experimental-features = nix-command flakes",
+            "build-users-group =",
+            "sandbox = false",
+            "substituters =",
+            "warn-dirty = false",
+            "allow-import-from-derivation = false",
+        ]
+        folders = {
+            "NIX_STORE_DIR": "store",
+            "NIX_STATE_DIR": "state",
+            "NIX_LOG_DIR": "log",
+            "NIX_CONF_DIR": "config",
+            "HOME": "home",
+        }
         self.env = os.environ | {key: str(self.work / name) for key, name in folders.items()}
         self.env |= {"NIX_CONFIG": "\n".join(config) + "\n", "NIX_REMOTE": "", "BULKHEAD_BIN_DIR": str(binaries or "")}
         # What was checked by an older program is checked again.
-        self.env["BULKHEAD_BIN_AGE"] = str(max((p.stat().st_mtime_ns for p in pathlib.Path(binaries or "/none").glob("gateway")), default=0))
+        self.env["BULKHEAD_BIN_AGE"] = str(
+            max((p.stat().st_mtime_ns for p in pathlib.Path(binaries or "/none").glob("gateway")), default=0)
+        )
         (self.work / "home").mkdir(exist_ok=True)
         self.nixpkgs = self._nixpkgs(pathlib.Path(lib)) if lib else None
 
@@ -40,14 +55,18 @@ class Evaluator:
         """The stub with the real lib in it. `source` is nixpkgs, its lib, or a folder that holds lib."""
         source = source / "lib" if (source / "lib" / "default.nix").exists() else source
         if not (source / "trivial.nix").exists():
-            raise SystemExit(f"error: NIXPKGS_LIB={source} holds no lib of nixpkgs (lib/trivial.nix); name a copy of nixpkgs or of its lib")
+            raise SystemExit(
+                f"error: NIXPKGS_LIB={source} holds no lib of nixpkgs (lib/trivial.nix); name a copy of nixpkgs or of its lib"
+            )
         stub = self.work / "nixpkgs"
         shutil.rmtree(stub, ignore_errors=True)
         shutil.copytree(HERE / "stub", stub)
         shutil.copytree(source, stub / "lib", symlinks=True)
         subprocess.run(["chmod", "-R", "u+w", stub], check=True)
         types = stub / "lib" / "filesystem.nix"
-        types.write_text(types.read_text().replace("= builtins.readFileType;", f"= builtins.readFileType or {READ_FILE_TYPE};"))
+        types.write_text(
+            types.read_text().replace("= builtins.readFileType;", f"= builtins.readFileType or {READ_FILE_TYPE};")
+        )
         return stub
 
     def run(self, *command):
@@ -58,7 +77,9 @@ class Evaluator:
 
     def value(self, expression):
         """The JSON value of an expression; `pkgs` and `lib` are at hand."""
-        packages = f'import {self.nixpkgs} {{ system = "x86_64-linux"; overlays = [ (import {ROOT}/nix/overlay.nix) ]; }}'
+        packages = (
+            f'import {self.nixpkgs} {{ system = "x86_64-linux"; overlays = [ (import {ROOT}/nix/overlay.nix) ]; }}'
+        )
         whole = f"let pkgs = {packages}; inherit (pkgs) lib; in {expression}"
         return json.loads(self.run("nix", "eval", "--impure", "--json", "--expr", whole))
 

@@ -2,6 +2,7 @@
 
 `nix build .#options` makes the same list with NixOS's own tool.
 """
+
 import re
 
 from evaluator import ROOT

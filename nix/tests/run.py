@@ -4,6 +4,7 @@
 With NIXPKGS_LIB (a copy of nixpkgs, or of its lib) the flake, the modules and the scenarios are evaluated; without it the files are parsed, the
 committed units are checked, and the rest is reported to be skipped.
 """
+
 import os
 import pathlib
 import re
@@ -35,7 +36,9 @@ with_lib = unittest.skipUnless(
 @with_nix
 class Files(unittest.TestCase):
     def test_every_nix_file_parses(self):
-        files = subprocess.run(["git", "ls-files", "*.nix"], cwd=ROOT, text=True, capture_output=True, check=True).stdout.split()
+        files = subprocess.run(
+            ["git", "ls-files", "*.nix"], cwd=ROOT, text=True, capture_output=True, check=True
+        ).stdout.split()
         self.assertIn("flake.nix", files)
         for file in files:
             NIX.run("nix-instantiate", "--parse", str(ROOT / file))
@@ -65,7 +68,9 @@ class Units(unittest.TestCase):
 
     def test_systemd_understands_every_line(self):
         for unit in self.units:
-            output = subprocess.run(["systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit], text=True, capture_output=True).stderr
+            output = subprocess.run(
+                ["systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit], text=True, capture_output=True
+            ).stderr
             # The programs are in the store of a machine that runs them.
             wrong = [line for line in output.splitlines() if unit.name in line and "is not executable" not in line]
             self.assertEqual(wrong, [], unit)
@@ -74,7 +79,11 @@ class Units(unittest.TestCase):
         verified = {}
         for unit in self.units:
             if unit.name in EXPOSURE_MAX:
-                output = subprocess.run(["systemd-analyze", "security", "--offline=true", "--no-pager", unit], text=True, capture_output=True).stdout
+                output = subprocess.run(
+                    ["systemd-analyze", "security", "--offline=true", "--no-pager", unit],
+                    text=True,
+                    capture_output=True,
+                ).stdout
                 score = re.search(r"Overall exposure level for .*?: ([0-9.]+)", output)
                 self.assertIsNotNone(score, output)
                 verified[unit.name] = max(verified.get(unit.name, 0), float(score[1]))
@@ -89,7 +98,17 @@ class Flake(unittest.TestCase):
         NIX.flake("check", "--no-build", "--impure")
         shown = NIX.flake("show", "--json")
         for system in ("x86_64-linux", "aarch64-linux"):
-            for name in ("gateway", "probe", "loadgen", "gateway-image", "probe-image", "options", "vm-smoke", "lint", "tests"):
+            for name in (
+                "gateway",
+                "probe",
+                "loadgen",
+                "gateway-image",
+                "probe-image",
+                "options",
+                "vm-smoke",
+                "lint",
+                "tests",
+            ):
                 self.assertIn(f'"{name}"', shown.split(f'"{system}"', 2)[1] + shown, system)
 
     def test_the_source_is_all_that_cargo_needs(self):
@@ -100,7 +119,18 @@ class Flake(unittest.TestCase):
         # With times of today: in the store all files are from 1970, and cargo would take changed ones for old.
         shutil.copytree(source, alone, copy_function=shutil.copy)
         subprocess.run(["chmod", "-R", "u+w", alone], check=True)
-        check = ["cargo", "check", "--locked", "--offline", "--profile", "ci", "--workspace", "--all-targets", "--target-dir", str(TARGET)]
+        check = [
+            "cargo",
+            "check",
+            "--locked",
+            "--offline",
+            "--profile",
+            "ci",
+            "--workspace",
+            "--all-targets",
+            "--target-dir",
+            str(TARGET),
+        ]
         for command in (["cargo", "fmt", "--all", "--check"], check):
             done = subprocess.run(command, cwd=alone, text=True, capture_output=True)
             self.assertEqual(done.returncode, 0, (done.stdout + done.stderr)[-3000:])
@@ -114,7 +144,11 @@ class Generated(unittest.TestCase):
             for name, node in nodes.items():
                 self.assertEqual(node["refused"], [], f"{scenario}, {name}")
             file = scenarios.NODES / f"{scenario}.json"
-            self.assertEqual(file.read_text() if file.exists() else "", scenarios.text(nodes), f"{file}: `make nodes` writes it again")
+            self.assertEqual(
+                file.read_text() if file.exists() else "",
+                scenarios.text(nodes),
+                f"{file}: `make nodes` writes it again",
+            )
         self.assertEqual(set(scenarios.committed()), set(evaluated), "a scenario without a .nix file")
 
     def test_the_page_of_options_is_that_of_the_modules(self):
@@ -136,16 +170,26 @@ class Modules(unittest.TestCase):
 
     def test_mistakes_are_refused_with_what_to_do(self):
         gateway = "services.bulkhead.gateway"
-        self.refused(f'{{ {gateway} = {{ enable = true; credentials.x = "${{builtins.toFile "x" "secret"}}"; }}; }}', "every user can read", "outside of it")
+        self.refused(
+            f'{{ {gateway} = {{ enable = true; credentials.x = "${{builtins.toFile "x" "secret"}}"; }}; }}',
+            "every user can read",
+            "outside of it",
+        )
         for path in ("/srv/log", "/var/lib/bulkhead2", "/var/lib/bulkhead/../other"):
-            self.refused(f'{{ {gateway} = {{ enable = true; settings.storage.path = "{path}"; }}; }}', "/var/lib/private/bulkhead")
+            self.refused(
+                f'{{ {gateway} = {{ enable = true; settings.storage.path = "{path}"; }}; }}',
+                "/var/lib/private/bulkhead",
+            )
         self.refused(f"{{ {gateway} = {{ enable = true; openClusterFirewall = true; }}; }}", "describe the cluster")
         self.refused(f"{{ {gateway} = {{ enable = true; setings = {{ }}; }}; }}", "does not exist")
         self.refused(f"{{ {gateway} = {{ enable = true; settings.http.listen = 12345; }}; }}", "is not of type")
         self.refused("{ services.bulkhead.probe = { enable = true; settings.cpu.hz = 5000; }; }", "is not of type")
 
     def test_what_the_gateway_would_refuse_fails_the_build(self):
-        unit = self.unit('{ services.bulkhead.gateway = { enable = true; settings.send.loki.x.ulr = "http://a"; }; }', "bulkhead-gateway.service")
+        unit = self.unit(
+            '{ services.bulkhead.gateway = { enable = true; settings.send.loki.x.ulr = "http://a"; }; }',
+            "bulkhead-gateway.service",
+        )
         path = re.search(r"-c (\S+)", "\n".join(unit))[1]
         derivation = NIX.value(
             f"(import {NIX.nixpkgs}/nixos/eval-config.nix {{ inherit lib pkgs; modules = [ {ROOT}/nixos-modules {{ services.bulkhead.gateway = "
@@ -176,11 +220,16 @@ class Modules(unittest.TestCase):
         self.assertEqual(NIX.module("{ services.bulkhead.enable = true; }")["firewall"]["allowedTCPPorts"], [])
 
     def test_secrets_come_by_systemd(self):
-        unit = self.unit('{ services.bulkhead.gateway = { enable = true; credentials.loki = "/run/secrets/loki"; }; }', "bulkhead-gateway.service")
+        unit = self.unit(
+            '{ services.bulkhead.gateway = { enable = true; credentials.loki = "/run/secrets/loki"; }; }',
+            "bulkhead-gateway.service",
+        )
         self.assertIn("LoadCredential=loki:/run/secrets/loki", unit)
 
     def test_a_probe_that_samples_nothing_holds_nothing(self):
-        unit = self.unit("{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }", "bulkhead-probe.service")
+        unit = self.unit(
+            "{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }", "bulkhead-probe.service"
+        )
         self.assertIn("CapabilityBoundingSet=", unit)
 
 
@@ -193,9 +242,13 @@ def write():
 if __name__ == "__main__":
     if sys.argv[1:] == ["--write"]:
         if not (NIX and LIB and BINARIES):
-            raise SystemExit("error: this needs nix, NIXPKGS_LIB (nixpkgs, or its lib) and BULKHEAD_BIN_DIR (built programs)")
+            raise SystemExit(
+                "error: this needs nix, NIXPKGS_LIB (nixpkgs, or its lib) and BULKHEAD_BIN_DIR (built programs)"
+            )
         sys.exit(write())
-    result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2).run(unittest.defaultTestLoader.loadTestsFromModule(sys.modules["__main__"]))
+    result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2).run(
+        unittest.defaultTestLoader.loadTestsFromModule(sys.modules["__main__"])
+    )
     for reason in sorted({reason for _, reason in result.skipped}):
         print(f"SKIP nix: {reason}")
     failed = len(result.failures) + len(result.errors)

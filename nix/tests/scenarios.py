@@ -4,6 +4,7 @@ Lists, for each node, every file, link and program and where it is. The lists ar
 vm-tests/runner/nodes, so that `make vm` needs no Nix; a test compares them with the modules. Limitation: what NixOS does beyond units
 and files (its firewall, its activation) is not in them.
 """
+
 import json
 import os
 import pathlib
@@ -17,15 +18,24 @@ NODES = ROOT / "vm-tests" / "runner" / "nodes"
 def evaluated(nix):
     """Scenario -> node -> description."""
     checks = f"import {ROOT}/nix/checks.nix {{ inherit lib pkgs; }}"
-    scenarios = nix.value(f'lib.mapAttrs (_: c: c.nodes) (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) ({checks}))')
+    scenarios = nix.value(
+        f'lib.mapAttrs (_: c: c.nodes) (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) ({checks}))'
+    )
     needed = {d for nodes in scenarios.values() for node in nodes.values() for d in node["derivations"]}
     nix.build(sorted(needed))
-    return {scenario.removeprefix("vm-"): {name: described(nix, node["said"]) for name, node in nodes.items()} for scenario, nodes in scenarios.items()}
+    return {
+        scenario.removeprefix("vm-"): {name: described(nix, node["said"]) for name, node in nodes.items()}
+        for scenario, nodes in scenarios.items()
+    }
 
 
 def described(nix, output):
     files = {f"/etc/systemd/system/{name}": text for name, text in output["units"].items()}
-    links = {f"/etc/systemd/system/{target}.wants/{name}": f"../{name}" for name, targets in output["wantedBy"].items() for target in targets}
+    links = {
+        f"/etc/systemd/system/{target}.wants/{name}": f"../{name}"
+        for name, targets in output["wantedBy"].items()
+        for target in targets
+    }
     links |= {f"/etc/{name}": source for name, source in output["etc"].items()}
     files["/etc/sysusers.d/nixos.conf"] = "".join(f"g {group} -\n" for group in output["groups"]) + "".join(
         f"u {user} -:{group}\n" for user, group in output["users"].items()

@@ -12,6 +12,7 @@ file, container restarts, pods that come and go. Every line names its writer and
 At the end it prints one JSON object: {"<pod>/<container>/<restart>/<stream>": <lines written>}. A line may be cut by the end of its
 container; then it is not counted. It is independent of the reader.
 """
+
 import datetime
 import gzip
 import json
@@ -44,7 +45,9 @@ class Container:
         return open(os.path.join(self.folder, f"{self.restart}.log"), "ab", buffering=0)
 
     def record(self, stream, tag, content):
-        now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%f") + "%03dZ" % self.rng.randrange(1000)
+        now = datetime.datetime.now(datetime.timezone.utc).strftime(
+            "%Y-%m-%dT%H:%M:%S.%f"
+        ) + "%03dZ" % self.rng.randrange(1000)
         self.file.write(f"{now} {stream} {tag} ".encode() + content + b"\n")
 
     def note(self, text):

@@ -109,41 +109,78 @@ class Bench:
         if "scrape" in lanes:
             for count, series in self.settings.target_sets:
                 for system in [s for s in self.scrapers if s.binary]:
-                    row = self.once(scraping, system, 0, Testbed, count=count, series=series, interval=self.settings.interval)
+                    row = self.once(
+                        scraping, system, 0, Testbed, count=count, series=series, interval=self.settings.interval
+                    )
                     if row:
-                        print(f"  {count:,} x {series} {system.name}: {row['cpu_s_per_m']:.2f} CPU-s/M samples, {row['rss_mib']:.0f} MiB,"
-                              f" late p99 {row['late_p99_ms']:.0f} ms", flush=True)
+                        print(
+                            f"  {count:,} x {series} {system.name}: {row['cpu_s_per_m']:.2f} CPU-s/M samples, {row['rss_mib']:.0f} MiB,"
+                            f" late p99 {row['late_p99_ms']:.0f} ms",
+                            flush=True,
+                        )
 
     def compare(self, name):
         _, arguments, otlp_out = LOADS[name]
         kinds = ["ours", "otelcol"] if "--compression" in arguments else []
         for round_ in range(self.settings.rounds):
             for system in self.present(*kinds):
-                if row := self.once(throughput, system, round_, name=name, arguments=[arguments.format(batch=self.settings.batch)], otlp_out=otlp_out):
-                    print(f"  {name}, round {round_ + 1}, {system.name}: {row['cpu_s_per_m']:.3f} CPU-s/M, peak {row['VmHWM']} MiB"
-                          f" {'; '.join(row['noise'])}", flush=True)
+                if row := self.once(
+                    throughput,
+                    system,
+                    round_,
+                    name=name,
+                    arguments=[arguments.format(batch=self.settings.batch)],
+                    otlp_out=otlp_out,
+                ):
+                    print(
+                        f"  {name}, round {round_ + 1}, {system.name}: {row['cpu_s_per_m']:.3f} CPU-s/M, peak {row['VmHWM']} MiB"
+                        f" {'; '.join(row['noise'])}",
+                        flush=True,
+                    )
 
     def slow_links(self):
         if os.geteuid():
-            self.invalid.append({"lane": "far", "system": "all", "round": 0, "why": "not measured: network namespaces need root"})
+            self.invalid.append(
+                {"lane": "far", "system": "all", "round": 0, "why": "not measured: network namespaces need root"}
+            )
             return
         for round_ in range(self.settings.far_rounds):
             for controller in ("cubic", "bbr"):
                 for kind in ("hop", "otlp"):
                     try:
-                        row = far(self.bin_dir / "gateway", self.loadgen, OUT / "stage" / "far", kind, controller, self.settings, round_ + 1)
+                        row = far(
+                            self.bin_dir / "gateway",
+                            self.loadgen,
+                            OUT / "stage" / "far",
+                            kind,
+                            controller,
+                            self.settings,
+                            round_ + 1,
+                        )
                         self.rows.append({"lane": "far", "system": "bulkhead", "round": round_, **row})
-                        print(f"  far, {kind} with {controller}: {row['records_per_s']:,.0f} records/s, a span takes"
-                              f" {row['span_p50_ms']:.0f} / {row['span_p99_ms']:.0f} ms", flush=True)
+                        print(
+                            f"  far, {kind} with {controller}: {row['records_per_s']:,.0f} records/s, a span takes"
+                            f" {row['span_p50_ms']:.0f} / {row['span_p99_ms']:.0f} ms",
+                            flush=True,
+                        )
                     except (Invalid, OSError) as why:
-                        self.invalid.append({"lane": "far", "system": "bulkhead", "round": round_, "why": f"{kind}, {controller}: {why}"})
+                        self.invalid.append(
+                            {
+                                "lane": "far",
+                                "system": "bulkhead",
+                                "round": round_,
+                                "why": f"{kind}, {controller}: {why}",
+                            }
+                        )
 
 
 def settings_of(arguments):
     # `make bench ROUNDS=1 SECONDS_A_LANE=5` reaches this script through the environment.
     seconds = os.environ.get("SECONDS_A_LANE")
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--short", action="store_true", help="seconds instead of minutes; proves the benchmark runs, measures nothing")
+    parser.add_argument(
+        "--short", action="store_true", help="seconds instead of minutes; proves the benchmark runs, measures nothing"
+    )
     parser.add_argument("--lanes", default=LANES, type=lambda t: t.split(","), help=",".join(LANES))
     parser.add_argument("--rounds", type=int, default=int(os.environ.get("ROUNDS", 5)))
     parser.add_argument("--window", type=float, default=float(seconds or 30))
@@ -162,7 +199,9 @@ def settings_of(arguments):
     parser.add_argument("--loss", type=float, default=0.01, help="share of packets lost there, each way")
     parser.add_argument("--rate", type=float, default=100, help="Mbit/s it takes at most")
     parser.add_argument("--fill", type=float, default=100_000, help="log records a second that want to travel it")
-    parser.add_argument("--beside", action="store_true", help="a TCP transfer with CUBIC goes the same way; how much does it get?")
+    parser.add_argument(
+        "--beside", action="store_true", help="a TCP transfer with CUBIC goes the same way; how much does it get?"
+    )
     parser.add_argument("--settle", type=float, default=5, help="seconds before counting begins there")
     parser.add_argument("--bin-dir", type=pathlib.Path, default=ROOT / "target" / "release")
     settings = parser.parse_args(arguments)
@@ -189,8 +228,14 @@ def main():
     name = f"bench-{info['date'].replace(':', '').replace('+0000', 'Z')}"
     text = markdown(bench, info)
     settings.bin_dir = str(settings.bin_dir)
-    data = {"machine": info, "settings": vars(settings), "systems": {s.name: s.identity() for s in bench.systems + bench.scrapers},
-            "calibrations_s": bench.calibrations, "rows": bench.rows, "invalid": bench.invalid}
+    data = {
+        "machine": info,
+        "settings": vars(settings),
+        "systems": {s.name: s.identity() for s in bench.systems + bench.scrapers},
+        "calibrations_s": bench.calibrations,
+        "rows": bench.rows,
+        "invalid": bench.invalid,
+    }
     (OUT / f"{name}.json").write_text(json.dumps(data, indent=1))
     (OUT / f"{name}.md").write_text(text)
     (OUT / "latest.md").write_text(text)

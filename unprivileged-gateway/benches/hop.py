@@ -29,7 +29,9 @@ class Link:
         self.processes = {}
 
     def __enter__(self):
-        made = spawn([self.loadgen, "certificates", self.folder / "tls", "edge", "core"], LOAD_CORE, self.folder / "tls.log")
+        made = spawn(
+            [self.loadgen, "certificates", self.folder / "tls", "edge", "core"], LOAD_CORE, self.folder / "tls.log"
+        )
         if made.wait(10):
             raise Invalid(tail(self.folder / "tls.log"))
         return self
@@ -44,14 +46,16 @@ class Link:
         tls = f"cert_file: {self.folder}/tls/{name}.pem, key_file: {self.folder}/tls/{name}.key"
         ca = f"{self.folder}/tls/ca.pem"
         parts = {
-            "edge": f"receive: {{ otlp: {{ grpc: \"127.0.0.1:{self.grpc}\", http: off }} }}\n"
-                    f"send: {{ edge: {{ core: {{ endpoint: \"127.0.0.1:{self.hop}\", tls: {{ {tls}, ca_file: {ca} }} }} }} }}\n",
-            "core": f"receive: {{ edge: {{ listen: \"127.0.0.1:{self.hop}\", tls: {{ {tls}, client_ca_file: {ca} }} }} }}\n"
-                    f"send: {{ loki: {{ closed_port: {{ url: \"http://127.0.0.1:{self.closed_port}/loki/api/v1/push\" }} }} }}\n",
+            "edge": f'receive: {{ otlp: {{ grpc: "127.0.0.1:{self.grpc}", http: off }} }}\n'
+            f'send: {{ edge: {{ core: {{ endpoint: "127.0.0.1:{self.hop}", tls: {{ {tls}, ca_file: {ca} }} }} }} }}\n',
+            "core": f'receive: {{ edge: {{ listen: "127.0.0.1:{self.hop}", tls: {{ {tls}, client_ca_file: {ca} }} }} }}\n'
+            f'send: {{ loki: {{ closed_port: {{ url: "http://127.0.0.1:{self.closed_port}/loki/api/v1/push" }} }} }}\n',
         }
         config = self.folder / f"{name}.yaml"
-        config.write_text(f"storage: {{ path: {self.folder}/{name}, max: 16GiB }}\n"
-                          f"http: {{ listen: \"127.0.0.1:{self.pages[name]}\", auth: none }}\n{parts[name]}")
+        config.write_text(
+            f"storage: {{ path: {self.folder}/{name}, max: 16GiB }}\n"
+            f'http: {{ listen: "127.0.0.1:{self.pages[name]}", auth: none }}\n{parts[name]}'
+        )
         log = self.folder / f"{name}.log"
         self.processes[name] = spawn([self.gateway, "run", "-c", config], SUT_CORE, log)
         wait_port(self.pages[name], self.processes[name], log)
@@ -61,8 +65,19 @@ class Link:
         return next(row for row in rows if row["kind"] == "edge")
 
     def fill(self, records, batch):
-        command = [self.loadgen, "run", "--endpoint", f"grpc://127.0.0.1:{self.grpc}", "--batch", batch, "--saturate", "--records", records,
-                   "--duration", LIMIT_S]
+        command = [
+            self.loadgen,
+            "run",
+            "--endpoint",
+            f"grpc://127.0.0.1:{self.grpc}",
+            "--batch",
+            batch,
+            "--saturate",
+            "--records",
+            records,
+            "--duration",
+            LIMIT_S,
+        ]
         if spawn(command, LOAD_CORE, self.folder / "load.log").wait(LIMIT_S + 30):
             raise Invalid(tail(self.folder / "load.log"))
 
@@ -83,16 +98,31 @@ def hop(gateway, loadgen, folder, records, batch):
         moved = waiting["records"]
         cost = {name: (after[name] - before[name]) / moved * 1e6 for name in after}
         others = machine_busy() - busy - sum(after[name] - before[name] for name in after)
-        return {"records": moved, "seconds": seconds, "foreign_load": max(0, others) / seconds, "edge": cost["edge"], "core": cost["core"],
-                "cpu_s_per_m": cost["edge"] + cost["core"], "bytes": waiting["bytes"], "batch": batch}
+        return {
+            "records": moved,
+            "seconds": seconds,
+            "foreign_load": max(0, others) / seconds,
+            "edge": cost["edge"],
+            "core": cost["core"],
+            "cpu_s_per_m": cost["edge"] + cost["core"],
+            "bytes": waiting["bytes"],
+            "batch": batch,
+        }
 
 
 def table(rows):
     if not rows:
         return []
-    lines = ["", "## Edge -> core over QUIC, from disk to disk", "",
-             "| records a request | CPU-s a million records | edge + core | records/s | bytes a record in the log |", "|---|---|---|---|---|"]
+    lines = [
+        "",
+        "## Edge -> core over QUIC, from disk to disk",
+        "",
+        "| records a request | CPU-s a million records | edge + core | records/s | bytes a record in the log |",
+        "|---|---|---|---|---|",
+    ]
     for r in rows:
-        lines.append(f"| {r['batch']:,} | {r['cpu_s_per_m']:.3f} | {r['edge']:.3f} + {r['core']:.3f} | {r['records'] / r['seconds']:,.0f} |"
-                     f" {r['bytes'] / r['records']:.0f} |")
+        lines.append(
+            f"| {r['batch']:,} | {r['cpu_s_per_m']:.3f} | {r['edge']:.3f} + {r['core']:.3f} | {r['records'] / r['seconds']:,.0f} |"
+            f" {r['bytes'] / r['records']:.0f} |"
+        )
     return lines

@@ -20,8 +20,19 @@ RECORDS = 3 * 8 * 1000
 
 def count(program: Path, function: str) -> float:
     with tempfile.NamedTemporaryFile("r") as profile:
-        subprocess.run(["valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={profile.name}", f"--toggle-collect=transcode_bench::{function}",
-                        program, "1"], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [
+                "valgrind",
+                "-q",
+                "--tool=callgrind",
+                f"--callgrind-out-file={profile.name}",
+                f"--toggle-collect=transcode_bench::{function}",
+                program,
+                "1",
+            ],
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
         return next(int(line.split()[1]) for line in profile if line.startswith("summary:")) / RECORDS
 
 

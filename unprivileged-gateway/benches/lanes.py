@@ -17,8 +17,16 @@ LOADS = {
     "saturation": ("Saturation, {batch:,} records a request", "--batch {batch} --saturate", None),
     "50k": ("50,000 records/s, 100 a request", "--batch 100 --rate 50000 --in-flight 32", None),
     "10k": ("10,000 records/s, 10 a request", "--batch 10 --rate 10000 --in-flight 32", None),
-    "gzip": ("Saturation, 512 records of 300 bytes a request, gzip", "--batch 512 --body-bytes 300 --saturate --compression gzip", None),
-    "zstd": ("The same with zstd, and OTLP with zstd to the sink", "--batch 512 --body-bytes 300 --saturate --compression zstd", "zstd"),
+    "gzip": (
+        "Saturation, 512 records of 300 bytes a request, gzip",
+        "--batch 512 --body-bytes 300 --saturate --compression gzip",
+        None,
+    ),
+    "zstd": (
+        "The same with zstd, and OTLP with zstd to the sink",
+        "--batch 512 --body-bytes 300 --saturate --compression zstd",
+        "zstd",
+    ),
 }
 
 
@@ -41,7 +49,10 @@ def gates(stage, summary, verdict, report, *, refusals_allowed=False, duplicates
     decoded = listener["decoded_bytes"] / listener["records"]
     if not DECODED_BYTES_A_LINE[0] <= decoded <= DECODED_BYTES_A_LINE[1]:
         raise Invalid(f"{decoded:.0f} decoded bytes a line at the sink")
-    return {"decoded_bytes_a_line": round(decoded, 1), "wire_bytes_a_line": round(listener["wire_bytes"] / listener["records"], 1)}
+    return {
+        "decoded_bytes_a_line": round(decoded, 1),
+        "wire_bytes_a_line": round(listener["wire_bytes"] / listener["records"], 1),
+    }
 
 
 def throughput(stage, settings, arguments):
@@ -59,15 +70,33 @@ def throughput(stage, settings, arguments):
     if summary["late"] > 0.01 * summary["calls_acked"]:
         raise Invalid(f"offered rate not reached: {summary['late']} batches did not leave")
     records = verdict["unique_at_sink"]
-    return {**measured, **sizes, "idle_mib": idle_mib, "records": records, "cpu_s_per_m": measured["cpu_s"] / records * 1e6,
-            "acked_per_s": summary["acked_rate"], "delivered_per_s": records / measured["seconds"],
-            "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3, "verdict": verdict}
+    return {
+        **measured,
+        **sizes,
+        "idle_mib": idle_mib,
+        "records": records,
+        "cpu_s_per_m": measured["cpu_s"] / records * 1e6,
+        "acked_per_s": summary["acked_rate"],
+        "delivered_per_s": records / measured["seconds"],
+        "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3,
+        "verdict": verdict,
+    }
 
 
 def stall(stage, settings):
     rate, before, after = 20_000, 3, 3
-    load = stage.load("--batch", 100, "--rate", rate, "--connections", 4, "--in-flight", 16, "--duration",
-                      before + settings.stall + after)
+    load = stage.load(
+        "--batch",
+        100,
+        "--rate",
+        rate,
+        "--connections",
+        4,
+        "--in-flight",
+        16,
+        "--duration",
+        before + settings.stall + after,
+    )
     reset_peak(stage.sut.pid)
     time.sleep(before)
     stage.fault(stall=True, for_s=settings.stall)
@@ -77,16 +106,26 @@ def stall(stage, settings):
     sizes = gates(stage, summary, verdict, stage.report(), refusals_allowed=stage.system.kind not in ("ours", "twin"))
     if summary["late"] > 0.01 * summary["calls_acked"]:
         raise Invalid(f"offered rate not reached: {summary['late']} batches did not leave")
-    return {**peak, **sizes, "acked": verdict["acked"], "lost": verdict["lost"], "duplicated": verdict["duplicated"],
-            "refused_calls": summary["calls_refused"], "ack_p50_ms": summary["acked_latency_us"]["p50"] / 1e3,
-            "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3, "ack_max_ms": summary["acked_latency_us"]["max"] / 1e3}
+    return {
+        **peak,
+        **sizes,
+        "acked": verdict["acked"],
+        "lost": verdict["lost"],
+        "duplicated": verdict["duplicated"],
+        "refused_calls": summary["calls_refused"],
+        "ack_p50_ms": summary["acked_latency_us"]["p50"] / 1e3,
+        "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3,
+        "ack_max_ms": summary["acked_latency_us"]["max"] / 1e3,
+    }
 
 
 def backlog(stage, settings):
     """What an outage at 10,000 records/s leaves is drained while that load goes on."""
     rate = 10_000
     stage.fault(status=503)
-    outage = stage.load("--batch", 1000, "--saturate", "--connections", 4, "--duration", 600, "--records", rate * settings.outage)
+    outage = stage.load(
+        "--batch", 1000, "--saturate", "--connections", 4, "--duration", 600, "--records", rate * settings.outage
+    )
     filled = outage.wait(660)
     load = stage.load("--batch", 100, "--rate", rate, "--in-flight", 32, "--duration", 3600)
     try:
@@ -99,8 +138,12 @@ def backlog(stage, settings):
     summary = load.wait(60)
     gates(stage, filled, drained, stage.report())
     gates(stage, summary, stage.verify(load, 15), stage.report())
-    return {**measured, "records": drained["acked"], "multiple": drained["acked"] / measured["seconds"] / rate,
-            "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3}
+    return {
+        **measured,
+        "records": drained["acked"],
+        "multiple": drained["acked"] / measured["seconds"] / rate,
+        "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3,
+    }
 
 
 def small_disk(stage, settings):
@@ -115,10 +158,16 @@ def small_disk(stage, settings):
     gates(stage, summary, verdict, stage.report(), refusals_allowed=True)
     if not summary["calls_refused"]:
         raise Invalid("nothing was refused: the storage was not too small")
-    return {**peak, "acked": verdict["acked"], "lost": verdict["lost"], "refused_calls": summary["calls_refused"],
-            "refused_with_retry": summary["refused_with_retry"], "codes": summary["refusals_by_code"],
-            "refused_max_ms": summary["refused_latency_us"]["max"] / 1e3,
-            "stored_though_refused": verdict["stored_though_refused"]}
+    return {
+        **peak,
+        "acked": verdict["acked"],
+        "lost": verdict["lost"],
+        "refused_calls": summary["calls_refused"],
+        "refused_with_retry": summary["refused_with_retry"],
+        "codes": summary["refusals_by_code"],
+        "refused_max_ms": summary["refused_latency_us"]["max"] / 1e3,
+        "stored_though_refused": verdict["stored_though_refused"],
+    }
 
 
 def kill_gate(stage, settings):
@@ -134,13 +183,20 @@ def kill_gate(stage, settings):
     verdict = stage.verify(load, 15)
     if verdict["lost"] and stage.system.kind == "ours":
         raise Invalid(f"{verdict['lost']} acknowledged records lost through kill -9")
-    return {"acked": verdict["acked"], "lost": verdict["lost"], "duplicated": verdict["duplicated"], "ready_s": round(ready, 3),
-            "broken_calls": summary["calls_broken"]}
+    return {
+        "acked": verdict["acked"],
+        "lost": verdict["lost"],
+        "duplicated": verdict["duplicated"],
+        "ready_s": round(ready, 3),
+        "broken_calls": summary["calls_broken"],
+    }
 
 
 def parse(bin_dir, settings):
     """A scraped body into a record, beside the naive twin in the same process; the two take turns (benches/src/scrape)."""
     rounds = "3" if settings.short else "101"
     pinned = lambda: os.sched_setaffinity(0, {SUT_CORE})  # noqa: E731
-    output = subprocess.run([bin_dir / "scrape-rate", rounds], capture_output=True, text=True, check=True, preexec_fn=pinned)
+    output = subprocess.run(
+        [bin_dir / "scrape-rate", rounds], capture_output=True, text=True, check=True, preexec_fn=pinned
+    )
     return json.loads(output.stdout)

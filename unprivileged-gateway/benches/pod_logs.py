@@ -25,8 +25,22 @@ class Node(Stage):
         (self.root / "pods").mkdir()
         state.mkdir()
         state.chmod(0o777)
-        self.probe = spawn([self.system.binary.with_name("probe"), "--no-cpu", "--log-root", self.root / "pods", "--state", state,
-                            "--socket", state / "socket", "--peer-uid", os.getuid()], SUT_CORE, log)
+        self.probe = spawn(
+            [
+                self.system.binary.with_name("probe"),
+                "--no-cpu",
+                "--log-root",
+                self.root / "pods",
+                "--state",
+                state,
+                "--socket",
+                state / "socket",
+                "--peer-uid",
+                os.getuid(),
+            ],
+            SUT_CORE,
+            log,
+        )
         super().start()
         deadline = time.monotonic() + 30
         while b'"connected":true' not in http(self.http, "/api/v1/probe"):
@@ -46,21 +60,51 @@ class Node(Stage):
 def pod_logs(node: Node, settings: argparse.Namespace, rotate_mib: int) -> dict[str, float]:
     assert node.probe
     # Enough for every file to be rotated.
-    lines = 50_000 if settings.short else max(100 * (rotate_mib << 20) // LINE_BYTES, int(settings.line_rate * settings.window))
+    lines = (
+        50_000
+        if settings.short
+        else max(100 * (rotate_mib << 20) // LINE_BYTES, int(settings.line_rate * settings.window))
+    )
     meter = Meter(node, [node.sink, node.probe])
-    load = node.generate("pod-logs", node.root / "pods", "--rate", settings.line_rate, "--lines", lines, "--line-bytes", LINE_BYTES,
-                         "--rotate-bytes", rotate_mib << 20)
+    load = node.generate(
+        "pod-logs",
+        node.root / "pods",
+        "--rate",
+        settings.line_rate,
+        "--lines",
+        lines,
+        "--line-bytes",
+        LINE_BYTES,
+        "--rotate-bytes",
+        rotate_mib << 20,
+    )
     written, verdict = load.wait(600), node.verify(load, 15)
     measured, arrived = meter.read(), node.report()["doors"].get("loki")
-    if verdict["lost"] or verdict["duplicated"] or arrived["unnumbered"] or arrived["line_bytes"] != written["acked"] * LINE_BYTES:
+    if (
+        verdict["lost"]
+        or verdict["duplicated"]
+        or arrived["unnumbered"]
+        or arrived["line_bytes"] != written["acked"] * LINE_BYTES
+    ):
         raise Invalid(f"lines are missing, repeated or broken: {verdict}, {arrived}")
-    return {**measured, "rotate_mib": rotate_mib, "lines": written["acked"], "written_per_s": written["acked_rate"],
-            "delivered_per_s": written["acked"] / measured["seconds"], "peak_mib": measured["VmHWM"] + memory(node.probe.pid)["VmHWM"],
-            "cpu_s_per_m": (measured["cpu_s"] + cpu(node.probe.pid).ns) / written["acked"] * 1e6}
+    return {
+        **measured,
+        "rotate_mib": rotate_mib,
+        "lines": written["acked"],
+        "written_per_s": written["acked_rate"],
+        "delivered_per_s": written["acked"] / measured["seconds"],
+        "peak_mib": measured["VmHWM"] + memory(node.probe.pid)["VmHWM"],
+        "cpu_s_per_m": (measured["cpu_s"] + cpu(node.probe.pid).ns) / written["acked"] * 1e6,
+    }
 
 
 def table(rows: list[dict[str, float]]) -> list[str]:
-    head = ["", "## Pod logs, probe and gateway on one core; nothing missing, repeated or broken", "",
-            "| rotation MiB | lines | written/s | delivered/s | CPU-s/M | peak MiB |", "|---|---|---|---|---|---|"]
+    head = [
+        "",
+        "## Pod logs, probe and gateway on one core; nothing missing, repeated or broken",
+        "",
+        "| rotation MiB | lines | written/s | delivered/s | CPU-s/M | peak MiB |",
+        "|---|---|---|---|---|---|",
+    ]
     row = "| {rotate_mib} | {lines:,} | {written_per_s:,.0f} | {delivered_per_s:,.0f} | {cpu_s_per_m:.2f} | {peak_mib:.0f} |"
     return head + [row.format(**one) for one in rows] if rows else []

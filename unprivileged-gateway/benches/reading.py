@@ -12,6 +12,7 @@ TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 @dataclasses.dataclass
 class Cpu:
     """CPU seconds of one process so far. `ns` sums the scheduler's own clock over its threads; `user` and `system` are ticks."""
+
     user: float
     system: float
     ns: float

@@ -27,9 +27,11 @@ def scrapers(bin_dir):
         return pathlib.Path(os.environ[variable]) if os.environ.get(variable) else None
 
     gateway = bin_dir / "gateway"
-    return [System("bulkhead", gateway if gateway.exists() else None, "ours", "synced"),
-            System("Prometheus agent", named("BENCH_PROMETHEUS"), "prometheus", "not synced"),
-            System("vmagent", named("BENCH_VMAGENT"), "vmagent", "in memory")]
+    return [
+        System("bulkhead", gateway if gateway.exists() else None, "ours", "synced"),
+        System("Prometheus agent", named("BENCH_PROMETHEUS"), "prometheus", "not synced"),
+        System("vmagent", named("BENCH_VMAGENT"), "vmagent", "in memory"),
+    ]
 
 
 class Testbed:
@@ -40,7 +42,12 @@ class Testbed:
         self.count, self.series, self.interval = count, series, interval
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        self.write_to, self.sink_control, self.targets_control, self.http = free_port(), free_port(), free_port(), free_port()
+        self.write_to, self.sink_control, self.targets_control, self.http = (
+            free_port(),
+            free_port(),
+            free_port(),
+            free_port(),
+        )
         self.log, self.list = folder / "system.log", folder / "targets.json"
         self.sink = self.targets = self.sut = None
 
@@ -50,10 +57,27 @@ class Testbed:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         try:
             at = "127.0.0.1:{}".format
-            self.sink = spawn([self.loadgen, "sink", "--remote-write", at(self.write_to), "--control", at(self.sink_control)],
-                              LOAD_CORE, self.folder / "sink.log")
-            self.targets = spawn([self.loadgen, "targets", "--count", self.count, "--series", self.series, "--file-sd", self.list,
-                                  "--control", at(self.targets_control)], LOAD_CORE, self.folder / "targets.log")
+            self.sink = spawn(
+                [self.loadgen, "sink", "--remote-write", at(self.write_to), "--control", at(self.sink_control)],
+                LOAD_CORE,
+                self.folder / "sink.log",
+            )
+            self.targets = spawn(
+                [
+                    self.loadgen,
+                    "targets",
+                    "--count",
+                    self.count,
+                    "--series",
+                    self.series,
+                    "--file-sd",
+                    self.list,
+                    "--control",
+                    at(self.targets_control),
+                ],
+                LOAD_CORE,
+                self.folder / "targets.log",
+            )
             wait_port(self.sink_control, self.sink, self.folder / "sink.log")
             wait_port(self.targets_control, self.targets, self.folder / "targets.log")
             while not self.list.exists():
@@ -89,13 +113,27 @@ scrape_configs: [ {{ job_name: nodes, file_sd_configs: [ {{ files: [ {self.list}
         return config
 
     def vmagent_command(self):
-        return [self.system.binary, f"-promscrape.config={self.prometheus_config()}", f"-remoteWrite.tmpDataPath={self.folder}/data",
-                f"-remoteWrite.url=http://127.0.0.1:{self.write_to}/api/v1/write", f"-httpListenAddr=127.0.0.1:{self.http}", "-loggerLevel=WARN"]
+        return [
+            self.system.binary,
+            f"-promscrape.config={self.prometheus_config()}",
+            f"-remoteWrite.tmpDataPath={self.folder}/data",
+            f"-remoteWrite.url=http://127.0.0.1:{self.write_to}/api/v1/write",
+            f"-httpListenAddr=127.0.0.1:{self.http}",
+            "-loggerLevel=WARN",
+        ]
 
     def prometheus_command(self):
-        config = self.prometheus_config(f'remote_write: [ {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} ]\n')
-        return [self.system.binary, "--enable-feature=agent", f"--config.file={config}", f"--storage.agent.path={self.folder}/data",
-                f"--web.listen-address=127.0.0.1:{self.http}", "--log.level=warn"]
+        config = self.prometheus_config(
+            f'remote_write: [ {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} ]\n'
+        )
+        return [
+            self.system.binary,
+            "--enable-feature=agent",
+            f"--config.file={config}",
+            f"--storage.agent.path={self.folder}/data",
+            f"--web.listen-address=127.0.0.1:{self.http}",
+            "--log.level=warn",
+        ]
 
     def received(self):
         return json.loads(http(self.sink_control, "/series"))
@@ -127,10 +165,20 @@ def scraping(testbed, settings):
         raise Invalid(f"{samples:,} samples arrived where {due:,} were due")
     if after["conflicting"] or after["series"] != wanted:
         raise Invalid(f"{after['conflicting']} samples conflict, {after['series']:,} series instead of {wanted:,}")
-    return {**measured, "samples": samples, "scrapes": requested["requests"], "cpu_s_per_m": measured["cpu_s"] / samples * 1e6,
-            "core_share": measured["cpu_s"] / measured["seconds"], "rss_mib": sorted(resident)[len(resident) // 2],
-            "late_p50_ms": requested["late_p50_ms"], "late_p99_ms": requested["late_p99_ms"], "late_max_ms": requested["late_max_ms"],
-            "targets": testbed.count, "series": testbed.series, "interval": testbed.interval}
+    return {
+        **measured,
+        "samples": samples,
+        "scrapes": requested["requests"],
+        "cpu_s_per_m": measured["cpu_s"] / samples * 1e6,
+        "core_share": measured["cpu_s"] / measured["seconds"],
+        "rss_mib": sorted(resident)[len(resident) // 2],
+        "late_p50_ms": requested["late_p50_ms"],
+        "late_p99_ms": requested["late_p99_ms"],
+        "late_max_ms": requested["late_max_ms"],
+        "targets": testbed.count,
+        "series": testbed.series,
+        "interval": testbed.interval,
+    }
 
 
 def table(rows):
@@ -139,11 +187,20 @@ def table(rows):
     for size in sorted({(r["targets"], r["series"], r["interval"]) for r in rows}):
         here = [r for r in rows if (r["targets"], r["series"], r["interval"]) == size]
         ours = next((r for r in here if r["system"] == "bulkhead"), None)
-        lines += ["", f"## {size[0]:,} targets x {size[1]} series every {size[2]} s -> remote write", "",
-                  "| system | CPU-s a million samples | share of a core | resident MiB (peak) | CPU, memory to bulkhead |"
-                  " scrape late p50 / p99 / max ms |", "|---|---|---|---|---|---|"]
+        lines += [
+            "",
+            f"## {size[0]:,} targets x {size[1]} series every {size[2]} s -> remote write",
+            "",
+            "| system | CPU-s a million samples | share of a core | resident MiB (peak) | CPU, memory to bulkhead |"
+            " scrape late p50 / p99 / max ms |",
+            "|---|---|---|---|---|---|",
+        ]
         for r in here:
-            ratio = f"{r['cpu_s_per_m'] / ours['cpu_s_per_m']:.1f}x, {r['rss_mib'] / ours['rss_mib']:.1f}x" if ours else ""
-            lines.append(f"| {r['system']} | {r['cpu_s_per_m']:.2f} | {r['core_share']:.1%} | {r['rss_mib']:.0f} ({r['VmHWM']:.0f}) |"
-                         f" {ratio} | {r['late_p50_ms']:.0f} / {r['late_p99_ms']:.0f} / {r['late_max_ms']:.0f} |")
+            ratio = (
+                f"{r['cpu_s_per_m'] / ours['cpu_s_per_m']:.1f}x, {r['rss_mib'] / ours['rss_mib']:.1f}x" if ours else ""
+            )
+            lines.append(
+                f"| {r['system']} | {r['cpu_s_per_m']:.2f} | {r['core_share']:.1%} | {r['rss_mib']:.0f} ({r['VmHWM']:.0f}) |"
+                f" {ratio} | {r['late_p50_ms']:.0f} / {r['late_p99_ms']:.0f} / {r['late_max_ms']:.0f} |"
+            )
     return lines

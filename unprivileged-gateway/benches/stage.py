@@ -32,8 +32,14 @@ def free_port():
 
 def spawn(command, core, log, env=None):
     with open(log, "ab") as out:
-        return subprocess.Popen([str(c) for c in command], stdin=subprocess.DEVNULL, stdout=out, stderr=out,
-                                env={**os.environ, **(env or {})}, preexec_fn=lambda: os.sched_setaffinity(0, {core}))
+        return subprocess.Popen(
+            [str(c) for c in command],
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=out,
+            env={**os.environ, **(env or {})},
+            preexec_fn=lambda: os.sched_setaffinity(0, {core}),
+        )
 
 
 def stop(process, limit=10):
@@ -101,12 +107,14 @@ def systems(bin_dir):
             sys.exit(f"{variable}={path} is not an executable file")
         return pathlib.Path(path) if path else None
 
-    return [System("bulkhead", ours("gateway"), "ours", "synced"),
-            *(System(name, ours("gateway"), "ours", "synced") for name in VARIANTS),
-            System("floor twin", ours("floor-twin"), "twin", "synced"),
-            System("Alloy", named("BENCH_ALLOY"), "alloy", "in memory"),
-            System("otelcol", named("BENCH_OTELCOL"), "otelcol", "in memory"),
-            System("rotel", named("BENCH_ROTEL"), "rotel", "in memory")]
+    return [
+        System("bulkhead", ours("gateway"), "ours", "synced"),
+        *(System(name, ours("gateway"), "ours", "synced") for name in VARIANTS),
+        System("floor twin", ours("floor-twin"), "twin", "synced"),
+        System("Alloy", named("BENCH_ALLOY"), "alloy", "in memory"),
+        System("otelcol", named("BENCH_OTELCOL"), "otelcol", "in memory"),
+        System("rotel", named("BENCH_ROTEL"), "rotel", "in memory"),
+    ]
 
 
 class Stage:
@@ -140,9 +148,24 @@ class Stage:
 
     def start(self):
         at = "127.0.0.1:{}".format
-        self.sink = spawn([self.loadgen, "sink", "--loki", at(self.loki), "--otlp-grpc", at(self.out_grpc), "--otlp-http",
-                           at(self.out_http), "--control", at(self.control), "--settings", '{"accept_all":true}'], LOAD_CORE,
-                          self.folder / "sink.log")
+        self.sink = spawn(
+            [
+                self.loadgen,
+                "sink",
+                "--loki",
+                at(self.loki),
+                "--otlp-grpc",
+                at(self.out_grpc),
+                "--otlp-http",
+                at(self.out_http),
+                "--control",
+                at(self.control),
+                "--settings",
+                '{"accept_all":true}',
+            ],
+            LOAD_CORE,
+            self.folder / "sink.log",
+        )
         wait_port(self.control, self.sink, self.folder / "sink.log")
         self.start_system()
 
@@ -174,20 +197,32 @@ class Stage:
         send = f'loki: {{ sink: {{ url: "http://127.0.0.1:{self.loki}/loki/api/v1/push" }} }}'
         if self.otlp_out:
             send = f'otlp: {{ sink: {{ endpoint: "http://127.0.0.1:{self.out_http}", protocol: http, compression: {self.otlp_out} }} }}'
-        config = self.write("gateway.yaml", f"""\
+        config = self.write(
+            "gateway.yaml",
+            f"""\
 storage: {{ path: {self.folder}/data, max: {self.storage_max}, {VARIANTS.get(self.system.name, "")} }}
 http: {{ listen: "127.0.0.1:{self.http}", auth: none }}
 receive: {{ otlp: {{ grpc: "127.0.0.1:{self.grpc}", http: off }} }}
 send: {{ {send} }}
-{more}""")
+{more}""",
+        )
         return [self.system.binary, "run", "-c", config]
 
     def twin_command(self):
-        return [self.system.binary, "--grpc", f"127.0.0.1:{self.grpc}", "--sink", f"127.0.0.1:{self.loki}", "--data",
-                self.folder / "data"]
+        return [
+            self.system.binary,
+            "--grpc",
+            f"127.0.0.1:{self.grpc}",
+            "--sink",
+            f"127.0.0.1:{self.loki}",
+            "--data",
+            self.folder / "data",
+        ]
 
     def alloy_command(self):
-        config = self.write("config.alloy", f"""\
+        config = self.write(
+            "config.alloy",
+            f"""\
 otelcol.receiver.otlp "in" {{
   grpc {{ endpoint = "127.0.0.1:{self.grpc}" }}
   output {{ logs = [otelcol.processor.batch.b.input] }}
@@ -195,25 +230,46 @@ otelcol.receiver.otlp "in" {{
 otelcol.processor.batch "b" {{ output {{ logs = [otelcol.exporter.loki.l.input] }} }}
 otelcol.exporter.loki "l" {{ forward_to = [loki.write.w.receiver] }}
 loki.write "w" {{ endpoint {{ url = "http://127.0.0.1:{self.loki}/loki/api/v1/push" }} }}
-""")
-        return [self.system.binary, "run", "--disable-reporting", f"--server.http.listen-addr=127.0.0.1:{self.http}",
-                f"--storage.path={self.folder}/data", config]
+""",
+        )
+        return [
+            self.system.binary,
+            "run",
+            "--disable-reporting",
+            f"--server.http.listen-addr=127.0.0.1:{self.http}",
+            f"--storage.path={self.folder}/data",
+            config,
+        ]
 
     def otelcol_command(self):
-        config = self.write("otelcol.yaml", f"""\
+        config = self.write(
+            "otelcol.yaml",
+            f"""\
 receivers: {{ otlp: {{ protocols: {{ grpc: {{ endpoint: "127.0.0.1:{self.grpc}" }} }} }} }}
 exporters: {{ otlphttp: {{ endpoint: "http://127.0.0.1:{self.out_http}", compression: {self.otlp_out or "none"} }} }}
 processors: {{ batch: {{}} }}
 service:
   telemetry: {{ metrics: {{ level: none }} }}
   pipelines: {{ logs: {{ receivers: [ otlp ], processors: [ batch ], exporters: [ otlphttp ] }} }}
-""")
+""",
+        )
         return [self.system.binary, "--config", config]
 
     def rotel_command(self):
-        return [self.system.binary, "start", "--otlp-grpc-endpoint", f"127.0.0.1:{self.grpc}", "--otlp-http-endpoint",
-                f"127.0.0.1:{self.http}", "--exporter", "otlp", "--otlp-exporter-protocol", "grpc",
-                "--otlp-exporter-endpoint", f"http://127.0.0.1:{self.out_grpc}"]
+        return [
+            self.system.binary,
+            "start",
+            "--otlp-grpc-endpoint",
+            f"127.0.0.1:{self.grpc}",
+            "--otlp-http-endpoint",
+            f"127.0.0.1:{self.http}",
+            "--exporter",
+            "otlp",
+            "--otlp-exporter-protocol",
+            "grpc",
+            "--otlp-exporter-endpoint",
+            f"http://127.0.0.1:{self.out_grpc}",
+        ]
 
     # ---- load, faults, verdicts
 
@@ -225,20 +281,39 @@ service:
 
     def load(self, *arguments):
         self.sender += 100
-        return self.generate("run", "--endpoint", f"grpc://127.0.0.1:{self.grpc}", "--first-sender", self.sender, *arguments)
+        return self.generate(
+            "run", "--endpoint", f"grpc://127.0.0.1:{self.grpc}", "--first-sender", self.sender, *arguments
+        )
 
     def generate(self, *arguments):
         ledger = self.folder / f"ledger-{self.sender}.json"
         log = self.folder / f"load-{self.sender}.json"
         command = [self.loadgen, *arguments, "--out", ledger]
         errors = open(self.folder / "load.log", "ab")
-        process = subprocess.Popen([str(c) for c in command], stdin=subprocess.DEVNULL, stdout=open(log, "wb"), stderr=errors,
-                                   preexec_fn=lambda: os.sched_setaffinity(0, {LOAD_CORE}))
+        process = subprocess.Popen(
+            [str(c) for c in command],
+            stdin=subprocess.DEVNULL,
+            stdout=open(log, "wb"),
+            stderr=errors,
+            preexec_fn=lambda: os.sched_setaffinity(0, {LOAD_CORE}),
+        )
         return Load(process, ledger, log)
 
     def verify(self, load, wait):
-        output = subprocess.run([self.loadgen, "judge", "--ledger", load.ledger, "--report", f"http://127.0.0.1:{self.control}",
-                               "--wait", str(wait)], capture_output=True, text=True)
+        output = subprocess.run(
+            [
+                self.loadgen,
+                "judge",
+                "--ledger",
+                load.ledger,
+                "--report",
+                f"http://127.0.0.1:{self.control}",
+                "--wait",
+                str(wait),
+            ],
+            capture_output=True,
+            text=True,
+        )
         if output.returncode not in (0, 3):
             raise Invalid(f"cannot verify: {output.stderr.strip()}")
         return json.loads(output.stdout)
@@ -291,6 +366,13 @@ class Meter:
         if used <= 0:
             raise Invalid("the system used no CPU: not the process that did the work")
         disk = written(self.pid)
-        return {"cpu_s": used, "user_s": after.user - self.cpu.user, "system_s": after.system - self.cpu.system,
-                "seconds": seconds, "foreign_load": round(max(foreign, 0), 3), "peak_reset": self.peak_reset,
-                "disk_bytes": None if disk is None else disk - self.bytes, **memory(self.pid)}
+        return {
+            "cpu_s": used,
+            "user_s": after.user - self.cpu.user,
+            "system_s": after.system - self.cpu.system,
+            "seconds": seconds,
+            "foreign_load": round(max(foreign, 0), 3),
+            "peak_reset": self.peak_reset,
+            "disk_bytes": None if disk is None else disk - self.bytes,
+            **memory(self.pid),
+        }

@@ -50,7 +50,8 @@ async function weigh(out) {
     rows.push({ file, bytes: bytes.length, compressed: gzipSync(bytes, { level: 9 }).length });
   }
   const compressed = rows.reduce((sum, row) => sum + row.compressed, 0);
-  if (compressed > COMPRESSED_BYTES_MAX) throw new Error(`the page weighs ${compressed} bytes compressed, more than ${COMPRESSED_BYTES_MAX}`);
+  if (compressed > COMPRESSED_BYTES_MAX)
+    throw new Error(`the page weighs ${compressed} bytes compressed, more than ${COMPRESSED_BYTES_MAX}`);
   return { rows, compressed };
 }
 

@@ -3,6 +3,7 @@
 Every unit, sandbox and capability is real, on the kernel below. Limitation: memory that was never
 synced survives a power cut here, so scenarios that cut the power prove it in a virtual machine only.
 """
+
 import os
 import signal
 import subprocess
@@ -30,7 +31,14 @@ class Network:
 
 class Container(Guest):
     def __init__(self, name, root, folder, address, hosts, network):
-        self.name, self.root, self.folder, self.address, self.hosts, self.network = name, root, folder, address, hosts, network
+        self.name, self.root, self.folder, self.address, self.hosts, self.network = (
+            name,
+            root,
+            folder,
+            address,
+            hosts,
+            network,
+        )
         self.process = self.init = None
         # Its network is set from outside, and so is its shell.
         for unit in ("backdoor", "guest-network"):
@@ -44,17 +52,35 @@ class Container(Guest):
         inside = self.network.inside if self.network else []
         cable = ["--network-bridge=cable"] if self.network else ["--private-network"]
         command = [
-            *inside, "systemd-nspawn", "--boot", "--quiet", "--register=no", "--keep-unit", f"--directory={self.root}", f"--machine={self.name}",
-            *cable, "--resolv-conf=off", "--timezone=off", "--capability=all", "--system-call-filter=bpf perf_event_open @privileged",
+            *inside,
+            "systemd-nspawn",
+            "--boot",
+            "--quiet",
+            "--register=no",
+            "--keep-unit",
+            f"--directory={self.root}",
+            f"--machine={self.name}",
+            *cable,
+            "--resolv-conf=off",
+            "--timezone=off",
+            "--capability=all",
+            "--system-call-filter=bpf perf_event_open @privileged",
         ]
         self.folder.mkdir(exist_ok=True)
         with open(self.folder / "console", "ab") as console:
             environment = os.environ | {"UNIFIED_CGROUP_HIERARCHY": "1"}
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=console, stderr=console, env=environment)
+            self.process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=console, stderr=console, env=environment
+            )
         end = time.monotonic() + BOOT_MAX_S
-        while not (self._find_init() and self._inside("systemctl is-system-running | grep -qE 'running|degraded|starting'").returncode == 0):
+        while not (
+            self._find_init()
+            and self._inside("systemctl is-system-running | grep -qE 'running|degraded|starting'").returncode == 0
+        ):
             if self.process.poll() is not None or time.monotonic() > end:
-                raise Failed(f"{self.name} does not start: {(self.folder / 'console').read_text(errors='replace')[-2000:]}")
+                raise Failed(
+                    f"{self.name} does not start: {(self.folder / 'console').read_text(errors='replace')[-2000:]}"
+                )
             time.sleep(0.1)
         if self.network:
             self._inside(f"ip address add {self.address}/24 dev host0; ip link set host0 up")
@@ -74,7 +100,13 @@ class Container(Guest):
     def _inside(self, command):
         path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         enter = ["nsenter", f"--target={self.init}", "--all", "env", "-i", path, "HOME=/root"]
-        return subprocess.run([*enter, "bash", "-c", command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd="/")
+        return subprocess.run(
+            [*enter, "bash", "-c", command],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+        )
 
     def execute(self, command, timeout=TIMEOUT_S):
         """Exit code and standard output."""
@@ -103,4 +135,3 @@ class Container(Guest):
     def unblock(self):
         report("cable in", self.name)
         self.network.run("ip", "link", "set", f"vb-{self.name}", "up")
-

@@ -4,6 +4,7 @@ A script sees one global a node, `start_all` and `subtest`, as under NixOS's own
 console. Only what our scripts use is here; a missing name fails immediately. Limitation: without KVM a guest is some ten times slower than its host,
 so nothing here measures time.
 """
+
 import base64
 import contextlib
 import json
@@ -50,7 +51,11 @@ class Guest:
         report(f"must {'succeed' if success else 'fail'}: {command}", self.name)
         code, output = self.execute(command, timeout)
         if (code == 0) != success:
-            raise Failed(f"on {self.name}, `{command}` " + (f"ended with {code}" if success else "succeeded") + f"; it printed:\n{output[-2000:]}")
+            raise Failed(
+                f"on {self.name}, `{command}` "
+                + (f"ended with {code}" if success else "succeeded")
+                + f"; it printed:\n{output[-2000:]}"
+            )
         return output
 
     def wait_until_succeeds(self, command, timeout=TIMEOUT_S):
@@ -67,12 +72,16 @@ class Guest:
             if (code == 0) == success:
                 return output
             if time.monotonic() > end:
-                raise Failed(f"on {self.name}, `{command}` still ends with {code} after {timeout} s; it printed:\n{output[-2000:]}")
+                raise Failed(
+                    f"on {self.name}, `{command}` still ends with {code} after {timeout} s; it printed:\n{output[-2000:]}"
+                )
             time.sleep(0.5)
 
     def wait_for_unit(self, unit, timeout=TIMEOUT_S):
         try:
-            self.wait_until_succeeds(f"state=$(systemctl show -P ActiveState {unit}); [ $state = active ] || [ $state = failed ]", timeout)
+            self.wait_until_succeeds(
+                f"state=$(systemctl show -P ActiveState {unit}); [ $state = active ] || [ $state = failed ]", timeout
+            )
             self.succeed(f"systemctl is-active {unit}")
         except Failed as e:
             raise Failed(f"{e}\n{self.execute(f'systemctl status -n 20 {unit} 2>&1 || true')[1]}") from None
@@ -99,16 +108,44 @@ class Machine(Guest):
         listener = socket.socket(socket.AF_UNIX)
         listener.bind(str(endpoint))
         listener.listen(1)
-        line = f"{KERNEL_LINE} test.name={self.name} test.hosts={self.hosts}" + (f" test.ip={self.address}" if self.network else "")
+        line = f"{KERNEL_LINE} test.name={self.name} test.hosts={self.hosts}" + (
+            f" test.ip={self.address}" if self.network else ""
+        )
         command = [
-            "qemu-system-x86_64", "-nodefaults", "-display", "none", "-no-reboot",
-            "-machine", "q35", "-accel", ACCELERATOR, "-cpu", "max", "-m", str(self.memory),
-            "-kernel", str(self.kernel), "-append", line,
+            "qemu-system-x86_64",
+            "-nodefaults",
+            "-display",
+            "none",
+            "-no-reboot",
+            "-machine",
+            "q35",
+            "-accel",
+            ACCELERATOR,
+            "-cpu",
+            "max",
+            "-m",
+            str(self.memory),
+            "-kernel",
+            str(self.kernel),
+            "-append",
+            line,
             # What the guest wrote to its disk outlives it; what it only held in memory does not.
-            "-drive", f"file={self.image},format=raw,if=none,id=disk,cache=unsafe", "-device", "nvme,drive=disk,serial=root",
-            "-serial", f"file:{self.folder / 'console'}",
-            "-device", "virtio-serial", "-chardev", f"socket,id=shell,path={endpoint}", "-device", "virtconsole,chardev=shell",
-            "-device", "virtio-rng-pci", "-qmp", f"unix:{self.folder / 'control'},server=on,wait=off",
+            "-drive",
+            f"file={self.image},format=raw,if=none,id=disk,cache=unsafe",
+            "-device",
+            "nvme,drive=disk,serial=root",
+            "-serial",
+            f"file:{self.folder / 'console'}",
+            "-device",
+            "virtio-serial",
+            "-chardev",
+            f"socket,id=shell,path={endpoint}",
+            "-device",
+            "virtconsole,chardev=shell",
+            "-device",
+            "virtio-rng-pci",
+            "-qmp",
+            f"unix:{self.folder / 'control'},server=on,wait=off",
         ]
         if self.network:
             interface = f"virtio-net-pci,netdev=lan,id=card,mac=52:54:00:12:01:{self.address.split('.')[-1]:0>2}"
@@ -141,7 +178,10 @@ class Machine(Guest):
         data = self.shell.recv(65536) if readable else b""
         if not data:
             console = (self.folder / "console").read_text(errors="replace").splitlines()[-20:]
-            raise Failed(f"{self.name} {'went away' if readable else f'was silent for {max_wait} s'}; its console ends:\n" + "\n".join(console))
+            raise Failed(
+                f"{self.name} {'went away' if readable else f'was silent for {max_wait} s'}; its console ends:\n"
+                + "\n".join(console)
+            )
         return data
 
     def crash(self):

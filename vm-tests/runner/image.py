@@ -3,6 +3,7 @@
 The base (debootstrap) is kept, everything else is copied over it and
 baked into an ext4 image, without loop device, initramfs or mount. Limitation: one distribution, one kernel.
 """
+
 import json
 import pathlib
 import shutil
@@ -30,18 +31,26 @@ MASKED = (
 def run(*command, **options):
     done = subprocess.run([str(part) for part in command], text=True, capture_output=True, **options)
     if done.returncode:
-        raise SystemExit(f"error: {' '.join(map(str, command))} ended with {done.returncode}:\n{(done.stdout + done.stderr)[-2000:]}")
+        raise SystemExit(
+            f"error: {' '.join(map(str, command))} ended with {done.returncode}:\n{(done.stdout + done.stderr)[-2000:]}"
+        )
     return done.stdout
 
 
 def mirror():
     """Where this machine gets its own packages."""
-    for text in (p.read_text() for p in sorted(pathlib.Path("/etc/apt").glob("sources.list*/*")) + [pathlib.Path("/etc/apt/sources.list")] if p.is_file()):
+    for text in (
+        p.read_text()
+        for p in sorted(pathlib.Path("/etc/apt").glob("sources.list*/*")) + [pathlib.Path("/etc/apt/sources.list")]
+        if p.is_file()
+    ):
         for line in text.splitlines():
             words = line.split()
             if words[:1] == ["URIs:"] or words[:1] == ["deb"]:
                 return next(word for word in words if "://" in word)
-    raise SystemExit("error: /etc/apt names no mirror, so there is no Debian to start; add one to /etc/apt/sources.list")
+    raise SystemExit(
+        "error: /etc/apt names no mirror, so there is no Debian to start; add one to /etc/apt/sources.list"
+    )
 
 
 def base(folder):

@@ -4,6 +4,7 @@
 Runs one scenario after the other, each on fresh disks, and at the end the results. Limitation: one at a time,
 because two guests under emulation already fill two processors.
 """
+
 import argparse
 import pathlib
 import shutil
@@ -40,12 +41,16 @@ def scenario(name, work, kernel, slim, light, keep):
                 disk = folder / f"{node}.img"
                 image.disk(root, disk)
                 cable = network.end(node) if network else None
-                machines.append(driver.Machine(node, disk, kernel, folder / node, address, hosts, described["memory"], cable))
+                machines.append(
+                    driver.Machine(node, disk, kernel, folder / node, address, hosts, described["memory"], cable)
+                )
         return driver.run_scenario(SCENARIOS / f"{name}.py", machines)
     except Exception:
         for machine in machines:
             if machine.process and machine.talks:
-                journal = machine.execute("journalctl -b --no-pager -o short-monotonic -n 60 -u 'bulkhead-*' -u backends 2>&1 || true", 60)[1]
+                journal = machine.execute(
+                    "journalctl -b --no-pager -o short-monotonic -n 60 -u 'bulkhead-*' -u backends 2>&1 || true", 60
+                )[1]
                 print(f"-- journal of {machine.name}\n{journal}", file=sys.stderr)
         raise
     finally:
@@ -63,7 +68,9 @@ def main():
     arguments = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     arguments.add_argument("scenarios", nargs="*", help="names; none: all")
     arguments.add_argument("--work", required=True, type=pathlib.Path, help="folder for what is made once")
-    arguments.add_argument("--binaries", required=True, type=pathlib.Path, help="folder with gateway, probe and loadgen")
+    arguments.add_argument(
+        "--binaries", required=True, type=pathlib.Path, help="folder with gateway, probe and loadgen"
+    )
     arguments.add_argument("--light", action="store_true", help="containers instead of virtual machines")
     arguments.add_argument("--keep", action="store_true", help="leave disks and consoles behind")
     chosen = arguments.parse_args()

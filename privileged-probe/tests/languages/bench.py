@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """`make bench-probe`: what the probe costs beside four busy runtimes, and whether its table returns to its size after many short processes."""
+
 import argparse
 import contextlib
 import os
@@ -40,8 +41,10 @@ def mixed(node, folder, seconds, names):
         print(f"{len(chosen)} busy programs, {seconds} s: {cost(node, seconds)}")
         for (name, _, _, pattern), process in zip(chosen, processes, strict=True):
             stacks = node.stacks(process.pid, since)
-            print(f"  {name}: {count(stacks)} samples, {1 - count(stacks, INCOMPLETE) / count(stacks):.2%} whole and named, "
-                  f"{count(stacks, pattern) / count(stacks):.2%} with the expected calls")
+            print(
+                f"  {name}: {count(stacks)} samples, {1 - count(stacks, INCOMPLETE) / count(stacks):.2%} whole and named, "
+                f"{count(stacks, pattern) / count(stacks):.2%} with the expected calls"
+            )
 
 
 def churn(node, folder, seconds):
@@ -54,8 +57,13 @@ def churn(node, folder, seconds):
     time.sleep(20)
     before, started = table(), forks()
     # 50,000 processes a minute, and the compiler's.
-    with two_pods(folder, 2400, 0), running(["sh", "-c", f"while :; do gcc -O2 -o /dev/null {HERE}/chain.c; sleep 1; done"]):
-        print(f"compiling, {seconds} s: {cost(node, seconds)}; {(forks() - started) * 60 // seconds} processes a minute")
+    with (
+        two_pods(folder, 2400, 0),
+        running(["sh", "-c", f"while :; do gcc -O2 -o /dev/null {HERE}/chain.c; sleep 1; done"]),
+    ):
+        print(
+            f"compiling, {seconds} s: {cost(node, seconds)}; {(forks() - started) * 60 // seconds} processes a minute"
+        )
         during = table()
         print(f"  samples by pod: {attribution(node)}")
     # Rows stay for a minute after their last process.

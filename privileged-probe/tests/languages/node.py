@@ -1,4 +1,5 @@
 """The built probe and gateway on this kernel, and the stacks that they report."""
+
 import contextlib
 import json
 import os
@@ -41,11 +42,34 @@ class Node(contextlib.ExitStack):
         own, socket = folder / "probe", folder / "probe/socket"
         own.mkdir()
         own.chmod(0o777)
-        probe = [*before, binaries / "probe", "--socket", socket, "--state", own, "--peer-uid", "0", "--no-logs", *flags]
+        probe = [
+            *before,
+            binaries / "probe",
+            "--socket",
+            socket,
+            "--state",
+            own,
+            "--peer-uid",
+            "0",
+            "--no-logs",
+            *flags,
+        ]
         self.probe = self.enter_context(running(probe, stderr=self.enter_context(open(folder / "log", "w"))))
-        gateway = [binaries / "gateway", "--storage", folder / "data", "--log-level=error", *(f"--{name}=127.0.0.1:0" for name in ("http", "otlp-grpc", "otlp-http"))]
-        output = self.enter_context(running(gateway, stdout=subprocess.PIPE, text=True, env={"BULKHEAD_PROBE_SOCKET": str(socket), "PATH": str(own)})).stdout
-        self.url, self.token = next(filter(None, (re.search(r"(http://\S+)/\?token=(\w+)", line) for line in output))).groups()
+        gateway = [
+            binaries / "gateway",
+            "--storage",
+            folder / "data",
+            "--log-level=error",
+            *(f"--{name}=127.0.0.1:0" for name in ("http", "otlp-grpc", "otlp-http")),
+        ]
+        output = self.enter_context(
+            running(
+                gateway, stdout=subprocess.PIPE, text=True, env={"BULKHEAD_PROBE_SOCKET": str(socket), "PATH": str(own)}
+            )
+        ).stdout
+        self.url, self.token = next(
+            filter(None, (re.search(r"(http://\S+)/\?token=(\w+)", line) for line in output))
+        ).groups()
         self.log = (folder / "log").read_text
 
     def get(self, path):
@@ -73,7 +97,10 @@ class Node(contextlib.ExitStack):
         seconds, maps = 0, {}
         for info in Path(f"/proc/{self.probe.pid}/fdinfo").iterdir():
             with contextlib.suppress(OSError):
-                maps.update((number, int(size)) for size, number in re.findall(r"memlock:\s+(\d+)\nmap_id:\s+(\d+)", info.read_text()))
+                maps.update(
+                    (number, int(size))
+                    for size, number in re.findall(r"memlock:\s+(\d+)\nmap_id:\s+(\d+)", info.read_text())
+                )
         mib = sum(maps.values()) / 2**20
         for stat in Path("/proc").glob("[0-9]*/stat"):
             with contextlib.suppress(OSError):

@@ -1,4 +1,5 @@
 """Two cgroups that are named as the kubelet names them, each full of short processes with a name of its own."""
+
 import contextlib
 import json
 import re
@@ -29,7 +30,9 @@ def two_pods(folder, period_us, work_us):
             cgroup.mkdir(parents=True)
             stack.callback(remove, cgroup)
             program = shutil.copy(folder / "spawn", folder / f"in-{digit}")
-            stack.enter_context(running(["sh", "-c", f"echo $$ >{cgroup}/cgroup.procs && exec {program} {period_us} {work_us}"]))
+            stack.enter_context(
+                running(["sh", "-c", f"echo $$ >{cgroup}/cgroup.procs && exec {program} {period_us} {work_us}"])
+            )
         yield
 
 

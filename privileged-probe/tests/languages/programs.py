@@ -1,4 +1,5 @@
 """The programs that are profiled, each with the calls that its stacks must show, outermost first."""
+
 import glob
 import os
 import shutil
@@ -15,12 +16,24 @@ BUILDS = [
     ("liar", "gcc", "gcc -O1 -o liar $SOURCE/liar.c"),
     ("spawn", "gcc", "gcc -O2 -static -o spawn $SOURCE/spawn.c"),
     ("rust", "rustc", "rustc -O -o rust $SOURCE/chain.rs"),
-    ("chain.dll", "dotnet", "DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_GENERATE_ASPNET_CERTIFICATE=0 DOTNET_NOLOGO=1"
-                            " dotnet build -v quiet -c Release --disable-build-servers --source . -o . $SOURCE/chain.cs"),
+    (
+        "chain.dll",
+        "dotnet",
+        "DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_GENERATE_ASPNET_CERTIFICATE=0 DOTNET_NOLOGO=1"
+        " dotnet build -v quiet -c Release --disable-build-servers --source . -o . $SOURCE/chain.cs",
+    ),
     ("jit", "gcc", "gcc -o jit $SOURCE/jit.c"),
-    ("debugdata", "xz", "objcopy --only-keep-debug c names && xz names && objcopy -S --add-section .gnu_debugdata=names.xz c debugdata"),
-    ("root/stripped", "gcc", "D=root/usr/lib/debug/.build-id/ab; mkdir -p $D && gcc -O2 -static -Wl,--build-id=0xabcdef01 -o $D/cdef01.debug $SOURCE/chain.c"
-                             " && objcopy -S $D/cdef01.debug root/stripped"),
+    (
+        "debugdata",
+        "xz",
+        "objcopy --only-keep-debug c names && xz names && objcopy -S --add-section .gnu_debugdata=names.xz c debugdata",
+    ),
+    (
+        "root/stripped",
+        "gcc",
+        "D=root/usr/lib/debug/.build-id/ab; mkdir -p $D && gcc -O2 -static -Wl,--build-id=0xabcdef01 -o $D/cdef01.debug $SOURCE/chain.c"
+        " && objcopy -S $D/cdef01.debug root/stripped",
+    ),
     ("go", "go", "go build -ldflags=-s -o go $SOURCE/chain.go"),
     ("Chain.class", "javac", "javac -nowarn -Xlint:-options --release 8 -d . $SOURCE/Chain.java"),
 ]
@@ -59,7 +72,12 @@ def programs(folder):
         yield name, [folder / command[0], *command[1:]], folder / command[0], pattern
     yield "C with a debug file", ["/usr/sbin/chroot", folder / "root", "/stripped"], folder / "root/stripped", NATIVE
     for runtime, flags, script, pattern in [
-        ("python3", [], "chain.py", r"<module> \S+:20\);.*top \S+:16\);.+;\S*<lambda> .*;mittlere_größe \S+/chain.py:12\);.*leaf \S+:2\);.*sum_up"),
+        (
+            "python3",
+            [],
+            "chain.py",
+            r"<module> \S+:20\);.*top \S+:16\);.+;\S*<lambda> .*;mittlere_größe \S+/chain.py:12\);.*leaf \S+:2\);.*sum_up",
+        ),
         ("java", [], None, JAVA),
         ("java", ["-Xint"], None, JAVA),
         # Inlined functions count as their caller.
@@ -70,6 +88,21 @@ def programs(folder):
     ]:
         for path in runtimes(runtime):
             arguments = [HERE / script] if script else [*java_8_flags(path), "-cp", folder, "Chain"]
-            yield " ".join([path, *flags]), [path, *flags, *arguments], Path(path) if script else folder / "Chain.class", pattern
-    yield ".NET with a map file", ["env", "DOTNET_PerfMapEnabled=3", "dotnet", folder / "chain.dll"], folder / "chain.dll", "Chain::Main.*;.*Chain::Middle.*;.*Chain::Leaf"
-    yield "Erlang with a map file", ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"], Path("/usr/bin/escript"), ":main/1;.*:middle/1;.*:leaf/2"
+            yield (
+                " ".join([path, *flags]),
+                [path, *flags, *arguments],
+                Path(path) if script else folder / "Chain.class",
+                pattern,
+            )
+    yield (
+        ".NET with a map file",
+        ["env", "DOTNET_PerfMapEnabled=3", "dotnet", folder / "chain.dll"],
+        folder / "chain.dll",
+        "Chain::Main.*;.*Chain::Middle.*;.*Chain::Leaf",
+    )
+    yield (
+        "Erlang with a map file",
+        ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"],
+        Path("/usr/bin/escript"),
+        ":main/1;.*:middle/1;.*:leaf/2",
+    )

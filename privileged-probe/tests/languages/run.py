@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Profiles a program of each language with the built probe and gateway. Guarantees whole stacks with the right names, in the order of the calls,
 and that a program which lies about its runtime or its map file harms no other."""
+
 import argparse
 import json
 import os
@@ -33,7 +34,9 @@ def measure(node, process, pattern, samples, kind="cpu"):
     def has(least, since):
         assert process.poll() is None, f"{process.args} has ended"
         stacks = node.stacks(process.pid, since, kind)
-        assert kind != "cpu" or count(stacks, pattern) or count(stacks) < 2000, f"never {pattern}, but {max(stacks, key=lambda found: found[1])}"
+        assert kind != "cpu" or count(stacks, pattern) or count(stacks) < 2000, (
+            f"never {pattern}, but {max(stacks, key=lambda found: found[1])}"
+        )
         return count(stacks, pattern) >= least and stacks
 
     until(pattern, lambda: has(1, 0))
@@ -48,10 +51,21 @@ def language(node, command, pattern, samples):
         Path(left).unlink(missing_ok=True)
     whole = 1 - count(stacks, INCOMPLETE) / count(stacks)
     # Compilers and collectors have threads of their own.
-    own = [(stack, samples) for stack, samples in stacks if not re.search(r"Thread::call_run|PlatformWorkerThread|runtime\.(mstart|mcall)", stack)]
+    own = [
+        (stack, samples)
+        for stack, samples in stacks
+        if not re.search(r"Thread::call_run|PlatformWorkerThread|runtime\.(mstart|mcall)", stack)
+    ]
     right = count(own, pattern) / count(own)
     figures = f"{count(stacks)} samples, {whole:.2%} whole and named, {right:.2%} with the expected calls"
-    wrong = sorted(((samples, stack) for stack, samples in stacks if re.search(INCOMPLETE, stack) or not re.search(pattern, stack)), reverse=True)
+    wrong = sorted(
+        (
+            (samples, stack)
+            for stack, samples in stacks
+            if re.search(INCOMPLETE, stack) or not re.search(pattern, stack)
+        ),
+        reverse=True,
+    )
     assert min(whole, right) >= SHARE_MIN, f"{figures}: {wrong[:2]}"
     return figures
 
@@ -80,7 +94,10 @@ def map_files(node, folder):
             finally:
                 path.unlink()
         if target != good:
-            until(f"a refusal of {target}", lambda before=before: node.counts("files_refused").get("executable_perf_map", 0) > before)
+            until(
+                f"a refusal of {target}",
+                lambda before=before: node.counts("files_refused").get("executable_perf_map", 0) > before,
+            )
     return "a pipe, 10 GiB and a link out of the root are refused"
 
 
@@ -103,11 +120,24 @@ def pid_namespace(binaries, folder):
     """The probe is on a node that is itself a container. One program runs in a pod of that node, and one outside of it."""
     inside, outside = (shutil.copy(folder / "c", folder / name) for name in ("inside", "outside"))
     # The shell stays process 1, because the probe changes its user and would then not be killed with `unshare`.
-    on_node = ["unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-c", f'nice unshare --pid --fork {inside} & "$@"; exit', "sh"]
+    on_node = [
+        "unshare",
+        "--pid",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-c",
+        f'nice unshare --pid --fork {inside} & "$@"; exit',
+        "sh",
+    ]
     with Node(binaries, "--window=1s", before=on_node) as node, running(["nice", outside]):
 
         def pids():
-            return {process["comm"]: process["pid"] for group in json.loads(node.get("processes"))["groups"] for process in group["processes"]}
+            return {
+                process["comm"]: process["pid"]
+                for group in json.loads(node.get("processes"))["groups"]
+                for process in group["processes"]
+            }
 
         pid = until("the program in the pod", lambda: pids().get("inside"))
         assert pid < 100, f"{pid} is not an id of the new namespace"
@@ -134,8 +164,15 @@ def main():
     options = parser.parse_args()
     if os.geteuid() != 0:
         return print("SKIP languages: the probe needs root")
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as scratch, Node(options.binaries, "--window=1s", "--off-cpu-ms=10") as node:
-        off = {feature["name"]: feature["reason"] for feature in until("the probe", lambda: node.report("hello"))["features"] if not feature["on"]}
+    with (
+        tempfile.TemporaryDirectory(dir="/var/tmp") as scratch,
+        Node(options.binaries, "--window=1s", "--off-cpu-ms=10") as node,
+    ):
+        off = {
+            feature["name"]: feature["reason"]
+            for feature in until("the probe", lambda: node.report("hello"))["features"]
+            if not feature["on"]
+        }
         assert "verifier" not in str(off), off
         if "cpu" in off:
             return print(f"SKIP languages: {off['cpu']}")
@@ -143,7 +180,11 @@ def main():
         until("a status", node.report)
         folder = options.built or Path(scratch)
         build(folder)
-        tests = [("a program that lies", liar, node, folder), ("map files", map_files, node, folder), ("off-CPU", off_cpu, node)]
+        tests = [
+            ("a program that lies", liar, node, folder),
+            ("map files", map_files, node, folder),
+            ("off-CPU", off_cpu, node),
+        ]
         tests.append(("a node in a PID namespace", pid_namespace, options.binaries, folder))
         if cgroup_root():
             tests.append(("short processes in two pods", pods, node, folder))
@@ -155,14 +196,21 @@ def main():
             else:
                 print(f"SKIP languages, {name}: it is not installed")
         with ThreadPoolExecutor(2) as pool:
-            results = list(pool.map(lambda test: check(*test), (test for test in tests if re.search(options.only, test[0]))))
+            results = list(
+                pool.map(lambda test: check(*test), (test for test in tests if re.search(options.only, test[0])))
+            )
         status = node.report()
         held = re.search(r"CapEff:\s+0*(\w+)", Path(f"/proc/{node.probe.pid}/status").read_text())[1]
         cost = status["bpf_ns"] / sum(cpu["samples"] for cpu in status["cpus"]) / 1000
-        print(f"probe: lost {node.counts('lost')}, capabilities 0x{held}, off {sorted(off)}" + (f", {cost:.0f} us of BPF a sample" if cost else ""))
+        print(
+            f"probe: lost {node.counts('lost')}, capabilities 0x{held}, off {sorted(off)}"
+            + (f", {cost:.0f} us of BPF a sample" if cost else "")
+        )
         if not all(results):
             print(node.counts("files_refused"), node.counts("runtime_faults"), node.log()[-2000:])
-        print(f"test result: {'ok' if all(results) else 'FAILED'}. {sum(results)} passed; {results.count(False)} failed")
+        print(
+            f"test result: {'ok' if all(results) else 'FAILED'}. {sum(results)} passed; {results.count(False)} failed"
+        )
         return not all(results)
 
 

@@ -26,7 +26,13 @@ TYPES = {
     "text": "text/plain; version=0.0.4",
     "openmetrics": "application/openmetrics-text; version=1.0.0; charset=utf-8",
 }
-REPORT = {"up", "scrape_duration_seconds", "scrape_samples_scraped", "scrape_samples_post_metric_relabeling", "scrape_series_added"}
+REPORT = {
+    "up",
+    "scrape_duration_seconds",
+    "scrape_samples_scraped",
+    "scrape_samples_post_metric_relabeling",
+    "scrape_series_added",
+}
 ESCAPES = {b"n": b"\n", b"t": b"\t", b"r": b"\r", b"\\": b"\\"}
 
 
@@ -78,7 +84,9 @@ def verdicts(port, count):
             series.setdefault(job, []).append(f"{name}{{{shown}}} {row['value'][1]}")
     for index in range(count):
         job = str(index)
-        yield "bad" if up[job] == "0" else " ".join([f"{scraped[job]}:", "; ".join(sorted(series.get(job, [])))]).strip()
+        yield (
+            "bad" if up[job] == "0" else " ".join([f"{scraped[job]}:", "; ".join(sorted(series.get(job, [])))]).strip()
+        )
 
 
 def main():
@@ -86,12 +94,22 @@ def main():
     places = [at for at, line in enumerate(lines) if line and not line.startswith("#")]
     rows = [lines[at].split("\t") for at in places]
     targets = [f"127.0.0.1:{serve(rows)}"]
-    jobs = [{"job_name": str(i), "metrics_path": f"/{i}", "static_configs": [{"targets": targets}]} for i in range(len(rows))]
+    jobs = [
+        {"job_name": str(i), "metrics_path": f"/{i}", "static_configs": [{"targets": targets}]}
+        for i in range(len(rows))
+    ]
     with tempfile.TemporaryDirectory() as folder:
         config = os.path.join(folder, "prometheus.yml")
-        pathlib.Path(config).write_text(json.dumps({"global": {"scrape_interval": "2s", "scrape_timeout": "1s"}, "scrape_configs": jobs}))
+        pathlib.Path(config).write_text(
+            json.dumps({"global": {"scrape_interval": "2s", "scrape_timeout": "1s"}, "scrape_configs": jobs})
+        )
         port = 19090
-        flags = [f"--config.file={config}", f"--storage.tsdb.path={folder}/data", f"--web.listen-address=127.0.0.1:{port}", "--log.level=error"]
+        flags = [
+            f"--config.file={config}",
+            f"--storage.tsdb.path={folder}/data",
+            f"--web.listen-address=127.0.0.1:{port}",
+            "--log.level=error",
+        ]
         prometheus = subprocess.Popen([sys.argv[1], *flags], stderr=subprocess.DEVNULL)
         try:
             for at, row, verdict in zip(places, rows, verdicts(port, len(rows))):

@@ -8,6 +8,7 @@ Each archive below ./964a084/storage is unpacked, the given gateway is started o
 - what was in quarantine is listed, and arrives when it is replayed.
 Prints a line for each archive; exit 1 if one of them is not whole. Needs `tar`, `zstd` and `openssl`; archives of the probe need PROBE and root.
 """
+
 import argparse
 import json
 import os
@@ -27,11 +28,20 @@ def faults(archive: str, scenario: Json, program: str, probe: str | None) -> lis
         subprocess.run(["sh", "-c", 'zstd -dcq "$1" | tar -x -C "$0"', folder, archive], check=True)
         backends, started, found = Backends(), {}, []
         certificates(folder, "core", "edge")
-        filled = json.dumps(scenario["configurations"]).replace("{folder}", folder).replace("{backends}", "127.0.0.1:%d" % backends.port)
-        filled = filled.replace("{receive}", "127.0.0.1:%d" % free_port()).replace(scenario.get("road", "no route"), "127.0.0.1:%d" % free_port())
+        filled = (
+            json.dumps(scenario["configurations"])
+            .replace("{folder}", folder)
+            .replace("{backends}", "127.0.0.1:%d" % backends.port)
+        )
+        filled = filled.replace("{receive}", "127.0.0.1:%d" % free_port()).replace(
+            scenario.get("road", "no route"), "127.0.0.1:%d" % free_port()
+        )
         reader = None
         if probe and "probe" in scenario:
-            reader = Program(probe_command(probe, folder, [word.replace("{folder}", folder) for word in scenario["probe"]]), folder + "/probe.log")
+            reader = Program(
+                probe_command(probe, folder, [word.replace("{folder}", folder) for word in scenario["probe"]]),
+                folder + "/probe.log",
+            )
         try:
             for part, config in json.loads(filled).items():
                 started[part] = gateway(program, folder, config, part)
@@ -44,8 +54,15 @@ def faults(archive: str, scenario: Json, program: str, probe: str | None) -> lis
             for name, ids in waiting.items():
                 seen, had = backends.count(name), set(scenario["delivered"].get(name, []))
                 # A scraped series may come a second time, as its end marker.
-                lost, twice = sorted(ids - set(seen)), sorted(one for one in ids if seen.get(one, 0) > 1 + one.startswith("id-scrapes"))
-                again = sorted(one for one in had if seen.get(one, 0) > (scenario["ended_by"] == "SIGKILL")) if not reader else []
+                lost, twice = (
+                    sorted(ids - set(seen)),
+                    sorted(one for one in ids if seen.get(one, 0) > 1 + one.startswith("id-scrapes")),
+                )
+                again = (
+                    sorted(one for one in had if seen.get(one, 0) > (scenario["ended_by"] == "SIGKILL"))
+                    if not reader
+                    else []
+                )
                 for what, which in (("lost", lost), ("more than once", twice), ("sent again though delivered", again)):
                     found += ["%s: %d %s, such as %s" % (name, len(which), what, which[0])] if which else []
             found += ["%s ended with %d" % (part, code) for part, one in started.items() if (code := one.end())]
@@ -54,7 +71,11 @@ def faults(archive: str, scenario: Json, program: str, probe: str | None) -> lis
                 one.end()
         for log in [name for name in os.listdir(folder) if name.endswith(".log")]:
             with open(os.path.join(folder, log), errors="replace") as text:
-                output = [line for line in text if "cannot be read" in line or "damage" in line and '"level":"ERROR"' in line or "panicked" in line]
+                output = [
+                    line
+                    for line in text
+                    if "cannot be read" in line or "damage" in line and '"level":"ERROR"' in line or "panicked" in line
+                ]
             found += ["%s says %s" % (log, output[0].strip()[:300])] if output else []
         return found
 
@@ -69,11 +90,23 @@ def new_lines(folder: str) -> set[str]:
 
 def replayed(started: Program, backends: Backends, name: str, ids: list[str]) -> list[str]:
     held = json.loads(query(started.page + "/api/v1/wal/quarantine")[1])
-    status, output = query("%s/api/v1/wal/quarantine/replay?destination=loki/%s" % (started.page, name), b"", method="POST", limit=60)
+    status, output = query(
+        "%s/api/v1/wal/quarantine/replay?destination=loki/%s" % (started.page, name), b"", method="POST", limit=60
+    )
     backends.wait({name: ids}, 10)
     missing = set(ids) - set(backends.count(name))
-    return (["%d records in quarantine, %d were put there" % (held["records"], len(ids))] if held["records"] != len(ids) else []) + \
-        (["replay: %d, %d of %d did not arrive: %s" % (status, len(missing), len(ids), output[:200].decode(errors="replace"))] if missing else [])
+    return (
+        ["%d records in quarantine, %d were put there" % (held["records"], len(ids))]
+        if held["records"] != len(ids)
+        else []
+    ) + (
+        [
+            "replay: %d, %d of %d did not arrive: %s"
+            % (status, len(missing), len(ids), output[:200].decode(errors="replace"))
+        ]
+        if missing
+        else []
+    )
 
 
 def main() -> int:
@@ -95,7 +128,16 @@ def main() -> int:
         begun = time.monotonic()
         found = faults(os.path.join(requested.folder, name + ".tar.zst"), scenario, requested.gateway, requested.probe)
         bad += bool(found)
-        print("%s %s, %.0f s%s" % ("not whole:" if found else "whole:", name, time.monotonic() - begun, "".join("\n    " + one for one in found)), flush=True)
+        print(
+            "%s %s, %.0f s%s"
+            % (
+                "not whole:" if found else "whole:",
+                name,
+                time.monotonic() - begun,
+                "".join("\n    " + one for one in found),
+            ),
+            flush=True,
+        )
     print("%d of %d archives are not whole" % (bad, len(scenarios)))
     return 1 if bad else 0
 

@@ -128,7 +128,11 @@ def main() -> int:
             return 0
         wanted = [scenario for scenario in SCENARIOS if scenario.short or not options.short]
         if options.scenarios:
-            wanted = [scenario for scenario in wanted if any(part in f"{scenario.server} {scenario.name}" for part in options.scenarios)]
+            wanted = [
+                scenario
+                for scenario in wanted
+                if any(part in f"{scenario.server} {scenario.name}" for part in options.scenarios)
+            ]
         stage = Stage(gateway, folder, options.short)
         with stage.cleanup:
             results = run_all(stage, wanted, found, options.jobs)

@@ -40,7 +40,10 @@ def main(endpoint: str, metric_interval_ms: float) -> None:
     meters = MeterProvider([reader], resource=resource)
     metrics.set_meter_provider(meters)
 
-    tracer, orders = trace.get_tracer("checkout"), metrics.get_meter("checkout").create_counter("orders", "{order}", "Orders served.")
+    tracer, orders = (
+        trace.get_tracer("checkout"),
+        metrics.get_meter("checkout").create_counter("orders", "{order}", "Orders served."),
+    )
     last_order = metrics.get_meter("checkout").create_gauge("last_order")
     served = 0
     for line in sys.stdin:
@@ -51,7 +54,11 @@ def main(endpoint: str, metric_interval_ms: float) -> None:
                 last_order.set(served, {"till": str(served % TILLS)})
                 orders.add(1)
                 served += 1
-        flushed = [tracers.force_flush(TIMEOUT_S * 1000), loggers.force_flush(TIMEOUT_S * 1000), meters.force_flush(TIMEOUT_S * 1000)]
+        flushed = [
+            tracers.force_flush(TIMEOUT_S * 1000),
+            loggers.force_flush(TIMEOUT_S * 1000),
+            meters.force_flush(TIMEOUT_S * 1000),
+        ]
         print(served, all(done is not False for done in flushed), flush=True)
 
 

@@ -93,7 +93,9 @@ class Answer:
         return self.body.decode(errors="replace")
 
 
-def call(port: int, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None, seconds: float = 30) -> Answer:
+def call(
+    port: int, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None, seconds: float = 30
+) -> Answer:
     request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data=body, headers=dict(headers or {}))
     try:
         with OPENER.open(request, timeout=seconds) as answer:
@@ -121,7 +123,9 @@ class Process:
     def start(self) -> Self:
         command = [str(self.program), *self.arguments()]
         with self.log.open("ab") as log:
-            self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.folder, env=ENVIRONMENT)
+            self.child = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.folder, env=ENVIRONMENT
+            )
         return self
 
     def wait_ready(self, seconds: float = 180) -> Self:
@@ -168,7 +172,9 @@ class Server(Process):
 
     def get(self, path: str, query: Mapping[str, object] | None = None, tenant: str = "") -> Answer:
         """The response to a GET request. Raises `ValueError` unless its status is 200."""
-        answer = call(self.port, f"{path}?{urlencode(query or {})}", headers={"X-Scope-OrgID": tenant} if tenant else {})
+        answer = call(
+            self.port, f"{path}?{urlencode(query or {})}", headers={"X-Scope-OrgID": tenant} if tenant else {}
+        )
         if answer.status != 200:
             raise ValueError(f"HTTP {answer.status} from {path}: {answer.text()[:200]}")
         return answer
@@ -193,7 +199,9 @@ def metric(port: int, name: str, *labels: str) -> float:
 class Gateway(Process):
     """The gateway with OTLP over HTTP, one destination or more, and its API."""
 
-    def __init__(self, program: Path, folder: Path, send: Mapping[str, Json], more: Mapping[str, Json] | None = None) -> None:
+    def __init__(
+        self, program: Path, folder: Path, send: Mapping[str, Json], more: Mapping[str, Json] | None = None
+    ) -> None:
         super().__init__(program, folder)
         self.http, self.otlp = free_port(), free_port()
         self.config: dict[str, Json] = {
@@ -237,7 +245,9 @@ class Gateway(Process):
     def ingest(self, service: str, push: tuple[bytes, str]) -> None:
         """A profile as Pyroscope's SDKs push it."""
         seconds = int(time.time())
-        query = urlencode({"name": service, "from": seconds - 10, "until": seconds, "spyName": "gospy", "sampleRate": 100})
+        query = urlencode(
+            {"name": service, "from": seconds - 10, "until": seconds, "spyName": "gospy", "sampleRate": 100}
+        )
         answer = call(self.otlp, f"/ingest?{query}", push[0], {"Content-Type": push[1]})
         expect("answer of /ingest", answer.status, 200)
 

@@ -38,7 +38,14 @@ class World:
         header = {"X-Scope-OrgID": TENANT}
         send = {
             "loki": {"l": {"url": self.loki.push_url(), "tenant": TENANT}},
-            "otlp": {"t": {"endpoint": f"127.0.0.1:{self.tempo.otlp_grpc}", "tls": "off", "signals": ["traces"], "headers": header}},
+            "otlp": {
+                "t": {
+                    "endpoint": f"127.0.0.1:{self.tempo.otlp_grpc}",
+                    "tls": "off",
+                    "signals": ["traces"],
+                    "headers": header,
+                }
+            },
             "remote_write": {"p": {"url": self.prometheus.push_url()}},
             "pyroscope": {"p": {"url": f"http://127.0.0.1:{self.pyroscope.port}", "tenant": TENANT}},
         }
@@ -100,7 +107,12 @@ class World:
 
     def last(self, name: str) -> float:
         """The newest value by the request of a graph."""
-        query = {"query": f'max({name}{{job="checkout"}})', "start": now() / SECOND - 600, "end": now() / SECOND, "step": 1}
+        query = {
+            "query": f'max({name}{{job="checkout"}})',
+            "start": now() / SECOND - 600,
+            "end": now() / SECOND,
+            "step": 1,
+        }
         series = self.prometheus.fetch("/api/v1/query_range", query)["data"]["result"]
         return float(series[0]["values"][-1][1]) if series else -1
 
@@ -112,7 +124,9 @@ class World:
 
     def check_traces(self) -> None:
         streams = loki_streams(self.loki, TENANT, '{service_name="checkout"}')
-        traces = {stream["stream"]["trace_id"]: int(value[1].split()[1]) for stream in streams for value in stream["values"]}
+        traces = {
+            stream["stream"]["trace_id"]: int(value[1].split()[1]) for stream in streams for value in stream["values"]
+        }
         expect("trace ids of the lines", len(traces), self.served)
         wanted = Counter({"POST /order": 1, "insert": 1})
         for trace, order in traces.items():
@@ -128,7 +142,9 @@ def every_record_arrives_once_while_everything_is_killed(trial: Trial) -> None:
     for server in world.backends():
         world.delivered()
         if server is world.tempo:
-            wait_equal("spans that only Tempo's memory holds", lambda: world.tempo.metric("tempo_ingester_live_traces"), 0.0)
+            wait_equal(
+                "spans that only Tempo's memory holds", lambda: world.tempo.metric("tempo_ingester_live_traces"), 0.0
+            )
         server.end()
         world.work()  # the gateway accepts while a backend is away
         server.start()

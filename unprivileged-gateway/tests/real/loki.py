@@ -37,7 +37,9 @@ class Shop:
 
     def streams(self, service: str) -> list[Json]:
         """Of a long line its first characters: an answer of Loki with more than 4 MiB fails."""
-        return query(self.loki, self.tenant, f'{{service_name="{service}"}} | line_format `{{{{ trunc {SHOWN} __line__ }}}}`')
+        return query(
+            self.loki, self.tenant, f'{{service_name="{service}"}} | line_format `{{{{ trunc {SHOWN} __line__ }}}}`'
+        )
 
     def lines(self, service: str) -> Counter[str]:
         """Each line and how often it is there."""
@@ -66,7 +68,11 @@ def lines_labels_and_metadata_are_found(trial: Trial) -> None:
     shop.wait_lines("web", lines)
     found = query(shop.loki, shop.tenant, '{service_name="web"} | user_id="u7"')
     expect("lines with the attribute", [value[1] for stream in found for value in stream["values"]], ["order 7"])
-    expect("its trace id and level", (found[0]["stream"]["trace_id"], found[0]["stream"]["detected_level"]), ("08" * 16, "info"))
+    expect(
+        "its trace id and level",
+        (found[0]["stream"]["trace_id"], found[0]["stream"]["detected_level"]),
+        ("08" * 16, "info"),
+    )
     shop.settled(50)
 
 
@@ -74,7 +80,10 @@ def lines_labels_and_metadata_are_found(trial: Trial) -> None:
 def attributes_without_ascii_letters_are_delivered(trial: Trial) -> None:
     """Loki answers 500 to a name of which its own rule leaves only underscores."""
     shop = Shop(trial)
-    odd = [Line(f"name {name!r}", attributes={name: "kept"}) for name in ("é", "日本", "ключ", "_", "__", "-", "", "user.имя")]
+    odd = [
+        Line(f"name {name!r}", attributes={name: "kept"})
+        for name in ("é", "日本", "ключ", "_", "__", "-", "", "user.имя")
+    ]
     shop.send("odd", odd)
     shop.send("other", [Line("behind it")])
     shop.wait_lines("other", [Line("behind it")])
@@ -187,7 +196,11 @@ def otlp_records_beside_one_with_a_broken_id_are_delivered(trial: Trial) -> None
     url = f"http://127.0.0.1:{loki.port}/otlp"
     otlp = {"endpoint": url, "protocol": "http", "signals": ["logs"], "headers": {"X-Scope-OrgID": trial.name}}
     gateway = trial.gateway({"otlp": {"l": otlp}})
-    broken = [Line("8 bytes", trace_id=b"8 bytes!"), Line("20 bytes", trace_id=b"x" * 20), Line("4 bytes", span_id=b"four")]
+    broken = [
+        Line("8 bytes", trace_id=b"8 bytes!"),
+        Line("20 bytes", trace_id=b"x" * 20),
+        Line("4 bytes", span_id=b"four"),
+    ]
     for n, line in enumerate(broken):
         gateway.offer("logs", logs("web", [Line(f"good {n}"), line]))
     gateway.accept("logs", logs("web", [Line("last")]))

@@ -21,7 +21,11 @@ class Shop:
     """A Prometheus of the scenario's own, and a gateway that sends to it."""
 
     def __init__(self, trial: Trial, storage: Json = None, more: Json = None, **sections: Json) -> None:
-        self.server = trial.keep(Prometheus(trial.program.path, trial.folder / "prometheus", storage=storage)).start().wait_ready()
+        self.server = (
+            trial.keep(Prometheus(trial.program.path, trial.folder / "prometheus", storage=storage))
+            .start()
+            .wait_ready()
+        )
         send = {"remote_write": {"p": {"url": self.server.push_url(), **(more or {})}}}
         self.gateway = trial.gateway(send, **sections)
 
@@ -121,7 +125,9 @@ def histograms_that_are_left_out_leave_no_exemplars(trial: Trial) -> None:
         scrape = {"static": {"shop": {"targets": [target.address], "interval": "1s"}}}
         shop = Shop(trial, more={"protocol": 2, "native_histograms": False}, scrape=scrape)
         wait_for("five scrapes", lambda: len(shop.samples("plain")) >= 5)
-        expect("refused requests", shop.server.metric("prometheus_http_requests_total", 'code="400"', "/api/v1/write"), 0.0)
+        expect(
+            "refused requests", shop.server.metric("prometheus_http_requests_total", 'code="400"', "/api/v1/write"), 0.0
+        )
         expect("quarantine", shop.gateway.quarantine(), [])
 
 

@@ -103,8 +103,15 @@ def accepted(gateway: Gateway) -> int:
 def otlp_profiles_arrive_as_pprof_and_as_otlp(trial: Trial) -> None:
     server = trial.stage.server(Pyroscope, trial.programs["pyroscope"])
     url = f"http://127.0.0.1:{server.port}"
-    otlp = {way: {"endpoint": url, "protocol": way, "signals": ["profiles"], "headers": {"X-Scope-OrgID": way}} for way in ("grpc", "http")}
+    otlp = {
+        way: {"endpoint": url, "protocol": way, "signals": ["profiles"], "headers": {"X-Scope-OrgID": way}}
+        for way in ("grpc", "http")
+    }
     gateway = trial.gateway({"pyroscope": {"p": {"url": url, "tenant": "pprof"}}, "otlp": otlp})
     sender = Path(__file__).parents[1] / "senders/python/profile_once.py"
     subprocess.run([trial.programs["sdk"].path, sender, f"127.0.0.1:{gateway.otlp}"], check=True)
-    wait_equal("nanoseconds of each way", lambda: [ticks(server, tenant, "shop") for tenant in ("pprof", *otlp)], [140_000_000] * 3)
+    wait_equal(
+        "nanoseconds of each way",
+        lambda: [ticks(server, tenant, "shop") for tenant in ("pprof", *otlp)],
+        [140_000_000] * 3,
+    )

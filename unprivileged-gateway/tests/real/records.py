@@ -39,8 +39,18 @@ class Line:
     span_id: bytes = b""
 
     def encode(self) -> bytes:
-        known = fixed64(1, self.at) + uint(2, 9) + text(3, "INFO") + blob(5, text(1, self.body)) + attributes(6, self.attributes)
-        return known + (blob(9, self.trace_id) if self.trace_id else b"") + (blob(10, self.span_id) if self.span_id else b"")
+        known = (
+            fixed64(1, self.at)
+            + uint(2, 9)
+            + text(3, "INFO")
+            + blob(5, text(1, self.body))
+            + attributes(6, self.attributes)
+        )
+        return (
+            known
+            + (blob(9, self.trace_id) if self.trace_id else b"")
+            + (blob(10, self.span_id) if self.span_id else b"")
+        )
 
 
 @dataclass
@@ -74,7 +84,9 @@ def gauges(service: str, values: Iterable[tuple[str, float, int]]) -> bytes:
 def pprof(samples: int, at: int | None = None, kind: str = "cpu", unit: str = "nanoseconds", padding: int = 0) -> bytes:
     """A profile with one stack, `main` calling `work`, that was seen `samples` times; gzip. `padding`: bytes of further names."""
     words = ["", kind, unit, "main", "work", "shop.go", *(f"{n:0>1000}" for n in range(padding // 1000))]
-    functions = b"".join(blob(5, uint(1, id) + uint(2, name) + uint(3, name) + uint(4, 5)) for id, name in ((1, 3), (2, 4)))
+    functions = b"".join(
+        blob(5, uint(1, id) + uint(2, name) + uint(3, name) + uint(4, 5)) for id, name in ((1, 3), (2, 4))
+    )
     locations = b"".join(blob(4, uint(1, id) + blob(4, uint(1, id) + uint(2, 10))) for id in (1, 2))
     sample_type = uint(1, 1) + uint(2, 2)
     profile = blob(1, sample_type) + blob(2, packed(1, [2, 1]) + packed(2, [samples])) + locations + functions

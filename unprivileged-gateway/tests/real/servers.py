@@ -91,13 +91,24 @@ class Tempo(Tenants):
         self.otlp_grpc, self.otlp_http = free_port(), free_port()
 
     def config(self) -> Json:
-        otlp = {"grpc": {"endpoint": f"127.0.0.1:{self.otlp_grpc}"}, "http": {"endpoint": f"127.0.0.1:{self.otlp_http}"}}
-        local = {"backend": "local", "local": {"path": str(self.folder / "blocks")}, "wal": {"path": str(self.folder / "wal")}}
+        otlp = {
+            "grpc": {"endpoint": f"127.0.0.1:{self.otlp_grpc}"},
+            "http": {"endpoint": f"127.0.0.1:{self.otlp_http}"},
+        }
+        local = {
+            "backend": "local",
+            "local": {"path": str(self.folder / "blocks")},
+            "wal": {"path": str(self.folder / "wal")},
+        }
         return {
             "multitenancy_enabled": True,
             "server": self.listen(),
             "distributor": {"receivers": {"otlp": {"protocols": otlp}}},
-            "ingester": {"trace_idle_period": "1s", "flush_check_period": "1s", "lifecycler": {"min_ready_duration": "0s"}},
+            "ingester": {
+                "trace_idle_period": "1s",
+                "flush_check_period": "1s",
+                "lifecycler": {"min_ready_duration": "0s"},
+            },
             "storage": {"trace": local},
             "memberlist": {"bind_addr": ["127.0.0.1"], "bind_port": free_port()},
             "usage_report": {"reporting_enabled": False},
@@ -114,13 +125,20 @@ class Pyroscope(Tenants):
     def arguments(self) -> list[str]:
         # Its parts find each other by these; otherwise by port 9095 and by the addresses of the machine's network interfaces.
         rings = ["segment-writer.lifecycler.addr", "ingester.lifecycler.addr", "query-frontend.instance-addr"]
-        rings += [f"{ring}.ring.instance-addr" for ring in ("compactor", "distributor", "overrides-exporter", "query-scheduler")]
+        rings += [
+            f"{ring}.ring.instance-addr"
+            for ring in ("compactor", "distributor", "overrides-exporter", "query-scheduler")
+        ]
         flags = {ring: "127.0.0.1" for ring in rings}
         flags |= {part: f"127.0.0.1:{self.grpc}" for part in ("metastore.address", "query-backend.address")}
         raft = ("bind-address", "advertise-address", "server-id")
         flags |= {f"metastore.raft.{part}": f"127.0.0.1:{self.raft}" for part in raft}
         flags |= {f"{part}.min-ready-duration": "0s" for part in ("metastore", "segment-writer", "ingester")}
-        flags |= {"architecture.storage": "v2", "self-profiling.disable-push": "true", "compaction-worker.temp-dir": str(self.folder)}
+        flags |= {
+            "architecture.storage": "v2",
+            "self-profiling.disable-push": "true",
+            "compaction-worker.temp-dir": str(self.folder),
+        }
         return [*super().arguments(), *(f"-{name}={value}" for name, value in flags.items())]
 
     def config(self) -> Json:

@@ -106,7 +106,11 @@ SCENARIOS: list[Scenario] = []
 
 
 def scenario(
-    server: str, since: tuple[int, int] = (0, 0), before: tuple[int, int] = (99, 0), short: bool = False, needs: tuple[str, ...] = ()
+    server: str,
+    since: tuple[int, int] = (0, 0),
+    before: tuple[int, int] = (99, 0),
+    short: bool = False,
+    needs: tuple[str, ...] = (),
 ) -> Callable[[Callable[[Trial], None]], Callable[[Trial], None]]:
     """Registers a function as a scenario. `needs` lists the programs that it requires; the default is `server`."""
 

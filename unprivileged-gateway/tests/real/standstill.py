@@ -37,7 +37,11 @@ class Relay:
                 if fails and MARK.encode() in snappy.uncompress(body):
                     status, output = 500, b"rpc error: code = Unknown desc = the relay does not take this line\n"
                 else:
-                    headers = {name: value for name, value in self.headers.items() if name.lower() not in ("host", "content-length")}
+                    headers = {
+                        name: value
+                        for name, value in self.headers.items()
+                        if name.lower() not in ("host", "content-length")
+                    }
                     answer = call(loki.port, self.path, body, headers)
                     status, output = answer.status, answer.body
                 if status in (204, 400):  # with 400 Loki stores what it does not refuse
@@ -92,9 +96,15 @@ def main(program: Path, gateway: Path, folder: Path, arguments: list[str]) -> No
     options = parser.parse_args(arguments)
     snappy = Snappy(ENVIRONMENT.get("BULKHEAD_LIBSNAPPY", ""))
     with Loki(program, folder / "loki") as loki:
-        loki.limits[TENANT] = {"ingestion_rate_mb": 100, "ingestion_burst_size_mb": 200, "per_stream_rate_limit": "100MB"}
+        loki.limits[TENANT] = {
+            "ingestion_rate_mb": 100,
+            "ingestion_burst_size_mb": 200,
+            "per_stream_rate_limit": "100MB",
+        }
         loki.start().wait_ready()
-        print(f"{'gateway':12}{'bad records':14}{'how many':>9}{'median s':>10}{'worst s':>9}{'waiting at the end':>20}")
+        print(
+            f"{'gateway':12}{'bad records':14}{'how many':>9}{'median s':>10}{'worst s':>9}{'waiting at the end':>20}"
+        )
         for number, executable in enumerate([gateway, *options.also]):
             for kind, bad in (("none", None), ("refused", Line("too old", at=0)), ("unclear", Line(MARK))):
                 with Relay(loki, snappy, kind == "unclear") as relay:
@@ -109,4 +119,7 @@ def main(program: Path, gateway: Path, folder: Path, arguments: list[str]) -> No
                         gaps = [relay.longest_gap(*pair) for pair in pairwise(marks)]
                         name = "this" if number == 0 else f"other {number}"
                         waiting = process.counts("loki/l")[2]
-                        print(f"{name:12}{kind:14}{len(gaps):9}{statistics.median(gaps):10.2f}{max(gaps):9.2f}{waiting:20}", flush=True)
+                        print(
+                            f"{name:12}{kind:14}{len(gaps):9}{statistics.median(gaps):10.2f}{max(gaps):9.2f}{waiting:20}",
+                            flush=True,
+                        )

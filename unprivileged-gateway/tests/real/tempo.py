@@ -14,7 +14,12 @@ DESTINATION = "otlp/t"
 def to_tempo(trial: Trial, tempo: Tempo, **more: Json) -> Gateway:
     """A gateway with Tempo as its destination, by gRPC unless specified otherwise."""
     port = tempo.otlp_http if more.get("protocol") == "http" else tempo.otlp_grpc
-    own = {"endpoint": f"127.0.0.1:{port}", "tls": "off", "signals": ["traces"], "headers": {"X-Scope-OrgID": trial.name}}
+    own = {
+        "endpoint": f"127.0.0.1:{port}",
+        "tls": "off",
+        "signals": ["traces"],
+        "headers": {"X-Scope-OrgID": trial.name},
+    }
     return trial.gateway({"otlp": {"t": {**own, **more}}})
 
 
@@ -66,7 +71,9 @@ def broken_ids(trial: Trial, protocol: str) -> None:
     gateway = to_tempo(trial, tempo, protocol=protocol)
     all_good: list[Span] = []
     trace_ids = (b"", b"8 bytes!", b"x" * 20, bytes(16))
-    broken = [Span("broken", trace_id=id) for id in trace_ids] + [Span("broken", span_id=b"x" * size) for size in (4, 16)]
+    broken = [Span("broken", trace_id=id) for id in trace_ids] + [
+        Span("broken", span_id=b"x" * size) for size in (4, 16)
+    ]
     for span in broken:
         good = [Span(f"good {n}") for n in range(3)]
         gateway.offer("traces", traces("web", [*good, span]))

@@ -56,7 +56,12 @@ class Alloy:
     def take(self, program: int, lines: list[Line]) -> None:
         for record in lines:
             resources = {"service.name": f"shop-{program}"}
-            fields = {"body": record.body, "severity": "INFO", "attributes": dict(record.attributes), "resources": resources}
+            fields = {
+                "body": record.body,
+                "severity": "INFO",
+                "attributes": dict(record.attributes),
+                "resources": resources,
+            }
             wrapped = json.dumps(fields, separators=(",", ":"))
             time_of = uint(1, record.at // SECOND) + uint(2, record.at % SECOND)
             self.held.setdefault(program, []).append(blob(2, blob(1, time_of) + text(2, wrapped)))
@@ -132,18 +137,32 @@ def main(program: Path, gateway: Path, folder: Path, arguments: list[str]) -> No
     parser.add_argument("--lines", type=int, default=1_000_000)
     parser.add_argument("--rate", type=int, default=10_000, help="lines a second")
     parser.add_argument("--idle", type=int, default=20, help="seconds without load that are measured first")
-    parser.add_argument("--profile", type=int, default=0, help="seconds of a processor profile of Loki; it costs a little itself")
+    parser.add_argument(
+        "--profile", type=int, default=0, help="seconds of a processor profile of Loki; it costs a little itself"
+    )
     parser.add_argument("--out", type=Path, default=folder, help="folder of the profiles")
     parser.add_argument("--only", choices=SENDERS)
     options = parser.parse_args(arguments)
     rows: dict[str, dict[str, float]] = {}
     for sender in [options.only] if options.only else SENDERS:
         with Loki(program, folder / f"loki-{sender}") as loki:
-            loki.limits[TENANT] = {"ingestion_rate_mb": 100, "ingestion_burst_size_mb": 200, "per_stream_rate_limit": "100MB"}
+            loki.limits[TENANT] = {
+                "ingestion_rate_mb": 100,
+                "ingestion_burst_size_mb": 200,
+                "per_stream_rate_limit": "100MB",
+            }
             loki.start().wait_ready()
             file = options.out / f"loki-{sender}.pprof"
             if sender != "alloy":
-                send = {"loki": {"l": {"url": loki.push_url(), "tenant": TENANT, "line": "body" if sender == "gateway" else sender}}}
+                send = {
+                    "loki": {
+                        "l": {
+                            "url": loki.push_url(),
+                            "tenant": TENANT,
+                            "line": "body" if sender == "gateway" else sender,
+                        }
+                    }
+                }
                 with Gateway(gateway, folder / sender, send) as process:
                     process.start().wait_ready()
                     rows[sender] = measure(loki, options, file, partial(by_gateway, process, options))

@@ -29,8 +29,19 @@ export class Cluster {
       same_work: true,
     }));
     const joined = NAMES.slice(1).map((member) => ({ at_ms: this.started, member, what: 'joined' }));
-    const lost = this.cut ? NAMES.slice(3).map((member, i) => ({ at_ms: now - 42_000 - i * 300, member, what: 'lost' })) : [];
-    return { peers, ring: { tokens: 512 * peers.length, version_hash: '0123456789abcdef' }, self: 'n1', targets: TARGETS, enabled: this.enabled, name: 'c1', notice: null, events: this.enabled ? [...lost, ...joined] : [] };
+    const lost = this.cut
+      ? NAMES.slice(3).map((member, i) => ({ at_ms: now - 42_000 - i * 300, member, what: 'lost' }))
+      : [];
+    return {
+      peers,
+      ring: { tokens: 512 * peers.length, version_hash: '0123456789abcdef' },
+      self: 'n1',
+      targets: TARGETS,
+      enabled: this.enabled,
+      name: 'c1',
+      notice: null,
+      events: this.enabled ? [...lost, ...joined] : [],
+    };
   }
 
   /** While the network is being cut, n2 still sees one that n1 does not, and n3 does not answer. */
@@ -45,11 +56,29 @@ export class Cluster {
   }
 }
 
-const node = (name, state, more) => ({ id: name, name, state, version: '0.1.0', report_age_ms: 2000, lag_ms: 0, waiting_bytes: 0, lost_bytes: 0, lost_records: 0, last_error: '', error_age_ms: 0, ...more });
+const node = (name, state, more) => ({
+  id: name,
+  name,
+  state,
+  version: '0.1.0',
+  report_age_ms: 2000,
+  lag_ms: 0,
+  waiting_bytes: 0,
+  lost_bytes: 0,
+  lost_records: 0,
+  last_error: '',
+  error_age_ms: 0,
+  ...more,
+});
 export const FLEET = {
   total: 3,
   nodes: [
-    node('pool-2', 'failing', { lag_ms: 240_000, waiting_bytes: 5 << 20, lost_bytes: 4096, last_error: 'loki/logs: 502 <h1>Bad Gateway</h1>' }),
+    node('pool-2', 'failing', {
+      lag_ms: 240_000,
+      waiting_bytes: 5 << 20,
+      lost_bytes: 4096,
+      last_error: 'loki/logs: 502 <h1>Bad Gateway</h1>',
+    }),
     node('pool-3', 'silent', { report_age_ms: 50_000 }),
     node('pool-1', 'ok'),
   ],

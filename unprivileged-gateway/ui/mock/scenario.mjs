@@ -1,7 +1,24 @@
 // Invented data for tests of the page, one scenario a name. A seed gives the same records every time; only the clock moves on.
 // Never shipped: the gateway embeds dist/ alone.
 
-export const SCENARIOS = ['well', 'first', 'down', 'full', 'off', 'locked', 'gap', 'noprobe', 'unexpected', 'hostile', 'huge', 'refused', 'stuck', 'dropped', 'misconfigured', 'stopped'];
+export const SCENARIOS = [
+  'well',
+  'first',
+  'down',
+  'full',
+  'off',
+  'locked',
+  'gap',
+  'noprobe',
+  'unexpected',
+  'hostile',
+  'huge',
+  'refused',
+  'stuck',
+  'dropped',
+  'misconfigured',
+  'stopped',
+];
 
 const GIB = 2 ** 30;
 const SERVICES = ['storefront', 'catalog-api', 'checkout', 'payment', 'orders-db'];
@@ -23,14 +40,23 @@ export function noise(n) {
   return ((x ^ (x >>> 16)) >>> 0) / 2 ** 32;
 }
 
-const hex = (n, digits) => Array.from({ length: digits }, (_, i) => Math.floor(noise(n * 131 + i) * 16).toString(16)).join('');
+const hex = (n, digits) =>
+  Array.from({ length: digits }, (_, i) => Math.floor(noise(n * 131 + i) * 16).toString(16)).join('');
 
 /** Lines come over OTLP, from pods, from files and from the journal; each with the labels of its kind. */
 function labelsOf(i, service) {
   if (i % 3 === 0) return { service_name: service, namespace: 'shop', exporter: 'OTLP' }; // those with a trace
   if (i % 7 === 1) return { job: 'syslog', filename: '/var/log/syslog', hostname: 'n1' };
   if (i % 7 === 2) return { job: 'systemd-journal', unit: 'ssh.service', hostname: 'n1', level: 'info' };
-  if (i % 7 === 3) return { namespace: 'shop', pod: `${service}-5f7b9c-kq4tz`, container: service, app: service, job: `shop/${service}`, stream: 'stderr' };
+  if (i % 7 === 3)
+    return {
+      namespace: 'shop',
+      pod: `${service}-5f7b9c-kq4tz`,
+      container: service,
+      app: service,
+      job: `shop/${service}`,
+      stream: 'stderr',
+    };
   return { service_name: service, namespace: 'shop', exporter: 'OTLP' };
 }
 
@@ -39,11 +65,35 @@ export class Scenario {
     this.name = name;
     this.started = now - 900_000;
     this.sample = 9; // log lines a second
-    const piece = { at_ms: this.started + 60_000, destination: 'loki/logs', signal: 'logs', node: 'n1', seq: 7, format: 'otlp', bytes: 900, records: 1 };
-    this.pieces = !['refused', 'stopped'].includes(this.name) ? [] : [
-      { ...piece, id: 2, reason: 'line_too_long', text: 'a line of 300000 bytes; limits.line is 262144', labels: '{service_name="catalog-api"}' },
-      { ...piece, id: 1, reason: 'refused', text: 'HTTP 400: entry too far behind, <b>text</b> stays text', labels: '{job="syslog", hostname="n1"}', records: 40 },
-    ];
+    const piece = {
+      at_ms: this.started + 60_000,
+      destination: 'loki/logs',
+      signal: 'logs',
+      node: 'n1',
+      seq: 7,
+      format: 'otlp',
+      bytes: 900,
+      records: 1,
+    };
+    this.pieces = !['refused', 'stopped'].includes(this.name)
+      ? []
+      : [
+          {
+            ...piece,
+            id: 2,
+            reason: 'line_too_long',
+            text: 'a line of 300000 bytes; limits.line is 262144',
+            labels: '{service_name="catalog-api"}',
+          },
+          {
+            ...piece,
+            id: 1,
+            reason: 'refused',
+            text: 'HTTP 400: entry too far behind, <b>text</b> stays text',
+            labels: '{job="syslog", hostname="n1"}',
+            records: 40,
+          },
+        ];
   }
 
   quarantine() {
@@ -53,7 +103,10 @@ export class Scenario {
 
   setAside() {
     this.aside = true;
-    return { destination: 'loki/logs', set_aside: [{ signal: 'logs', records: 1, from: 'shop/cart', text: 'HTTP 500' }] };
+    return {
+      destination: 'loki/logs',
+      set_aside: [{ signal: 'logs', records: 1, from: 'shop/cart', text: 'HTTP 500' }],
+    };
   }
 
   /** The limit was raised meanwhile; the past stays the past, until it is `calm`. */
@@ -61,7 +114,11 @@ export class Scenario {
     const stays = this.pieces.filter((piece) => piece.reason === 'refused' && !this.calm);
     const sent = this.pieces.length - stays.length;
     this.pieces = stays;
-    return { destinations: [{ destination: 'loki/logs', sent, records: sent, refused: stays.length, left: 0, why: stays[0]?.text ?? null }] };
+    return {
+      destinations: [
+        { destination: 'loki/logs', sent, records: sent, refused: stays.length, left: 0, why: stays[0]?.text ?? null },
+      ],
+    };
   }
 
   /** Loki's backlog grows. */
@@ -85,22 +142,46 @@ export class Scenario {
     const spans = many(4_507);
     const sinceDown = down ? s - 540 : 0;
     const heldLogs = down ? Math.floor(sinceDown * 28_240) : s ? 1_412 : 0;
-    const heldBytes = this.name === 'full' ? Math.min(7.5 * GIB, Math.floor(6.9 * GIB + (sinceDown - 360) * 8e6)) : heldLogs * 120;
+    const heldBytes =
+      this.name === 'full' ? Math.min(7.5 * GIB, Math.floor(6.9 * GIB + (sinceDown - 360) * 8e6)) : heldLogs * 120;
     const quarantined = s ? 2 : 0;
     const stuck = this.name === 'stuck' && !this.aside;
-    const suspects = { records: 1, from: 'shop/cart', text: 'HTTP 500: normalization for label name "_" resulted in invalid name "_"', since_ms: this.started + 60_000, others_accepted: true };
+    const suspects = {
+      records: 1,
+      from: 'shop/cart',
+      text: 'HTTP 500: normalization for label name "_" resulted in invalid name "_"',
+      since_ms: this.started + 60_000,
+      others_accepted: true,
+    };
     const rejections = [
-      { reason: 'refused', records: 40, text: 'HTTP 400: entry too far behind, <b>text</b> stays text', from: '{job="syslog", hostname="n1"}', at_ms: this.started + 60_000 },
-      { reason: 'line_too_long', records: 1, text: 'a line of 300000 bytes; limits.line is 262144', from: '{service_name="catalog-api"}', at_ms: this.started + 50_000 },
+      {
+        reason: 'refused',
+        records: 40,
+        text: 'HTTP 400: entry too far behind, <b>text</b> stays text',
+        from: '{job="syslog", hostname="n1"}',
+        at_ms: this.started + 60_000,
+      },
+      {
+        reason: 'line_too_long',
+        records: 1,
+        text: 'a line of 300000 bytes; limits.line is 262144',
+        from: '{service_name="catalog-api"}',
+        at_ms: this.started + 50_000,
+      },
     ];
     const told = {
-      summary: stuck ? `waits for 1 record of shop/cart: ${suspects.text}, others get through` : down ? 'down for 9 min: 503 from 127.0.0.1:3100: too many unhealthy instances in the ring' : 'takes 28,200 lines/s, p99 12 ms',
+      summary: stuck
+        ? `waits for 1 record of shop/cart: ${suspects.text}, others get through`
+        : down
+          ? 'down for 9 min: 503 from 127.0.0.1:3100: too many unhealthy instances in the ring'
+          : 'takes 28,200 lines/s, p99 12 ms',
       suspects: stuck ? suspects : null,
       rejections: ['refused', 'dropped', 'stopped'].includes(this.name) ? rejections : [],
       limited: [],
       given_up: this.name === 'dropped' ? 40 : 0,
     };
-    const text = 'HTTP 400 from http://127.0.0.1:3100/loki/api/v1/push: 400 The plain HTTP request was sent to <b>HTTPS</b> port';
+    const text =
+      'HTTP 400 from http://127.0.0.1:3100/loki/api/v1/push: 400 The plain HTTP request was sent to <b>HTTPS</b> port';
     const blocked = {
       misconfigured: {
         summary: `refuses everything for 6 min: ${text}`,
@@ -115,30 +196,113 @@ export class Scenario {
       },
     }[this.name];
     const refused = this.name === 'full' ? many(41) : 0;
-    const signal = (accepted, no, fill) => ({ served: true, accepted, refused: { full: no }, dropped: {}, bytes: fill * 7 * GIB, segments: 23, guarantee_bytes: GIB, capacity_bytes: 7 * GIB, fill });
+    const signal = (accepted, no, fill) => ({
+      served: true,
+      accepted,
+      refused: { full: no },
+      dropped: {},
+      bytes: fill * 7 * GIB,
+      segments: 23,
+      guarantee_bytes: GIB,
+      capacity_bytes: 7 * GIB,
+      fill,
+    });
     const destinations = [];
     const base = { configured: true, dropped: 0, damaged: 0, retries: 0, last_error: null, next_try_ms: null };
     if (!this.silent) {
       const off = this.name === 'gap' ? 7 : 0;
       destinations.push({
-        ...base, ...told, kind: 'loki', name: 'logs', signals: ['logs'], url: 'http://127.0.0.1:3100/loki/api/v1/push', state: down || stuck ? 'retrying' : 'ok', accepted: logs, sent: logs - heldLogs - quarantined - off,
-        waiting: { records: heldLogs, bytes: heldBytes, oldest_age_s: down ? sinceDown : 0.05 }, quarantined, sent_bytes: (logs - heldLogs) * 90, retries: down ? 14 : 0,
-        last_error: down ? { at_ms: now - 4_000, text: '503 from 127.0.0.1:3100: too many unhealthy instances in the ring' } : null, next_try_ms: down ? now + 6_000 : null,
+        ...base,
+        ...told,
+        kind: 'loki',
+        name: 'logs',
+        signals: ['logs'],
+        url: 'http://127.0.0.1:3100/loki/api/v1/push',
+        state: down || stuck ? 'retrying' : 'ok',
+        accepted: logs,
+        sent: logs - heldLogs - quarantined - off,
+        waiting: { records: heldLogs, bytes: heldBytes, oldest_age_s: down ? sinceDown : 0.05 },
+        quarantined,
+        sent_bytes: (logs - heldLogs) * 90,
+        retries: down ? 14 : 0,
+        last_error: down
+          ? { at_ms: now - 4_000, text: '503 from 127.0.0.1:3100: too many unhealthy instances in the ring' }
+          : null,
+        next_try_ms: down ? now + 6_000 : null,
         ...blocked,
       });
-      destinations.push({ ...base, kind: 'otlp', name: 'tempo', signals: ['traces'], url: '127.0.0.1:14317', state: 'ok', accepted: spans, sent: spans - 229, waiting: { records: 229, bytes: 68_700, oldest_age_s: 0.051 }, quarantined: 0, sent_bytes: spans * 150 });
+      destinations.push({
+        ...base,
+        kind: 'otlp',
+        name: 'tempo',
+        signals: ['traces'],
+        url: '127.0.0.1:14317',
+        state: 'ok',
+        accepted: spans,
+        sent: spans - 229,
+        waiting: { records: 229, bytes: 68_700, oldest_age_s: 0.051 },
+        quarantined: 0,
+        sent_bytes: spans * 150,
+      });
     }
-    if (this.name !== 'off') destinations.push({ ...base, kind: 'view', name: 'local', signals: ['logs', 'metrics', 'traces', 'profiles'], url: '', state: 'idle', accepted: logs + spans + many(136), sent: logs + spans + many(136), waiting: { records: 0, bytes: 0, oldest_age_s: 0 }, quarantined: 0, sent_bytes: 0 });
+    if (this.name !== 'off')
+      destinations.push({
+        ...base,
+        kind: 'view',
+        name: 'local',
+        signals: ['logs', 'metrics', 'traces', 'profiles'],
+        url: '',
+        state: 'idle',
+        accepted: logs + spans + many(136),
+        sent: logs + spans + many(136),
+        waiting: { records: 0, bytes: 0, oldest_age_s: 0 },
+        quarantined: 0,
+        sent_bytes: 0,
+      });
     return {
       now_ms: now,
       node: { name: 'n1', id: hex(5, 32), version: '0.1.0', started_ms: this.started, role: 'node' },
       ready: { ok: true, why: [] },
-      storage: { path: '/var/lib/bulkhead', max_bytes: 8 * GIB, bytes: heldBytes + 3e7, segments: 24, state: this.name === 'full' ? 'high' : 'ok', thresholds: [0.7, 0.85, 0.95], commit: { count: many(180), p50_ms: s ? 0.9 : null, p99_ms: s ? 2.7 : null } },
-      memory: { budget_bytes: 64 * 2 ** 20, used_bytes: 11e6, rss_bytes: 41e6, parts: Object.entries({ requests: 9e6, scrapes: 2e6, wal: 4e6, program: 18e6, other: 8e6 }).map(([name, bytes]) => ({ name, bytes })) },
-      signals: { logs: signal(logs, refused, heldBytes / (7 * GIB)), traces: signal(spans, 0, 0.001), metrics: signal(many(120), 0, 0.002), profiles: signal(many(16), 0, 0.001) },
+      storage: {
+        path: '/var/lib/bulkhead',
+        max_bytes: 8 * GIB,
+        bytes: heldBytes + 3e7,
+        segments: 24,
+        state: this.name === 'full' ? 'high' : 'ok',
+        thresholds: [0.7, 0.85, 0.95],
+        commit: { count: many(180), p50_ms: s ? 0.9 : null, p99_ms: s ? 2.7 : null },
+      },
+      memory: {
+        budget_bytes: 64 * 2 ** 20,
+        used_bytes: 11e6,
+        rss_bytes: 41e6,
+        parts: Object.entries({ requests: 9e6, scrapes: 2e6, wal: 4e6, program: 18e6, other: 8e6 }).map(
+          ([name, bytes]) => ({ name, bytes }),
+        ),
+      },
+      signals: {
+        logs: signal(logs, refused, heldBytes / (7 * GIB)),
+        traces: signal(spans, 0, 0.001),
+        metrics: signal(many(120), 0, 0.002),
+        profiles: signal(many(16), 0, 0.001),
+      },
       sources: [
-        { name: 'otlp/grpc', title: 'OTLP', signal: 'logs', accepted: many(19_024), refused, bytes: many(19_024) * 240 },
-        { name: 'otlp/http', title: 'OTLP', signal: 'logs', accepted: many(9_216), refused: 0, bytes: many(9_216) * 240 },
+        {
+          name: 'otlp/grpc',
+          title: 'OTLP',
+          signal: 'logs',
+          accepted: many(19_024),
+          refused,
+          bytes: many(19_024) * 240,
+        },
+        {
+          name: 'otlp/http',
+          title: 'OTLP',
+          signal: 'logs',
+          accepted: many(9_216),
+          refused: 0,
+          bytes: many(9_216) * 240,
+        },
         { name: 'otlp/grpc', title: 'OTLP', signal: 'traces', accepted: spans, refused: 0, bytes: spans * 300 },
         { name: 'journal', title: 'Journal', signal: 'logs', accepted: 0, refused: 0, bytes: 0 },
         { name: 'probe', title: 'Probe', signal: 'logs', accepted: 0, refused: 0, bytes: 0 },
@@ -147,7 +311,12 @@ export class Scenario {
         { name: 'probe', title: 'Probe', signal: 'profiles', accepted: many(16), refused: 0, bytes: many(16) * 900 },
       ],
       destinations,
-      view: { enabled: this.name !== 'off', bytes: 31e6, max_bytes: 64 * 2 ** 20, covers: s ? { from_ms: now - 840_000, to_ms: now } : null },
+      view: {
+        enabled: this.name !== 'off',
+        bytes: 31e6,
+        max_bytes: 64 * 2 ** 20,
+        covers: s ? { from_ms: now - 840_000, to_ms: now } : null,
+      },
       damage: { torn_tail: 0, checksum: 0 },
       quarantine: { records: this.quarantine().records },
       addresses: { ui: 'http://127.0.0.1:12345', otlp_grpc: '127.0.0.1:4317', otlp_http: 'http://127.0.0.1:4318' },
@@ -159,9 +328,12 @@ export class Scenario {
     const n = Math.floor(window_s / step_s);
     const down = this.isHeld;
     const held = this.status(now).destinations[0]?.waiting.bytes ?? 0;
-    const flat = (v, k) => Array.from({ length: n }, (_, i) => (this.silent ? 0 : Math.round(v * (0.94 + 0.12 * noise(i * 7 + k)))));
+    const flat = (v, k) =>
+      Array.from({ length: n }, (_, i) => (this.silent ? 0 : Math.round(v * (0.94 + 0.12 * noise(i * 7 + k)))));
     const since = (i) => (n - i) * step_s;
-    const ramp = Array.from({ length: n }, (_, i) => (down ? Math.max(68_700, Math.round(held * (1 - since(i) / 360))) : 68_700 * (this.silent ? 0 : 1)));
+    const ramp = Array.from({ length: n }, (_, i) =>
+      down ? Math.max(68_700, Math.round(held * (1 - since(i) / 360))) : 68_700 * (this.silent ? 0 : 1),
+    );
     return {
       step_s,
       t0_ms: Math.floor(now / 1000) * 1000 - n * step_s * 1000,
@@ -217,7 +389,14 @@ export class Scenario {
     const matched = all.filter(matcher(params));
     const before = params.get('before');
     const page = (before ? matched.filter((l) => l.id < before) : matched).slice(-Number(params.get('limit') ?? 200));
-    return { covers: { from_ms: now - 840_000, to_ms: now, evicted: 3 }, total: all.length, matched: matched.length, facets: facets(all), histogram: bars(matched, now), lines: page.reverse() };
+    return {
+      covers: { from_ms: now - 840_000, to_ms: now, evicted: 3 },
+      total: all.length,
+      matched: matched.length,
+      facets: facets(all),
+      histogram: bars(matched, now),
+      lines: page.reverse(),
+    };
   }
 
   traceId(i) {
@@ -235,15 +414,33 @@ export class Scenario {
     for (let i = last; i >= Math.max(0, last - 300); i--) rows.push(this.traceRow(i));
     const q = (params.get('q') ?? '').toLowerCase();
     const kept = rows.filter(
-      (t) => (!q || `${t.name} ${t.trace_id} ${t.services.join(' ')}`.toLowerCase().includes(q)) && (params.get('status') !== 'error' || t.errors > 0) && t.duration_ms >= Number(params.get('min_ms') ?? 0) && (!params.get('service') || t.services.includes(params.get('service'))),
+      (t) =>
+        (!q || `${t.name} ${t.trace_id} ${t.services.join(' ')}`.toLowerCase().includes(q)) &&
+        (params.get('status') !== 'error' || t.errors > 0) &&
+        t.duration_ms >= Number(params.get('min_ms') ?? 0) &&
+        (!params.get('service') || t.services.includes(params.get('service'))),
     );
     if (params.get('sort') === 'slowest') kept.sort((a, b) => b.duration_ms - a.duration_ms);
-    return { covers: { from_ms: now - 840_000, to_ms: now }, total: rows.length, services: SERVICES, traces: kept.slice(0, Number(params.get('limit') ?? 100)) };
+    return {
+      covers: { from_ms: now - 840_000, to_ms: now },
+      total: rows.length,
+      services: SERVICES,
+      traces: kept.slice(0, Number(params.get('limit') ?? 100)),
+    };
   }
 
   traceRow(i) {
     const spans = this.spans(i);
-    return { trace_id: this.traceId(i), service: 'storefront', name: spans[0].name, start_ms: this.started + i * 2000, duration_ms: this.length(i), spans: spans.length, errors: spans.filter((s) => s.status === 'error').length, services: [...new Set(spans.map((s) => s.service))] };
+    return {
+      trace_id: this.traceId(i),
+      service: 'storefront',
+      name: spans[0].name,
+      start_ms: this.started + i * 2000,
+      duration_ms: this.length(i),
+      spans: spans.length,
+      errors: spans.filter((s) => s.status === 'error').length,
+      services: [...new Set(spans.map((s) => s.service))],
+    };
   }
 
   length(i) {
@@ -277,7 +474,16 @@ export class Scenario {
       scope: 'io.opentelemetry.example',
       attributes: { 'http.response.status_code': failed && k === 7 ? 503 : 200, 'server.address': `${service}.shop` },
       resource: { 'service.name': service, 'k8s.namespace.name': 'shop', 'telemetry.sdk.language': 'rust' },
-      events: k === 5 ? [{ ts_ns: String(start + BigInt(Math.round(total * 0.5 * 1e6))), name: 'retry', attributes: { attempt: 2 } }] : [],
+      events:
+        k === 5
+          ? [
+              {
+                ts_ns: String(start + BigInt(Math.round(total * 0.5 * 1e6))),
+                name: 'retry',
+                attributes: { attempt: 2 },
+              },
+            ]
+          : [],
     }));
   }
 
@@ -302,7 +508,11 @@ export class Scenario {
       ['send.loki.logs.url', 'http://127.0.0.1:3100/loki/api/v1/push', 'file', 'gateway.yaml:15'],
       ['send.loki.logs.tenant', 'demo', 'flag', '--set send.loki.logs.tenant=demo'],
     ];
-    return { yaml: yamlOf(rows), files: file, explain: rows.map(([path, value, layer, where]) => ({ path, value, layer, where })) };
+    return {
+      yaml: yamlOf(rows),
+      files: file,
+      explain: rows.map(([path, value, layer, where]) => ({ path, value, layer, where })),
+    };
   }
 }
 
@@ -327,7 +537,11 @@ export function matcher(params) {
   const levels = listed(params, 'level');
   const services = listed(params, 'service');
   const trace = params.get('trace_id') ?? '';
-  return (l) => (!q || `${l.line} ${l.trace_id} ${l.span_id}`.toLowerCase().includes(q)) && (!levels.length || levels.includes(l.level)) && (!services.length || services.includes(l.service)) && (!trace || l.trace_id === trace);
+  return (l) =>
+    (!q || `${l.line} ${l.trace_id} ${l.span_id}`.toLowerCase().includes(q)) &&
+    (!levels.length || levels.includes(l.level)) &&
+    (!services.length || services.includes(l.service)) &&
+    (!trace || l.trace_id === trace);
 }
 
 function facets(lines) {

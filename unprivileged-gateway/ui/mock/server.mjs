@@ -13,10 +13,20 @@ import { Targets } from './targets.mjs';
 
 const here = path.dirname(fileURLToPath(import.meta.url));
 const DIST = path.join(here, '../dist');
-const TYPES = { '.html': 'text/html; charset=utf-8', '.js': 'text/javascript; charset=utf-8', '.css': 'text/css; charset=utf-8' };
+const TYPES = {
+  '.html': 'text/html; charset=utf-8',
+  '.js': 'text/javascript; charset=utf-8',
+  '.css': 'text/css; charset=utf-8',
+};
 
-export const CSP = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
-const HEADERS = { 'content-security-policy': CSP, 'x-content-type-options': 'nosniff', 'referrer-policy': 'no-referrer', 'cache-control': 'no-store' };
+export const CSP =
+  "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
+const HEADERS = {
+  'content-security-policy': CSP,
+  'x-content-type-options': 'nosniff',
+  'referrer-policy': 'no-referrer',
+  'cache-control': 'no-store',
+};
 
 export class Mock {
   constructor({ scenario = 'well', auto = true, dist = DIST } = {}) {
@@ -62,8 +72,17 @@ export class Mock {
   emitLines(count) {
     const now = Date.now();
     const last = this.scenario.lastLine(now);
-    const lines = Array.from({ length: count }, (_, i) => ({ ...this.scenario.line(last - count + 1 + i), id: `x${now}${String(i).padStart(6, '0')}`, ts_ns: `${now}${String(i).padStart(6, '0')}` }));
-    for (const s of this.streams) if (s.tail) send(s.response, 'logs', { lines: lines.filter(matcher(s.params)).slice(-200), skipped: Math.max(0, count - 200) });
+    const lines = Array.from({ length: count }, (_, i) => ({
+      ...this.scenario.line(last - count + 1 + i),
+      id: `x${now}${String(i).padStart(6, '0')}`,
+      ts_ns: `${now}${String(i).padStart(6, '0')}`,
+    }));
+    for (const s of this.streams)
+      if (s.tail)
+        send(s.response, 'logs', {
+          lines: lines.filter(matcher(s.params)).slice(-200),
+          skipped: Math.max(0, count - 200),
+        });
   }
 
   tick() {
@@ -79,18 +98,22 @@ export class Mock {
   async answer(request, response) {
     const url = new URL(request.url, 'http://127.0.0.1');
     this.requests.push(url.pathname + url.search);
-    if (!url.pathname.startsWith('/api/')) return this.file(url.pathname === '/' ? '/index.html' : url.pathname, response);
+    if (!url.pathname.startsWith('/api/'))
+      return this.file(url.pathname === '/' ? '/index.html' : url.pathname, response);
     if (this.scenario.name === 'locked') return json(response, 401, { error: 'a token is needed' });
     const now = Date.now();
     const route = url.pathname.replace('/api/v1/', '');
     if (route === 'events' && this.mute) return json(response, 503, { error: 'too many streams' });
     if (route === 'events') return this.stream(url.searchParams, request, response);
     if (route === 'status') return json(response, 200, this.scenario.status(now));
-    if (route === 'history') return json(response, 200, this.scenario.history(now, Number(url.searchParams.get('window_s') ?? 900)));
+    if (route === 'history')
+      return json(response, 200, this.scenario.history(now, Number(url.searchParams.get('window_s') ?? 900)));
     if (route === 'config') return json(response, 200, this.scenario.config());
     if (route === 'wal/quarantine') return json(response, 200, this.scenario.quarantine());
-    if (route === 'wal/set-aside/loki/logs' && request.method === 'POST') return json(response, 200, this.scenario.setAside());
-    if (route === 'wal/quarantine/replay' && request.method === 'POST') return json(response, 200, this.scenario.replay());
+    if (route === 'wal/set-aside/loki/logs' && request.method === 'POST')
+      return json(response, 200, this.scenario.setAside());
+    if (route === 'wal/quarantine/replay' && request.method === 'POST')
+      return json(response, 200, this.scenario.replay());
     if (route === 'targets') return json(response, 200, this.targets.answer(url.searchParams));
     if (route === 'cluster') return json(response, 200, this.cluster.answer(now));
     if (route === 'fleet') return json(response, 200, FLEET);
@@ -106,7 +129,9 @@ export class Mock {
     if (route === 'profile') return json(response, 200, this.four.profile(now, url.searchParams));
     const trace = /^traces\/(.+)$/.exec(route);
     const found = trace && this.scenario.trace(trace[1], now);
-    return found ? json(response, 200, found) : json(response, 404, { error: trace ? 'no such trace is held' : 'no such path' });
+    return found
+      ? json(response, 200, found)
+      : json(response, 404, { error: trace ? 'no such trace is held' : 'no such path' });
   }
 
   stream(params, request, response) {

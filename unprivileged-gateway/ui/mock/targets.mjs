@@ -2,7 +2,11 @@
 import { MARKUP } from './four.mjs';
 
 const COUNT = { well: 10_000, hostile: 40 };
-const ERRORS = ['timed out after 10s: connected, but no answer began', 'no connection to 10.0.0.7:9100: Connection refused', 'server returned HTTP status 503 Service Unavailable'];
+const ERRORS = [
+  'timed out after 10s: connected, but no answer began',
+  'no connection to 10.0.0.7:9100: Connection refused',
+  'server returned HTTP status 503 Service Unavailable',
+];
 
 export class Targets {
   constructor(name) {
@@ -17,11 +21,17 @@ export class Targets {
     const job = i % 4 ? 'serviceMonitor/shop/api/0' : 'static/node';
     const pod = this.hostile ? MARKUP : `api-${i}`;
     return {
-      discoveredLabels: { __address__: `10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100`, __meta_kubernetes_pod_name: pod, __scheme__: 'http' },
+      discoveredLabels: {
+        __address__: `10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100`,
+        __meta_kubernetes_pod_name: pod,
+        __scheme__: 'http',
+      },
       labels: { instance: `10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100`, job: i % 4 ? 'api' : 'node', pod },
       scrapePool: job,
       key: String(i),
-      scrapeUrl: this.blackbox ? 'http://blackbox:9115/probe?target=(secret)' : `http://10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100/metrics`,
+      scrapeUrl: this.blackbox
+        ? 'http://blackbox:9115/probe?target=(secret)'
+        : `http://10.${i >> 16}.${(i >> 8) & 255}.${i & 255}:9100/metrics`,
       globalUrl: '',
       lastError: down ? (this.hostile ? MARKUP : ERRORS[i % 3]) : '',
       lastScrape: '2026-12-01T10:00:00.5Z',
@@ -36,10 +46,30 @@ export class Targets {
   answer(params) {
     const text = (key) => params.get(key) ?? '';
     const words = text('search').toLowerCase().split(/\s+/).filter(Boolean);
-    const matches = (t) => words.every((word) => [t.scrapeUrl, t.scrapePool, t.lastError, ...Object.values(t.labels)].some((value) => value.toLowerCase().includes(word)));
-    const found = text('state') === 'dropped' ? [] : this.all.filter((t) => (!text('scrapePool') || t.scrapePool === text('scrapePool')) && (!text('health') || t.health === text('health')) && matches(t));
+    const matches = (t) =>
+      words.every((word) =>
+        [t.scrapeUrl, t.scrapePool, t.lastError, ...Object.values(t.labels)].some((value) =>
+          value.toLowerCase().includes(word),
+        ),
+      );
+    const found =
+      text('state') === 'dropped'
+        ? []
+        : this.all.filter(
+            (t) =>
+              (!text('scrapePool') || t.scrapePool === text('scrapePool')) &&
+              (!text('health') || t.health === text('health')) &&
+              matches(t),
+          );
     const offset = Number(text('offset') || 0);
-    const lost = this.all.length ? [{ discoveredLabels: { __address__: '10.9.9.9:80', __meta_kubernetes_pod_phase: 'Succeeded' }, scrapePool: 'serviceMonitor/shop/api/0' }] : [];
+    const lost = this.all.length
+      ? [
+          {
+            discoveredLabels: { __address__: '10.9.9.9:80', __meta_kubernetes_pod_phase: 'Succeeded' },
+            scrapePool: 'serviceMonitor/shop/api/0',
+          },
+        ]
+      : [];
     return {
       status: 'success',
       data: {
@@ -57,10 +87,26 @@ export class Targets {
     const of = (id, problem) => {
       const mine = this.all.filter((t) => t.scrapePool === id);
       const count = (health) => mine.filter((t) => t.health === health).length;
-      return { id, problem, notice: null, emptyReason: null, scrapeInterval: '30s', up: count('up'), down: count('down'), unknown: 0, elsewhere: 0, dropped: id.endsWith('api/0') ? dropped : 0 };
+      return {
+        id,
+        problem,
+        notice: null,
+        emptyReason: null,
+        scrapeInterval: '30s',
+        up: count('up'),
+        down: count('down'),
+        unknown: 0,
+        elsewhere: 0,
+        dropped: id.endsWith('api/0') ? dropped : 0,
+      };
     };
     const emptyReason = 'the service shop/cart matches but has no port named `9100`; it has `metrics`';
     const empty = { ...of('serviceMonitor/shop/cart/0', null), emptyReason, notice: '`scrapeClass` is not obeyed' };
-    return [of('serviceMonitor/shop/api/0', null), empty, of('serviceMonitor/shop/broken/1', 'the Secret shop/token has no key "password"'), of('static/node', null)];
+    return [
+      of('serviceMonitor/shop/api/0', null),
+      empty,
+      of('serviceMonitor/shop/broken/1', 'the Secret shop/token has no key "password"'),
+      of('static/node', null),
+    ];
   }
 }

@@ -14,7 +14,19 @@ export interface App {
   status(): Status | null;
 }
 
-export const PAGES = ['services', 'overview', 'profiles', 'logs', 'traces', 'metrics', 'usage', 'targets', 'cluster', 'probe', 'config'] as const;
+export const PAGES = [
+  'services',
+  'overview',
+  'profiles',
+  'logs',
+  'traces',
+  'metrics',
+  'usage',
+  'targets',
+  'cluster',
+  'probe',
+  'config',
+] as const;
 export type PageName = (typeof PAGES)[number];
 
 export interface PageContext {

@@ -7,8 +7,13 @@ const LOOK_BACK_MS = 60_000;
 
 export function paceOf(status: Status, history: History): Pace {
   const inflow_bps: Pace['inflow_bps'] = {};
-  for (const source of status.sources) inflow_bps[source.signal] = (inflow_bps[source.signal] ?? 0) + (history.sourceRate(source, 'bytes') || 0);
-  return { growth_bps: growth(status, history), inflow_bps, refused_rps: status.sources.reduce((sum, s) => sum + (history.sourceRate(s, 'refused') || 0), 0) };
+  for (const source of status.sources)
+    inflow_bps[source.signal] = (inflow_bps[source.signal] ?? 0) + (history.sourceRate(source, 'bytes') || 0);
+  return {
+    growth_bps: growth(status, history),
+    inflow_bps,
+    refused_rps: status.sources.reduce((sum, s) => sum + (history.sourceRate(s, 'refused') || 0), 0),
+  };
 }
 
 /** From what waits, not from the file sizes: segments are deleted in steps, and would make the guess jump. */

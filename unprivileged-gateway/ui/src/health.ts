@@ -38,24 +38,43 @@ export const isView = (d: DestinationStatus) => d.kind === 'view';
 /** Nothing is sent anywhere: only the local view reads. */
 export const keepsLocal = (status: Status) => !status.destinations.some((d) => !isView(d));
 
-export const acceptedOf = (status: Status) => Object.values(status.signals).reduce((sum, s) => sum + (s?.accepted ?? 0), 0);
+export const acceptedOf = (status: Status) =>
+  Object.values(status.signals).reduce((sum, s) => sum + (s?.accepted ?? 0), 0);
 
 /** Seconds until the log is full if it continues like this; Infinity if it does not grow. */
 export function secondsToFull(status: Status, pace: Pace): number {
-  const isHeld = (signal: string) => status.destinations.some((d) => !isView(d) && (isStalled(d) || catchingUp(d)) && d.signals.some((s) => s === signal));
+  const isHeld = (signal: string) =>
+    status.destinations.some(
+      (d) => !isView(d) && (isStalled(d) || catchingUp(d)) && d.signals.some((s) => s === signal),
+    );
   const held = Object.entries(pace.inflow_bps).filter(([signal]) => isHeld(signal));
   const inflow = held.reduce((sum, [, rate = 0]) => sum + rate, 0);
   if (fullest(status) >= REFUSED_FROM) return 0;
-  return pace.growth_bps > 0 ? secondsToRefusal(status, Object.fromEntries(held.map(([signal, rate = 0]) => [signal, (pace.growth_bps * rate) / inflow]))) : Infinity;
+  return pace.growth_bps > 0
+    ? secondsToRefusal(
+        status,
+        Object.fromEntries(held.map(([signal, rate = 0]) => [signal, (pace.growth_bps * rate) / inflow])),
+      )
+    : Infinity;
 }
 
 /** Until the senders of some signal are refused. A signal has its guarantee, and what the others leave of the shared part. */
 export function secondsToRefusal(status: Status, growth_bps: Pace['inflow_bps']): number {
-  const logs = Object.entries(status.signals).map(([signal, s]) => ({ rate: growth_bps[signal] || 0, bytes: s.bytes ?? 0, guarantee: s.guarantee_bytes ?? 0, capacity: s.capacity_bytes ?? 0 }));
+  const logs = Object.entries(status.signals).map(([signal, s]) => ({
+    rate: growth_bps[signal] || 0,
+    bytes: s.bytes ?? 0,
+    guarantee: s.guarantee_bytes ?? 0,
+    capacity: s.capacity_bytes ?? 0,
+  }));
   const refuses = (seconds: number) => {
-    const taken = (log: (typeof logs)[number]) => Math.max(0, log.bytes + log.rate * seconds - Math.max(log.bytes, log.guarantee));
+    const taken = (log: (typeof logs)[number]) =>
+      Math.max(0, log.bytes + log.rate * seconds - Math.max(log.bytes, log.guarantee));
     const all = logs.reduce((sum, log) => sum + taken(log), 0);
-    return logs.some((log) => log.rate > 0 && log.bytes + log.rate * seconds >= REFUSED_FROM * Math.max(log.guarantee, log.capacity - all + taken(log)));
+    return logs.some(
+      (log) =>
+        log.rate > 0 &&
+        log.bytes + log.rate * seconds >= REFUSED_FROM * Math.max(log.guarantee, log.capacity - all + taken(log)),
+    );
   };
   let [low, high] = [0, YEAR_S];
   while (low < high) {
@@ -66,7 +85,8 @@ export function secondsToRefusal(status: Status, growth_bps: Pace['inflow_bps'])
 }
 
 /** How full the fullest signal's share is. */
-export const fullest = (status: Status): number => Math.max(0, ...Object.values(status.signals).map((s) => s.fill ?? 0));
+export const fullest = (status: Status): number =>
+  Math.max(0, ...Object.values(status.signals).map((s) => s.fill ?? 0));
 
 /** What a reader calls a destination: `loki/logs`. */
 export const nameOf = (d: DestinationStatus) => `${d.kind}/${d.name}`;
@@ -92,7 +112,8 @@ export function titleOf(d: DestinationStatus): string {
   return ['logs', 'profiles', d.kind, 'default'].includes(d.name) ? upper(d.kind) : `${upper(d.kind)} ${d.name}`;
 }
 
-export const catchingUp = (d: DestinationStatus) => d.waiting.records > 0 && (d.waiting.oldest_age_s ?? 0) > CATCHING_UP_S;
+export const catchingUp = (d: DestinationStatus) =>
+  d.waiting.records > 0 && (d.waiting.oldest_age_s ?? 0) > CATCHING_UP_S;
 
 /** The destination accepts some records and fails on others. */
 export const failsOnSome = (d: DestinationStatus) =>
@@ -105,7 +126,8 @@ const needsOperator = (d: DestinationStatus): boolean => Boolean(d.refusal || d.
 export const isStalled = (d: DestinationStatus): boolean => d.state === 'retrying' || d.quarantine_full === true;
 
 /** The destination accepts nothing. */
-const isDown = (d: DestinationStatus) => d.state === 'retrying' && !needsOperator(d) && !failsOnSome(d) && !d.limited?.length;
+const isDown = (d: DestinationStatus) =>
+  d.state === 'retrying' && !needsOperator(d) && !failsOnSome(d) && !d.limited?.length;
 
 /** Every accepted record was delivered, or waits and can be. */
 export const isWhole = (status: Status) => !status.quarantine?.records && !status.destinations.some((d) => d.given_up);
@@ -135,14 +157,24 @@ export function assessHealth(status: Status, pace: Pace): Health {
 function refusing(status: Status, pace: Pace): Health | null {
   const { state } = status.storage;
   const down = status.destinations.filter(isDown).map(titleOf);
-  const remedy = down.length ? `Bring back ${list(down)}, or raise storage.max.` : 'Raise storage.max, or give the disk room.';
+  const remedy = down.length
+    ? `Bring back ${list(down)}, or raise storage.max.`
+    : 'Raise storage.max, or give the disk room.';
   if (state === 'closed') {
     const why = status.ready.why.length ? ` (${status.ready.why.join('; ')})` : '';
-    return risk('Refusing new data', 'The log is closed: new data is refused.', `Senders still hold what is refused. What was accepted is on the disk${why}.`);
+    return risk(
+      'Refusing new data',
+      'The log is closed: new data is refused.',
+      `Senders still hold what is refused. What was accepted is on the disk${why}.`,
+    );
   }
   if (state === 'full' || fullest(status) >= REFUSED_FROM || pace.refused_rps > 0) {
     const share = format.percent(fullest(status), 0);
-    return risk('Refusing new data', 'New data is refused.', `The log is at ${share}; senders are refused and keep what they have. ${isWhole(status) ? 'Nothing accepted has been lost. ' : ''}${remedy}`);
+    return risk(
+      'Refusing new data',
+      'New data is refused.',
+      `The log is at ${share}; senders are refused and keep what they have. ${isWhole(status) ? 'Nothing accepted has been lost. ' : ''}${remedy}`,
+    );
   }
   return null;
 }
@@ -166,7 +198,11 @@ function damaged(status: Status): Health | null {
   const kinds = Object.entries(status.damage).filter(([, n]) => n > 0);
   if (!kinds.length) return null;
   const text = kinds.map(([kind, n]) => `${kind.replace(/_/g, ' ')} ${format.int(n)}`).join(', ');
-  return risk('Damage on disk', 'Part of the log could not be read.', `Since the start: ${text}. gateway wal verify names the records.`);
+  return risk(
+    'Damage on disk',
+    'Part of the log could not be read.',
+    `Since the start: ${text}. gateway wal verify names the records.`,
+  );
 }
 
 function held(status: Status, pace: Pace): Health | null {
@@ -179,17 +215,36 @@ function held(status: Status, pace: Pace): Health | null {
     const error = first?.last_error ? `Last error: ${first.last_error.text}` : '';
     const names = list(down.map(titleOf));
     const when = room < SOON_S ? `is full in ${format.dur(room)}` : `is at ${format.percent(fullest(status), 0)}`;
-    if (isUnderPressure(status, pace)) return risk('Nearly full', `The log ${when}.`, `${names} ${down.length > 1 ? 'do' : 'does'} not take data; then senders must keep theirs. ${whole ? 'Nothing is lost yet. ' : ''}${error}`);
+    if (isUnderPressure(status, pace))
+      return risk(
+        'Nearly full',
+        `The log ${when}.`,
+        `${names} ${down.length > 1 ? 'do' : 'does'} not take data; then senders must keep theirs. ${whole ? 'Nothing is lost yet. ' : ''}${error}`,
+      );
     const word = down.length > 1 ? `${down.length} destinations down, held` : `${names} down, held`;
-    return { state: 'wait', word, lead: `${names} ${down.length > 1 ? 'do' : 'does'} not take data.`, detail: `${whole ? 'Nothing is lost: records' : 'Records'} wait on disk. ${room_text}${error}` };
+    return {
+      state: 'wait',
+      word,
+      lead: `${names} ${down.length > 1 ? 'do' : 'does'} not take data.`,
+      detail: `${whole ? 'Nothing is lost: records' : 'Records'} wait on disk. ${room_text}${error}`,
+    };
   }
   if (status.storage.state === 'critical' || status.storage.state === 'high') {
-    return risk('Nearly full', `The log is at ${format.percent(fullest(status), 0)}.`, `${room_text}Raise storage.max, or find out what holds it below.`);
+    return risk(
+      'Nearly full',
+      `The log is at ${format.percent(fullest(status), 0)}.`,
+      `${room_text}Raise storage.max, or find out what holds it below.`,
+    );
   }
   const gone = status.destinations.filter((d) => d.state === 'removed' && d.waiting.records > 0);
   if (gone.length) {
     const names = list(gone.map(titleOf));
-    return { state: 'wait', word: 'Held, not configured', lead: `${names} is no longer configured.`, detail: `Its records are kept until it is put back, or until: gateway wal forget ${gone.map(nameOf).join(' ')}` };
+    return {
+      state: 'wait',
+      word: 'Held, not configured',
+      lead: `${names} is no longer configured.`,
+      detail: `Its records are kept until it is put back, or until: gateway wal forget ${gone.map(nameOf).join(' ')}`,
+    };
   }
   return null;
 }
@@ -199,8 +254,15 @@ function late(status: Status): Health | null {
   if (!behind.length) return null;
   const bytes = behind.reduce((sum, d) => sum + d.waiting.bytes, 0);
   const streams = behind.flatMap((d) => d.limited ?? []);
-  const limited = streams.length ? ` Limited there: ${format.shown(streams[0] ?? '')}${streams.length > 1 ? ` and ${streams.length - 1} more` : ''}.` : '';
-  return { state: 'wait', word: 'Catching up', lead: 'Catching up.', detail: `${format.bytes(bytes)} left to deliver to ${list(behind.map(titleOf))}.${limited}` };
+  const limited = streams.length
+    ? ` Limited there: ${format.shown(streams[0] ?? '')}${streams.length > 1 ? ` and ${streams.length - 1} more` : ''}.`
+    : '';
+  return {
+    state: 'wait',
+    word: 'Catching up',
+    lead: 'Catching up.',
+    detail: `${format.bytes(bytes)} left to deliver to ${list(behind.map(titleOf))}.${limited}`,
+  };
 }
 
 /** Records that are no longer stored. */
@@ -208,7 +270,11 @@ function lost(status: Status): Health | null {
   const without = status.destinations.filter((d) => d.given_up);
   if (!without.length) return null;
   const records = without.reduce((sum, d) => sum + (d.given_up ?? 0), 0);
-  return risk('Records dropped', `${counted(records, 'record')} did not reach ${list(without.map(titleOf))}.`, 'They were dropped since the start by at_most, max_age or on_quarantine_full: drop.');
+  return risk(
+    'Records dropped',
+    `${counted(records, 'record')} did not reach ${list(without.map(titleOf))}.`,
+    'They were dropped since the start by at_most, max_age or on_quarantine_full: drop.',
+  );
 }
 
 /** A destination fails on some records and accepts others. */
@@ -217,7 +283,12 @@ function blocked(status: Status): Health | null {
   if (!first?.suspects) return null;
   const { records, from, text } = first.suspects;
   const whose = from ? ` of ${format.shown(from)}` : '';
-  return { state: 'wait', word: `${titleOf(first)} fails on ${counted(records, 'record')}`, lead: `${titleOf(first)} fails on ${counted(records, 'record')}${whose}.`, detail: `It says: ${short(text)}. Others get through. Below, at ${nameOf(first)}, they can be set aside.` };
+  return {
+    state: 'wait',
+    word: `${titleOf(first)} fails on ${counted(records, 'record')}`,
+    lead: `${titleOf(first)} fails on ${counted(records, 'record')}${whose}.`,
+    detail: `It says: ${short(text)}. Others get through. Below, at ${nameOf(first)}, they can be set aside.`,
+  };
 }
 
 /** Rejected records stay in quarantine until they are sent again. */
@@ -227,7 +298,13 @@ function rejected(status: Status): Health | null {
   const who = status.destinations.filter((d) => d.rejections?.length);
   const newest = newestOf(who);
   const lead = who.length ? `${list(who.map(titleOf))} rejected records.` : 'Records were rejected.';
-  return { state: 'wait', word: `${counted(records, 'record')} in quarantine`, lead, detail: `${counted(records, 'record')} in quarantine, to be sent again below. ${newest ? quoted(newest) : ''}`.trim() };
+  return {
+    state: 'wait',
+    word: `${counted(records, 'record')} in quarantine`,
+    lead,
+    detail:
+      `${counted(records, 'record')} in quarantine, to be sent again below. ${newest ? quoted(newest) : ''}`.trim(),
+  };
 }
 
 function newestOf(destinations: DestinationStatus[]): Rejection | undefined {
@@ -249,7 +326,12 @@ function outdated(status: Status): Health | null {
   const refused = status.config?.refused;
   if (!refused) return null;
   const first = refused.text.split('\n', 1).join('');
-  return { state: 'wait', word: 'New configuration refused', lead: 'The new configuration is refused; the one before stays in force.', detail: `${first}. The page Config has the whole answer.` };
+  return {
+    state: 'wait',
+    word: 'New configuration refused',
+    lead: 'The new configuration is refused; the one before stays in force.',
+    detail: `${first}. The page Config has the whole answer.`,
+  };
 }
 
 function well(status: Status): Health {

@@ -13,7 +13,8 @@ const BURST_WINDOW_MS = 60_000;
 const KEPT_STATUSES = 34;
 
 /** Over how long a rate of this signal means something. */
-export const spanOf = (signal: SignalName | undefined) => (signal === 'metrics' || signal === 'profiles' ? BURST_WINDOW_MS : RATE_WINDOW_MS);
+export const spanOf = (signal: SignalName | undefined) =>
+  signal === 'metrics' || signal === 'profiles' ? BURST_WINDOW_MS : RATE_WINDOW_MS;
 
 interface Flow {
   accepted: Map<string, number>;
@@ -126,7 +127,11 @@ export class History {
   }
 
   sentRate(destination: DestinationStatus): number {
-    return this.rate('sent', destinationKey(destination), destination.signals.some((s) => spanOf(s) > RATE_WINDOW_MS) ? BURST_WINDOW_MS : RATE_WINDOW_MS);
+    return this.rate(
+      'sent',
+      destinationKey(destination),
+      destination.signals.some((s) => spanOf(s) > RATE_WINDOW_MS) ? BURST_WINDOW_MS : RATE_WINDOW_MS,
+    );
   }
 
   /** False while the page has been open too briefly to know the rate of what comes in bursts. */
@@ -168,7 +173,8 @@ export class History {
       while (list.length < column) list.push(NaN);
       const held = list[column];
       // A step of several seconds: the running mean of what was seen of it.
-      list[column] = held === undefined || Number.isNaN(held) ? value : held + (value - held) / Math.max(2, this.step_s);
+      list[column] =
+        held === undefined || Number.isNaN(held) ? value : held + (value - held) / Math.max(2, this.step_s);
     }
     const surplus = column + 1 - kept;
     if (surplus > 0) {
@@ -184,15 +190,21 @@ function restarted(before: Flow, now: Flow): boolean {
   return false;
 }
 
-function rates(before: { at: number; flow: Flow }, now: { at: number; flow: Flow }, status: Status): Map<string, number> {
+function rates(
+  before: { at: number; flow: Flow },
+  now: { at: number; flow: Flow },
+  status: Status,
+): Map<string, number> {
   const seconds = (now.at - before.at) / 1000;
   const out = new Map<string, number>();
-  const delta = (a: Map<string, number>, b: Map<string, number>, key: string) => Math.max(0, ((b.get(key) ?? 0) - (a.get(key) ?? 0)) / seconds);
+  const delta = (a: Map<string, number>, b: Map<string, number>, key: string) =>
+    Math.max(0, ((b.get(key) ?? 0) - (a.get(key) ?? 0)) / seconds);
   const add = (name: string, value: number) => out.set(name, (out.get(name) ?? 0) + value);
   for (const s of status.sources) {
     add(`in.${s.signal}`, delta(before.flow.accepted, now.flow.accepted, sourceKey(s)));
     add('refused', delta(before.flow.refused, now.flow.refused, sourceKey(s)));
   }
-  for (const d of status.destinations) add(`out.${destinationKey(d)}`, delta(before.flow.sent, now.flow.sent, destinationKey(d)));
+  for (const d of status.destinations)
+    add(`out.${destinationKey(d)}`, delta(before.flow.sent, now.flow.sent, destinationKey(d)));
   return out;
 }

@@ -20,7 +20,19 @@ import { saved } from './api/saved';
 import { beginWithServices, services } from './services/page';
 import { usage } from './usage/page';
 
-const pages: Record<PageName, Page> = { services, usage, overview, profiles, logs, traces, metrics, targets, cluster, probe, config };
+const pages: Record<PageName, Page> = {
+  services,
+  usage,
+  overview,
+  profiles,
+  logs,
+  traces,
+  metrics,
+  targets,
+  cluster,
+  probe,
+  config,
+};
 
 const SHORT_S = 300;
 

@@ -6,7 +6,11 @@ import { link, copyableBlock } from './dom/parts';
 
 /** Grey blocks with the heights that the content will have. Only at the first paint. */
 export function skeleton(heights_px: readonly number[]): HTMLElement {
-  return h('div.skeleton', { role: 'status', 'aria-label': 'Loading' }, heights_px.map((px) => h('div', { style: { height: `${px}px` } })));
+  return h(
+    'div.skeleton',
+    { role: 'status', 'aria-label': 'Loading' },
+    heights_px.map((px) => h('div', { style: { height: `${px}px` } })),
+  );
 }
 
 const DIM_AFTER_MS = 300;
@@ -26,8 +30,17 @@ export async function dimmed<T>(el: HTMLElement, request: Promise<T>): Promise<T
 export function errorNotice(cause: unknown, retry?: () => void): HTMLElement {
   const message = cause instanceof Error ? cause.message : String(cause);
   const gone = cause instanceof ApiError && cause.trouble === 'gone';
-  const next: Child = gone ? `Trying again every ${RETRY_MS / 1000} s.` : retry ? h('button.linklike', { type: 'button', onclick: retry }, 'Try again') : null;
-  return h('div.empty', { role: 'alert', 'data-testid': 'trouble' }, h('p', null, h('b', null, 'This could not be read. '), message), h('p.dim', null, next));
+  const next: Child = gone
+    ? `Trying again every ${RETRY_MS / 1000} s.`
+    : retry
+      ? h('button.linklike', { type: 'button', onclick: retry }, 'Try again')
+      : null;
+  return h(
+    'div.empty',
+    { role: 'alert', 'data-testid': 'trouble' },
+    h('p', null, h('b', null, 'This could not be read. '), message),
+    h('p.dim', null, next),
+  );
 }
 
 /** The local view is off: names the line to add. */
@@ -36,7 +49,13 @@ export function localViewOff(file: string | undefined): HTMLElement {
     'div.empty',
     { 'data-testid': 'view-off' },
     h('p.big', null, 'The local view is off.'),
-    h('p.t2', null, 'Records are taken, kept and delivered, but none is held in memory for this page. To see them here, add this line to ', h('code', null, file ?? 'the configuration file'), ' and start the gateway again:'),
+    h(
+      'p.t2',
+      null,
+      'Records are taken, kept and delivered, but none is held in memory for this page. To see them here, add this line to ',
+      h('code', null, file ?? 'the configuration file'),
+      ' and start the gateway again:',
+    ),
     copyableBlock('local_view: { max: 64MiB }', 'Line to add').el,
     h('p.dim', null, 'It keeps the last 15 minutes, at most 64 MiB. ', link('Configuration in force', '#/config')),
   );

@@ -4,7 +4,16 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { chromium } from 'playwright-core';
 
-const FLAGS = ['--headless', '--no-sandbox', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
+const FLAGS = [
+  '--headless',
+  '--no-sandbox',
+  '--disable-gpu',
+  '--disable-quic',
+  '--no-first-run',
+  '--disable-background-networking',
+  '--disable-component-update',
+  '--disable-sync',
+];
 
 export async function findChromium() {
   const at = process.env.CHROMIUM || '/usr/bin/chromium';
@@ -19,7 +28,12 @@ export async function findChromium() {
 /** A browser with a fresh profile; `close` removes both. */
 export async function startBrowser(executablePath, options = {}) {
   const profile = await mkdtemp(path.join(tmpdir(), 'bulkhead-ui-'));
-  const context = await chromium.launchPersistentContext(profile, { executablePath, args: FLAGS, headless: true, ...options });
+  const context = await chromium.launchPersistentContext(profile, {
+    executablePath,
+    args: FLAGS,
+    headless: true,
+    ...options,
+  });
   return {
     context,
     async close() {
@@ -37,10 +51,15 @@ export async function openPage(context, { width = 1440, height = 900, theme = 'd
   const errors = [];
   page.on('console', (m) => m.type() === 'error' && errors.push(m.text()));
   page.on('pageerror', (e) => errors.push(String(e)));
-  page.on('request', (r) => /^(http:\/\/127\.0\.0\.1|file:|data:|blob:)/.test(r.url()) || errors.push(`request to ${r.url()}`));
+  page.on(
+    'request',
+    (r) => /^(http:\/\/127\.0\.0\.1|file:|data:|blob:)/.test(r.url()) || errors.push(`request to ${r.url()}`),
+  );
   await page.addInitScript(() => {
     globalThis.violations = [];
-    document.addEventListener('securitypolicyviolation', (e) => globalThis.violations.push(`${e.violatedDirective} ${e.blockedURI}`));
+    document.addEventListener('securitypolicyviolation', (e) =>
+      globalThis.violations.push(`${e.violatedDirective} ${e.blockedURI}`),
+    );
   });
   return { page, errors };
 }

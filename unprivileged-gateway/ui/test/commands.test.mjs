@@ -13,7 +13,10 @@ after(() => incident?.stop());
 async function lines(...args) {
   const { code, out, err } = await incident.run(...args);
   assert.deepEqual([code, err], [0, '']);
-  return out.trimEnd().split('\n').map((text) => text.trim().replace(/ +/g, ' '));
+  return out
+    .trimEnd()
+    .split('\n')
+    .map((text) => text.trim().replace(/ +/g, ' '));
 }
 
 test('the failing service is the first, with the time of its first error', { skip }, async () => {
@@ -21,26 +24,52 @@ test('the failing service is the first, with the time of its first error', { ski
 });
 
 test('a request larger than a page is printed once and in order', { skip }, async () => {
-  const numbers = (await lines('logs', '--service=web', '--format=json')).map((text) => Number(/\d+/.exec(JSON.parse(text).line)));
+  const numbers = (await lines('logs', '--service=web', '--format=json')).map((text) =>
+    Number(/\d+/.exec(JSON.parse(text).line)),
+  );
   assert.deepEqual(numbers, [...Array(10_000).keys()]);
 });
 
 test('each filter finds the error line', { skip }, async () => {
-  for (const filter of ['--level=warn', `--trace=${FAILED}`, ...['47 CHECKOUT', 'expired', 'http.status_code=502', '/cust.*47/', '-cart -cache'].map((q) => `--grep=${q}`)]) {
-    assert.deepEqual((await lines('logs', filter)).map((text) => text.slice(25)), [`error payment: checkout of customer 47 failed exception=card expired trace=${FAILED}`], filter);
+  for (const filter of [
+    '--level=warn',
+    `--trace=${FAILED}`,
+    ...['47 CHECKOUT', 'expired', 'http.status_code=502', '/cust.*47/', '-cart -cache'].map((q) => `--grep=${q}`),
+  ]) {
+    assert.deepEqual(
+      (await lines('logs', filter)).map((text) => text.slice(25)),
+      [`error payment: checkout of customer 47 failed exception=card expired trace=${FAILED}`],
+      filter,
+    );
   }
-  for (const [code, ...args] of [[1, 'logs', '--grep=refund'], [1, 'logs', '--until=10m'], [1, 'profile'], [2, 'logs', '--since=yesterday'], [2, 'traces', 'abc']]) {
+  for (const [code, ...args] of [
+    [1, 'logs', '--grep=refund'],
+    [1, 'logs', '--until=10m'],
+    [1, 'profile'],
+    [2, 'logs', '--since=yesterday'],
+    [2, 'traces', 'abc'],
+  ]) {
     assert.equal((await incident.run(...args)).code, code, String(args));
   }
 });
 
 test('10,001 lines are three patterns', { skip }, async () => {
-  const patterns = (await lines('logs', '--patterns', '--format=json')).map(JSON.parse).map((p) => `${p.count} ${p.pattern}`);
-  assert.deepEqual(patterns, ['7500 served cart <*> for <*>', '2500 cache miss key=<*>', '1 checkout of customer <*> failed\u0007']);
+  const patterns = (await lines('logs', '--patterns', '--format=json'))
+    .map(JSON.parse)
+    .map((p) => `${p.count} ${p.pattern}`);
+  assert.deepEqual(patterns, [
+    '7500 served cart <*> for <*>',
+    '2500 cache miss key=<*>',
+    '1 checkout of customer <*> failed\u0007',
+  ]);
 });
 
 test('a trace is a tree with self times', { skip }, async () => {
-  assert.deepEqual((await lines('traces', FAILED)).slice(1), ['0.0 ms 1.00 s 200.0 ms web: POST /checkout', '100.0 ms 800.0 ms 800.0 ms payment: charge ERROR refused', '200.0 ms 100.0 ms 100.0 ms web: audit']);
+  assert.deepEqual((await lines('traces', FAILED)).slice(1), [
+    '0.0 ms 1.00 s 200.0 ms web: POST /checkout',
+    '100.0 ms 800.0 ms 800.0 ms payment: charge ERROR refused',
+    '200.0 ms 100.0 ms 100.0 ms web: audit',
+  ]);
   assert.equal((await lines('traces', LARGE)).length, 10_001);
   assert.match(String(await lines('traces', '--slowest=1')), new RegExp(`^\\S+ 11.00 s ${LARGE} import: import$`));
   assert.equal((await lines('traces', '--level=error')).length, 3);
@@ -48,10 +77,22 @@ test('a trace is a tree with self times', { skip }, async () => {
 });
 
 test('records are counted for their senders, also within one request', { skip }, async () => {
-  const rows = async (by) => JSON.parse((await incident.run('top', `--by=${by}`, '--format=json')).out).rows.filter((row) => row.signal === 'logs');
-  assert.deepEqual((await rows('service')).map((row) => [row.name, row.records]), [['web', 10_000], ['payment', 1]]);
+  const rows = async (by) =>
+    JSON.parse((await incident.run('top', `--by=${by}`, '--format=json')).out).rows.filter(
+      (row) => row.signal === 'logs',
+    );
+  assert.deepEqual(
+    (await rows('service')).map((row) => [row.name, row.records]),
+    [
+      ['web', 10_000],
+      ['payment', 1],
+    ],
+  );
   const [shop] = await rows('namespace');
-  assert.deepEqual([shop.name, shop.records, shop.cost_per_month.toFixed(6)], ['shop', 10_001, (shop.bytes_per_s * 0.001296).toFixed(6)]);
+  assert.deepEqual(
+    [shop.name, shop.records, shop.cost_per_month.toFixed(6)],
+    ['shop', 10_001, (shop.bytes_per_s * 0.001296).toFixed(6)],
+  );
 });
 
 test('diff names keys, restarts, targets and what rules would drop, and changes nothing', { skip }, async () => {
@@ -64,7 +105,13 @@ test('diff names keys, restarts, targets and what rules would drop, and changes 
   await writeFile(file, JSON.stringify(next));
   let text;
   await until('a scrape', async () => /metric_relabel of/.test((text = (await lines('diff', '-c', file)).join('\n'))));
-  for (const pattern of [/~ storage.max: \S+ -> 3GiB/, /needs a restart: storage.max\nnew target: \S+mended .*\nlost target: \S+broken/, /would drop 1 of 2/, /logs: would drop 2500 of 10001/]) assert.match(text, pattern);
+  for (const pattern of [
+    /~ storage.max: \S+ -> 3GiB/,
+    /needs a restart: storage.max\nnew target: \S+mended .*\nlost target: \S+broken/,
+    /would drop 1 of 2/,
+    /logs: would drop 2500 of 10001/,
+  ])
+    assert.match(text, pattern);
   assert.deepEqual(await lines('diff', '-c', incident.file), ['nothing changes']);
 });
 

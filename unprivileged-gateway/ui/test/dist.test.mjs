@@ -25,8 +25,13 @@ test('the committed page is byte for byte what the source builds', async () => {
   try {
     const { compressed } = await buildPage(out);
     const [built, committed] = [await contents(out), await contents(DIST)];
-    assert.deepEqual([...committed.keys()].sort(), [...built.keys()].sort(), 'other files: run npm run build and commit dist/');
-    for (const [name, text] of built) assert.ok(committed.get(name) === text, `${name} differs: run npm run build and commit dist/`);
+    assert.deepEqual(
+      [...committed.keys()].sort(),
+      [...built.keys()].sort(),
+      'other files: run npm run build and commit dist/',
+    );
+    for (const [name, text] of built)
+      assert.ok(committed.get(name) === text, `${name} differs: run npm run build and commit dist/`);
     assert.ok(compressed < 200_000, `${compressed} bytes`);
   } finally {
     await rm(out, { recursive: true, force: true });
@@ -40,7 +45,11 @@ test('the page holds nothing that its policy would block', async () => {
   for (const [name, text] of await contents(DIST)) {
     const hosts = [...text.matchAll(/https?:\/\/([\w.-]+)/g)].map((m) => m[1]);
     const allowed = ['127.0.0.1', 'www.w3.org'];
-    assert.deepEqual(hosts.filter((h) => !allowed.includes(h)), [], `${name} names another host`);
+    assert.deepEqual(
+      hosts.filter((h) => !allowed.includes(h)),
+      [],
+      `${name} names another host`,
+    );
     assert.doesNotMatch(text, /\beval\(|new Function\(|innerHTML|insertAdjacentHTML/, name);
   }
 });

@@ -14,12 +14,31 @@ export const [FAILED, LARGE] = ['ab', 'cd'].map((byte) => byte.repeat(16));
 
 const START_MS = Date.now() - 30_000;
 const at = (ms) => `${START_MS + ms}000000`;
-const pairs = (values) => Object.entries(values).map(([key, value]) => ({ key, value: typeof value === 'number' ? { intValue: value } : { stringValue: value } }));
-const resource = (name) => ({ attributes: pairs({ 'service.name': name, 'k8s.namespace.name': 'shop', 'k8s.pod.name': `${name}-0` }) });
+const pairs = (values) =>
+  Object.entries(values).map(([key, value]) => ({
+    key,
+    value: typeof value === 'number' ? { intValue: value } : { stringValue: value },
+  }));
+const resource = (name) => ({
+  attributes: pairs({ 'service.name': name, 'k8s.namespace.name': 'shop', 'k8s.pod.name': `${name}-0` }),
+});
 const spanId = (n) => (n ? n.toString(16).padStart(16, '0') : '');
-const span = (traceId, id, parent, name, start, end, more) => ({ traceId, spanId: spanId(id), parentSpanId: spanId(parent), name, startTimeUnixNano: at(start), endTimeUnixNano: at(end), ...more });
+const span = (traceId, id, parent, name, start, end, more) => ({
+  traceId,
+  spanId: spanId(id),
+  parentSpanId: spanId(parent),
+  name,
+  startTimeUnixNano: at(start),
+  endTimeUnixNano: at(end),
+  ...more,
+});
 const times = (length, make) => Array.from({ length }, (_, i) => make(i));
-export const line = (ms, text, more) => ({ timeUnixNano: at(ms), severityNumber: 9, body: { stringValue: text }, ...more });
+export const line = (ms, text, more) => ({
+  timeUnixNano: at(ms),
+  severityNumber: 9,
+  body: { stringValue: text },
+  ...more,
+});
 
 export async function until(what, look) {
   for (const end = Date.now() + 90_000; Date.now() < end; await setTimeout(200)) if (await look()) return;
@@ -28,7 +47,11 @@ export async function until(what, look) {
 
 export async function startIncident() {
   const folder = await mkdtemp('/var/tmp/bulkhead-');
-  const target = createServer((request, response) => (request.url === '/broken' ? response.writeHead(500).end('pool exhausted') : response.writeHead(200, { 'content-type': 'text/plain' }).end('queue_length 3\ndebug_calls 4\n')));
+  const target = createServer((request, response) =>
+    request.url === '/broken'
+      ? response.writeHead(500).end('pool exhausted')
+      : response.writeHead(200, { 'content-type': 'text/plain' }).end('queue_length 3\ndebug_calls 4\n'),
+  );
   await once(target.listen(0, '127.0.0.1'), 'listening');
   const job = { targets: [`127.0.0.1:${target.address().port}`], interval: '2s', timeout: '2s' };
   const config = {
@@ -36,11 +59,19 @@ export async function startIncident() {
     receive: { otlp: { http: '127.0.0.1:0', grpc: '127.0.0.1:0' } },
     local_view: { max: '256MiB' },
     usage: { price_per_gb: 0.5 },
-    scrape: { static: { payment: { ...job, relabel: [{ target_label: 'team', replacement: 'money' }] }, db: { ...job, path: '/broken' } } },
+    scrape: {
+      static: {
+        payment: { ...job, relabel: [{ target_label: 'team', replacement: 'money' }] },
+        db: { ...job, path: '/broken' },
+      },
+    },
   };
   const file = path.join(folder, 'gateway.yaml');
   await writeFile(file, JSON.stringify(config));
-  const child = spawn(gateway, ['-c', file, '--http=127.0.0.1:0', '--log-level=error'], { stdio: ['ignore', 'pipe', 'inherit'], env: { SECRET: 'of the process' } });
+  const child = spawn(gateway, ['-c', file, '--http=127.0.0.1:0', '--log-level=error'], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+    env: { SECRET: 'of the process' },
+  });
   target.unref();
   process.on('exit', () => child.kill());
   let url, otlp;
@@ -49,22 +80,67 @@ export async function startIncident() {
     otlp ??= /OTLP.*http (\S+)/.exec(text)?.[1];
     if (url && otlp) break;
   }
-  const send = async (signal, body) => assert.equal((await fetch(`http://${otlp}/v1/${signal}`, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })).status, 200);
-  const logs = (by) => send('logs', { resourceLogs: Object.entries(by).map(([name, logRecords]) => ({ resource: resource(name), scopeLogs: [{ logRecords }] })) });
-  const spans = (name, list) => send('traces', { resourceSpans: [{ resource: resource(name), scopeSpans: [{ spans: list }] }] });
+  const send = async (signal, body) =>
+    assert.equal(
+      (
+        await fetch(`http://${otlp}/v1/${signal}`, {
+          method: 'POST',
+          headers: { 'content-type': 'application/json' },
+          body: JSON.stringify(body),
+        })
+      ).status,
+      200,
+    );
+  const logs = (by) =>
+    send('logs', {
+      resourceLogs: Object.entries(by).map(([name, logRecords]) => ({
+        resource: resource(name),
+        scopeLogs: [{ logRecords }],
+      })),
+    });
+  const spans = (name, list) =>
+    send('traces', { resourceSpans: [{ resource: resource(name), scopeSpans: [{ spans: list }] }] });
   const flags = ['--storage', config.storage.path, '--http', new URL(url).host];
-  const run = (...args) => new Promise((resolve) => execFile(gateway, [...args, ...flags], { maxBuffer: 1 << 28 }, (error, out, err) => resolve({ code: error?.code ?? 0, out, err })));
+  const run = (...args) =>
+    new Promise((resolve) =>
+      execFile(gateway, [...args, ...flags], { maxBuffer: 1 << 28 }, (error, out, err) =>
+        resolve({ code: error?.code ?? 0, out, err }),
+      ),
+    );
 
-  const exception = pairs({ 'exception.message': 'card expired', 'exception.stacktrace': 'at charge\nat main', 'http.status_code': 502 });
+  const exception = pairs({
+    'exception.message': 'card expired',
+    'exception.stacktrace': 'at charge\nat main',
+    'http.status_code': 502,
+  });
   await logs({
-    web: times(10_000, (i) => line(i, i % 4 ? `served cart ${i} for ${['ann', 'bob', 'eve'][i % 3]}` : `cache miss key=${i}`)),
-    payment: [line(10_500, 'checkout of customer 47 failed\u0007', { severityNumber: 17, traceId: FAILED, spanId: spanId(2), attributes: exception })],
+    web: times(10_000, (i) =>
+      line(i, i % 4 ? `served cart ${i} for ${['ann', 'bob', 'eve'][i % 3]}` : `cache miss key=${i}`),
+    ),
+    payment: [
+      line(10_500, 'checkout of customer 47 failed\u0007', {
+        severityNumber: 17,
+        traceId: FAILED,
+        spanId: spanId(2),
+        attributes: exception,
+      }),
+    ],
   });
   const failure = { status: { code: 2, message: 'refused' }, attributes: pairs({ 'http.status_code': 502 }) };
-  await spans('import', [span(LARGE, 1, 0, 'import', 0, 11_000), ...times(9_999, (i) => span(LARGE, i + 2, 1, `row ${i}`, i, i + 1, i % 4_500 === 4_499 && { status: { code: 2 } }))]);
-  await spans('web', [span(FAILED, 1, 0, 'POST /checkout', 10_000, 11_000), span(FAILED, 3, 1, 'audit', 10_200, 10_300)]);
+  await spans('import', [
+    span(LARGE, 1, 0, 'import', 0, 11_000),
+    ...times(9_999, (i) => span(LARGE, i + 2, 1, `row ${i}`, i, i + 1, i % 4_500 === 4_499 && { status: { code: 2 } })),
+  ]);
+  await spans('web', [
+    span(FAILED, 1, 0, 'POST /checkout', 10_000, 11_000),
+    span(FAILED, 3, 1, 'audit', 10_200, 10_300),
+  ]);
   await spans('payment', [span(FAILED, 2, 1, 'charge', 10_100, 10_900, { kind: 2, ...failure })]);
-  await until('the view has all', async () => JSON.parse((await run('services', '--format=json')).out).services.some((s) => s.errors_per_s && s.error_lines_per_s));
+  await until('the view has all', async () =>
+    JSON.parse((await run('services', '--format=json')).out).services.some(
+      (s) => s.errors_per_s && s.error_lines_per_s,
+    ),
+  );
   const stop = async () => {
     child.kill();
     await once(child, 'exit');

@@ -12,13 +12,36 @@ const root = path.join(path.dirname(fileURLToPath(import.meta.url)), '..');
 const out = await mkdtemp(path.join(tmpdir(), 'bulkhead-logic-'));
 after(() => rm(out, { recursive: true, force: true }));
 
-const modules = ['health', 'history', 'traces/tree', 'traces/timing', 'profiles/compare', 'dom/format', 'config/paths', 'chart/axis', 'profiles/tree', 'probe/caps'];
-const source = modules.map((name) => `export * from './src/${name}';`).join('\n') + "\nexport { unexplained } from './src/overview/ledger';\nexport { ordered } from './src/logs/list';\nexport { rank } from './src/shell/palette';\nexport { isCounter, unitOf, selector, summed, quantile } from './src/metrics/series_semantics';";
+const modules = [
+  'health',
+  'history',
+  'traces/tree',
+  'traces/timing',
+  'profiles/compare',
+  'dom/format',
+  'config/paths',
+  'chart/axis',
+  'profiles/tree',
+  'probe/caps',
+];
+const source =
+  modules.map((name) => `export * from './src/${name}';`).join('\n') +
+  "\nexport { unexplained } from './src/overview/ledger';\nexport { ordered } from './src/logs/list';\nexport { rank } from './src/shell/palette';\nexport { isCounter, unitOf, selector, summed, quantile } from './src/metrics/series_semantics';";
 globalThis.matchMedia = () => ({ matches: false, addEventListener() {} });
-globalThis.document = { getElementById: () => null, createElement: () => ({ setAttribute() {}, append() {}, addEventListener() {}, style: {} }), documentElement: { dataset: {} } };
+globalThis.document = {
+  getElementById: () => null,
+  createElement: () => ({ setAttribute() {}, append() {}, addEventListener() {}, style: {} }),
+  documentElement: { dataset: {} },
+};
 globalThis.addEventListener = () => {};
 globalThis.Node = class {};
-await build({ stdin: { contents: source, resolveDir: root, loader: 'ts' }, bundle: true, format: 'esm', outfile: path.join(out, 'logic.mjs'), logLevel: 'silent' });
+await build({
+  stdin: { contents: source, resolveDir: root, loader: 'ts' },
+  bundle: true,
+  format: 'esm',
+  outfile: path.join(out, 'logic.mjs'),
+  logLevel: 'silent',
+});
 const it = await import(pathToFileURL(path.join(out, 'logic.mjs')));
 
 const NOW = 1_790_000_000_000;
@@ -34,7 +57,10 @@ test('a destination that is down while the log has room is held, not at risk', (
 
 test('a log that is full within ten minutes is a risk and says when', () => {
   const s = status('down');
-  const health = it.assessHealth(s, { ...steady, growth_bps: (0.85 * s.signals.logs.capacity_bytes - s.signals.logs.bytes) / 119.9 });
+  const health = it.assessHealth(s, {
+    ...steady,
+    growth_bps: (0.85 * s.signals.logs.capacity_bytes - s.signals.logs.bytes) / 119.9,
+  });
   assert.equal(health.state, 'risk');
   assert.match(health.lead, /full in 2\u2009m\u200900\u2009s/);
 });
@@ -46,7 +72,12 @@ test('refused data is a risk, and the sender is shown to hold it', () => {
 });
 
 test('all well is quiet', () => {
-  assert.deepEqual(it.assessHealth(status('well'), steady), { state: 'ok', word: 'All delivered', lead: '', detail: '' });
+  assert.deepEqual(it.assessHealth(status('well'), steady), {
+    state: 'ok',
+    word: 'All delivered',
+    lead: '',
+    detail: '',
+  });
   assert.equal(it.assessHealth(status('first'), steady).word, 'Local view');
 });
 
@@ -60,7 +91,11 @@ test('nothing is called delivered or safe while records were refused or dropped'
   assert.match(dropped.lead, /^40 records did not reach Loki/);
   for (const name of ['refused', 'dropped']) {
     const { quarantine, destinations } = status(name);
-    const down = { ...status('down'), quarantine, destinations: destinations.map((d) => ({ ...d, state: 'retrying' })) };
+    const down = {
+      ...status('down'),
+      quarantine,
+      destinations: destinations.map((d) => ({ ...d, state: 'retrying' })),
+    };
     assert.doesNotMatch(it.assessHealth(down, steady).detail, /Nothing is lost/);
     assert.doesNotMatch(it.assessHealth(down, { ...steady, refused_rps: 4 }).detail, /Nothing accepted has been lost/);
   }
@@ -76,7 +111,10 @@ test('a refused configuration is shown, also beside something worse', () => {
   const refused = { at_ms: NOW, text: 'error: unknown key `ulr` in send.loki.logs\n  --> gateway.yaml:3:22\n' };
   const s = { ...status('well'), config: { refused, needs_restart: [] } };
   assert.match(it.assessHealth(s, steady).detail, /^error: unknown key `ulr` in send\.loki\.logs\. /);
-  assert.equal(it.assessHealth({ ...status('down'), config: s.config }, steady).word, 'Loki down, held; New configuration refused');
+  assert.equal(
+    it.assessHealth({ ...status('down'), config: s.config }, steady).word,
+    'Loki down, held; New configuration refused',
+  );
 });
 
 test('damage on disk is named by kind', () => {
@@ -89,7 +127,11 @@ test('damage on disk is named by kind', () => {
 
 test('a destination taken out of the configuration with a backlog is named with the way out', () => {
   const s = status('well');
-  Object.assign(s.destinations[0], { state: 'removed', configured: false, waiting: { records: 5, bytes: 900, oldest_age_s: 3 } });
+  Object.assign(s.destinations[0], {
+    state: 'removed',
+    configured: false,
+    waiting: { records: 5, bytes: 900, oldest_age_s: 3 },
+  });
   assert.match(it.assessHealth(s, steady).detail, /gateway wal forget loki\/logs/);
 });
 
@@ -102,7 +144,12 @@ test('the ledger says by how much a row does not add up', () => {
 
 test('history appends the difference between two answers, and a hole stays a hole', () => {
   const history = new it.History();
-  const at = (seconds) => ({ ...status('well'), now_ms: NOW + seconds * 1000, sources: [{ name: 'otlp/grpc', signal: 'logs', accepted: 100 * seconds, refused: 0, bytes: 1000 * seconds }], destinations: [] });
+  const at = (seconds) => ({
+    ...status('well'),
+    now_ms: NOW + seconds * 1000,
+    sources: [{ name: 'otlp/grpc', signal: 'logs', accepted: 100 * seconds, refused: 0, bytes: 1000 * seconds }],
+    destinations: [],
+  });
   history.begin(300, NOW);
   history.push(at(0));
   history.push(at(1));
@@ -115,7 +162,12 @@ test('history appends the difference between two answers, and a hole stays a hol
 
 test('counters that go back after a restart give no negative rate', () => {
   const history = new it.History();
-  const at = (seconds, accepted) => ({ ...status('well'), now_ms: NOW + seconds * 1000, sources: [{ name: 'a', signal: 'logs', accepted, refused: 0, bytes: 0 }], destinations: [] });
+  const at = (seconds, accepted) => ({
+    ...status('well'),
+    now_ms: NOW + seconds * 1000,
+    sources: [{ name: 'a', signal: 'logs', accepted, refused: 0, bytes: 0 }],
+    destinations: [],
+  });
   history.begin(300, NOW);
   history.push(at(0, 5000));
   history.push(at(1, 10));
@@ -136,7 +188,12 @@ test('a gateway that has no history yet gives one that grows from now', async ()
 test('a point of a chart is the mean of what it stands for, holes left out', () => {
   const history = new it.History();
   history.begin(300, NOW);
-  for (const [second, bytes] of [[0, 10], [1, 20], [3, 60]]) history.push({ ...status('first'), now_ms: NOW + second * 1000, storage: { ...status('first').storage, bytes } });
+  for (const [second, bytes] of [
+    [0, 10],
+    [1, 20],
+    [3, 60],
+  ])
+    history.push({ ...status('first'), now_ms: NOW + second * 1000, storage: { ...status('first').storage, bytes } });
   assert.equal(history.mean('wal_bytes', NOW, 4000), 30);
 });
 
@@ -148,11 +205,24 @@ test('history keeps no more columns than the window', () => {
   assert.ok(Number.isFinite(history.at('wal_bytes', NOW + 450_000)));
 });
 
-const span = (span_id, parent_id, start) => ({ span_id, parent_id, start_ns: String(start), end_ns: String(start + 5) });
+const span = (span_id, parent_id, start) => ({
+  span_id,
+  parent_id,
+  start_ns: String(start),
+  end_ns: String(start + 5),
+});
 
 test('spans are below their parents in the order of their start', () => {
   const placed = it.buildSpanTree([span('c', 'a', 30), span('b', 'a', 20), span('a', '', 10), span('d', 'b', 25)]);
-  assert.deepEqual(placed.map((p) => [p.span.span_id, p.depth]), [['a', 0], ['b', 1], ['d', 2], ['c', 1]]);
+  assert.deepEqual(
+    placed.map((p) => [p.span.span_id, p.depth]),
+    [
+      ['a', 0],
+      ['b', 1],
+      ['d', 2],
+      ['c', 1],
+    ],
+  );
 });
 
 test('a loop of parents, a span that is its own parent and a lost parent all stay visible', () => {
@@ -185,25 +255,62 @@ test('nanoseconds keep their last digit, and text that is no number is reported 
 
 test('lines that came together sort by their clock, even with fewer digits, then by arrival', () => {
   const line = (id, ts_ns) => ({ id, ts_ns });
-  assert.deepEqual(it.ordered([line('04', '10'), line('03', '9'), line('02', '10'), line('01', '11')]).map((l) => l.id), ['03', '02', '04', '01']);
+  assert.deepEqual(
+    it.ordered([line('04', '10'), line('03', '9'), line('02', '10'), line('01', '11')]).map((l) => l.id),
+    ['03', '02', '04', '01'],
+  );
 });
 
 test('each line of the printed configuration knows its key', () => {
-  const yaml = ['http:', '  listen: 127.0.0.1:12345', '  hosts:', '    - a', 'send:', '  loki:', '    logs:', '      url: "http://x:1/y"'];
-  assert.deepEqual(it.pathsOf(yaml), ['http', 'http.listen', 'http.hosts', 'http.hosts', 'send', 'send.loki', 'send.loki.logs', 'send.loki.logs.url']);
+  const yaml = [
+    'http:',
+    '  listen: 127.0.0.1:12345',
+    '  hosts:',
+    '    - a',
+    'send:',
+    '  loki:',
+    '    logs:',
+    '      url: "http://x:1/y"',
+  ];
+  assert.deepEqual(it.pathsOf(yaml), [
+    'http',
+    'http.listen',
+    'http.hosts',
+    'http.hosts',
+    'send',
+    'send.loki',
+    'send.loki.logs',
+    'send.loki.logs.url',
+  ]);
 });
 
 test('the palette ranks a name that begins with the word first', () => {
   const entry = (name) => ({ group: 'Go to', name, hint: '', run() {} });
-  assert.deepEqual(it.rank([entry('my traces'), entry('traces'), entry('logs')], ['trac']).map((e) => e.name), ['traces', 'my traces']);
+  assert.deepEqual(
+    it.rank([entry('my traces'), entry('traces'), entry('logs')], ['trac']).map((e) => e.name),
+    ['traces', 'my traces'],
+  );
 });
 
-const profile = (nodes, names) => ({ names: ['', ...names], files: [''], nodes: [[0, 0, 0, 0, 0, nodes.reduce((sum, n) => sum + n[4], 0)], ...nodes] });
+const profile = (nodes, names) => ({
+  names: ['', ...names],
+  files: [''],
+  nodes: [[0, 0, 0, 0, 0, nodes.reduce((sum, n) => sum + n[4], 0)], ...nodes],
+});
 const named = (fns, name) => fns.find((fn) => fn.name === name);
 
 test('a function that calls itself counts once a stack', () => {
   // f -> f -> g: 10 samples in g, 5 in the inner f.
-  const tree = it.buildTree(profile([[0, 1, 0, 0, 0, 15], [1, 1, 0, 0, 5, 15], [2, 2, 0, 0, 10, 10]], ['f', 'g']));
+  const tree = it.buildTree(
+    profile(
+      [
+        [0, 1, 0, 0, 0, 15],
+        [1, 1, 0, 0, 5, 15],
+        [2, 2, 0, 0, 10, 10],
+      ],
+      ['f', 'g'],
+    ),
+  );
   const fns = it.functions(tree);
   assert.deepEqual([named(fns, 'f').self, named(fns, 'f').total], [5, 15]);
   assert.deepEqual([named(fns, 'g').self, named(fns, 'g').total], [10, 10]);
@@ -212,19 +319,47 @@ test('a function that calls itself counts once a stack', () => {
 
 test('callers and callees of a function keep every sample of it', () => {
   // a -> f -> x (3), b -> f (4), f under f under a (2)
-  const tree = it.buildTree(profile([[0, 1, 0, 0, 0, 5], [1, 3, 0, 0, 0, 5], [2, 4, 0, 0, 3, 3], [2, 3, 0, 0, 2, 2], [0, 2, 0, 0, 0, 4], [5, 3, 0, 0, 4, 4]], ['a', 'b', 'f', 'x']));
+  const tree = it.buildTree(
+    profile(
+      [
+        [0, 1, 0, 0, 0, 5],
+        [1, 3, 0, 0, 0, 5],
+        [2, 4, 0, 0, 3, 3],
+        [2, 3, 0, 0, 2, 2],
+        [0, 2, 0, 0, 0, 4],
+        [5, 3, 0, 0, 4, 4],
+      ],
+      ['a', 'b', 'f', 'x'],
+    ),
+  );
   const f = named(it.functions(tree), 'f');
-  const kids = (t, node) => [...t.kids.subarray(t.first[node], t.first[node + 1])].map((kid) => [it.nameAt(t, kid), t.total[kid], t.self[kid]]);
+  const kids = (t, node) =>
+    [...t.kids.subarray(t.first[node], t.first[node + 1])].map((kid) => [it.nameAt(t, kid), t.total[kid], t.self[kid]]);
   const up = it.around(tree, f.key, 'callers');
   assert.deepEqual(kids(up, 0), [['f', 9, 0]]);
-  assert.deepEqual(kids(up, 1), [['a', 5, 5], ['b', 4, 4]]);
+  assert.deepEqual(kids(up, 1), [
+    ['a', 5, 5],
+    ['b', 4, 4],
+  ]);
   const down = it.around(tree, f.key, 'callees');
-  assert.deepEqual(kids(down, 1), [['x', 3, 3], ['f', 2, 2]]);
+  assert.deepEqual(kids(down, 1), [
+    ['x', 3, 3],
+    ['f', 2, 2],
+  ]);
   assert.equal(down.self[1], 4);
 });
 
 test('a profile that points nowhere is laid out all the same', () => {
-  const tree = it.buildTree({ names: [''], files: [], nodes: [[0, 0, 0, 0, 0, 9], [7, 99, 99, 9, 9, 9], [-3, 0, 0, 0, 0, 0], [3, 0, 0, 0, 0, 0]] });
+  const tree = it.buildTree({
+    names: [''],
+    files: [],
+    nodes: [
+      [0, 0, 0, 0, 0, 9],
+      [7, 99, 99, 9, 9, 9],
+      [-3, 0, 0, 0, 0, 0],
+      [3, 0, 0, 0, 0, 0],
+    ],
+  });
   assert.deepEqual([...tree.parent], [0, 0, 0, 0]);
   assert.equal(it.nameAt(tree, 1), '(no name)');
   assert.equal(it.buildTree({ names: [], files: [], nodes: [] }).count, 1);
@@ -240,7 +375,12 @@ test('a chain of fifty thousand frames overflows nothing', () => {
 });
 
 test('capability sets are decoded to the names of the kernel', () => {
-  assert.deepEqual(it.capabilities(2 ** 19 + 2 ** 39 + 2 ** 38 + 2 ** 21), ['SYS_PTRACE', 'SYS_ADMIN', 'PERFMON', 'BPF']);
+  assert.deepEqual(it.capabilities(2 ** 19 + 2 ** 39 + 2 ** 38 + 2 ** 21), [
+    'SYS_PTRACE',
+    'SYS_ADMIN',
+    'PERFMON',
+    'BPF',
+  ]);
   assert.deepEqual(it.capabilities(2 ** 45), ['bit 45']);
   assert.deepEqual(it.capabilities(0), []);
   assert.equal(it.mask(2 ** 19), '0000000000080000');
@@ -264,8 +404,33 @@ test('a value with quotes, backslashes and line ends is one label value in the q
 });
 
 test('series are summed by a label moment by moment, and a hole is no zero', () => {
-  const series = [{ labels: { m: 'a', c: '0' }, points: [[0, 1], [1000, 2]] }, { labels: { m: 'a', c: '1' }, points: [[10, 10], [1000, null]] }, { labels: { m: 'b' }, points: [[0, 5]] }];
-  assert.deepEqual(it.summed(series, 'm', 1000), [{ name: 'a', points: [[0, 11], [1000, 2]] }, { name: 'b', points: [[0, 5]] }]);
+  const series = [
+    {
+      labels: { m: 'a', c: '0' },
+      points: [
+        [0, 1],
+        [1000, 2],
+      ],
+    },
+    {
+      labels: { m: 'a', c: '1' },
+      points: [
+        [10, 10],
+        [1000, null],
+      ],
+    },
+    { labels: { m: 'b' }, points: [[0, 5]] },
+  ];
+  assert.deepEqual(it.summed(series, 'm', 1000), [
+    {
+      name: 'a',
+      points: [
+        [0, 11],
+        [1000, 2],
+      ],
+    },
+    { name: 'b', points: [[0, 5]] },
+  ]);
 });
 
 test('a quantile is inside its bucket, and above the last bound it is that bound', () => {
@@ -279,7 +444,11 @@ test('the room ends when the first signal reaches 85 % of what the others leave 
   const log = { bytes: 0, guarantee_bytes: 100, capacity_bytes: 1000 };
   const room = (growth) => it.secondsToRefusal({ signals: { logs: log, traces: log } }, growth);
   assert.deepEqual([room({ logs: 1 }), room({ logs: 1, traces: 1 }), room({})], [850, 506, Infinity]);
-  assert.equal(it.secondsToFull({ destinations: [], signals: { logs: { fill: 0.85 } } }, steady), 0, 'a log that refuses has stopped growing');
+  assert.equal(
+    it.secondsToFull({ destinations: [], signals: { logs: { fill: 0.85 } } }, steady),
+    0,
+    'a log that refuses has stopped growing',
+  );
 });
 
 test('an outage does not hide rejected records', () => {
@@ -289,19 +458,58 @@ test('an outage does not hide rejected records', () => {
 });
 
 test('durations keep the unit of their name, and equal bounds are one bucket', () => {
-  for (const [unit, value] of [['seconds', 0.071], ['milliseconds', 71], ['microseconds', 71e3], ['nanoseconds', 71e6]]) {
+  for (const [unit, value] of [
+    ['seconds', 0.071],
+    ['milliseconds', 71],
+    ['microseconds', 71e3],
+    ['nanoseconds', 71e6],
+  ]) {
     assert.equal(it.unitOf(`http_server_duration_${unit}_bucket`, false).text(value), it.dur(0.071));
   }
-  assert.deepEqual(it.summed(['10', '10.0'].map((le) => ({ labels: { le }, points: [[0, 1]] })), 'le', 1000), [{ name: '10', points: [[0, 2]] }]);
+  assert.deepEqual(
+    it.summed(
+      ['10', '10.0'].map((le) => ({ labels: { le }, points: [[0, 1]] })),
+      'le',
+      1000,
+    ),
+    [{ name: '10', points: [[0, 2]] }],
+  );
 });
 
 test('children that overlap count once, and the one that nobody waited for is not critical', () => {
-  const span = (span_id, parent_id, start, end) => ({ span_id, parent_id, service: span_id, start_ns: String(start * 1e9), end_ns: String(end * 1e9) });
-  const timed = it.timeSpans(it.buildSpanTree([span('root', '', 0, 10), span('first', 'root', 1, 3), span('long', 'root', 3, 9), span('beside', 'root', 4, 6)]), '0');
-  assert.deepEqual(timed.map((t) => [t.self, t.critical]), [[2, true], [2, true], [6, true], [2, false]]);
+  const span = (span_id, parent_id, start, end) => ({
+    span_id,
+    parent_id,
+    service: span_id,
+    start_ns: String(start * 1e9),
+    end_ns: String(end * 1e9),
+  });
+  const timed = it.timeSpans(
+    it.buildSpanTree([
+      span('root', '', 0, 10),
+      span('first', 'root', 1, 3),
+      span('long', 'root', 3, 9),
+      span('beside', 'root', 4, 6),
+    ]),
+    '0',
+  );
+  assert.deepEqual(
+    timed.map((t) => [t.self, t.critical]),
+    [
+      [2, true],
+      [2, true],
+      [6, true],
+      [2, false],
+    ],
+  );
 });
 
 test('ranges of different length are compared by shares', () => {
-  const tree = (a, b, c) => it.buildTree({ names: ['', 'a', 'b', 'c'], files: [''], nodes: [[0, 0, 0, 0, 0, a + b + c], ...[a, b, c].map((n, i) => [0, i + 1, 0, 0, n, n])] });
+  const tree = (a, b, c) =>
+    it.buildTree({
+      names: ['', 'a', 'b', 'c'],
+      files: [''],
+      nodes: [[0, 0, 0, 0, 0, a + b + c], ...[a, b, c].map((n, i) => [0, i + 1, 0, 0, n, n])],
+    });
   assert.deepEqual(it.changes(tree(50, 40, 10), tree(2, 2, 6))[0], { name: 'c', self: [0.1, 0.6], total: [0.1, 0.6] });
 });

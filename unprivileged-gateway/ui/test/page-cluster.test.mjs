@@ -7,7 +7,14 @@ test('each member has a row, and all are compared', () =>
   on('well', 'cluster', {}, async (page, mock) => {
     const rows = page.locator(id('peer-row'));
     await rows.first().waitFor();
-    assert.deepEqual(await rows.evaluateAll((all) => all.map((row) => row.dataset.name)), ['n1', 'n2', 'n3', 'n4', 'n5', 'n6']);
+    assert.deepEqual(await rows.evaluateAll((all) => all.map((row) => row.dataset.name)), [
+      'n1',
+      'n2',
+      'n3',
+      'n4',
+      'n5',
+      'n6',
+    ]);
     await page.getByText(/6 members of c1, 10.000 targets shared out/).waitFor();
     await page.locator(id('agreed')).getByText('All 5 others see the same members').waitFor();
     const requested = () => mock.requests.filter((path) => path.startsWith('/api/v1/cluster/compare')).length;
@@ -23,8 +30,14 @@ test('who vanished keeps a row, and who sees it otherwise is named with the diff
     await page.locator(id('gone-row')).nth(2).waitFor();
     assert.equal(await page.locator(id('peer-row')).count(), 3);
     assert.match(await page.locator(`${id('gone-row')}[data-name=n4]`).innerText(), /does not answer since/);
-    await page.locator(`${id('disagrees')}[data-name=n2]`).getByText('also sees n4; sees n3 as viewer, this one as participant').waitFor();
-    await page.locator(`${id('disagrees')}[data-name=n3]`).getByText('did not answer in time').waitFor();
+    await page
+      .locator(`${id('disagrees')}[data-name=n2]`)
+      .getByText('also sees n4; sees n3 as viewer, this one as participant')
+      .waitFor();
+    await page
+      .locator(`${id('disagrees')}[data-name=n3]`)
+      .getByText('did not answer in time')
+      .waitFor();
   }));
 
 test('a standalone gateway shows how to form a cluster, and foreign names stay text', async () => {

@@ -14,9 +14,16 @@ test('a flame graph is drawn, says what it covers, how much is truncated and why
   on('well', 'profiles', {}, async (page) => {
     await ready(page);
     assert.ok((await drawn(page)) > 30);
-    assert.match(plain(await page.locator(id('covers')).innerText()), /^\d\d:\d\d:\d\d to \d\d:\d\d:\d\d, 85 000 samples, 14 m 36 s of CPU$/);
-    assert.match(plain(await page.locator(id('truncated')).innerText()), /^7\.0 % of samples are truncated: no row for this address 4\.9 %, table not there yet 2\.1 %$/);
-    for (const word of ['program', 'kernel', 'Python', 'truncated']) await page.locator('.under .legend').getByText(word, { exact: true }).waitFor();
+    assert.match(
+      plain(await page.locator(id('covers')).innerText()),
+      /^\d\d:\d\d:\d\d to \d\d:\d\d:\d\d, 85 000 samples, 14 m 36 s of CPU$/,
+    );
+    assert.match(
+      plain(await page.locator(id('truncated')).innerText()),
+      /^7\.0 % of samples are truncated: no row for this address 4\.9 %, table not there yet 2\.1 %$/,
+    );
+    for (const word of ['program', 'kernel', 'Python', 'truncated'])
+      await page.locator('.under .legend').getByText(word, { exact: true }).waitFor();
   }));
 
 test('a click zooms, the crumbs lead back, and the keyboard does the same', () =>
@@ -30,7 +37,8 @@ test('a click zooms, the crumbs lead back, and the keyboard does the same', () =
     await crumbs.getByRole('button', { name: 'all', exact: true }).click();
     await until('the graph is whole again', async () => !(await crumbs.isVisible()) && (await drawn(page)) > zoomed);
     await graph.focus();
-    for (const key of ['ArrowDown', 'ArrowDown', 'ArrowDown', 'ArrowDown', 'ArrowRight', 'Enter']) await page.keyboard.press(key);
+    for (const key of ['ArrowDown', 'ArrowDown', 'ArrowDown', 'ArrowDown', 'ArrowRight', 'Enter'])
+      await page.keyboard.press(key);
     await crumbs.getByText('Py_BytesMain').waitFor();
     await page.keyboard.press('Escape');
     await crumbs.waitFor({ state: 'hidden' });
@@ -41,7 +49,11 @@ test('the walk is spoken: name, origin, share, callees', () =>
     await ready(page);
     await page.locator(id('flamegraph')).focus();
     await page.keyboard.press('ArrowDown');
-    await page.waitForFunction(() => [...document.querySelectorAll('[aria-live=polite]')].some((el) => /^_start, program, 8\d\.\d.% of samples, self 0\.0.%, 1 callees$/.test(el.textContent ?? '')));
+    await page.waitForFunction(() =>
+      [...document.querySelectorAll('[aria-live=polite]')].some((el) =>
+        /^_start, program, 8\d\.\d.% of samples, self 0\.0.%, 1 callees$/.test(el.textContent ?? ''),
+      ),
+    );
   }));
 
 test('a tooltip shows self and total in samples, time and share', () =>
@@ -50,7 +62,10 @@ test('a tooltip shows self and total in samples, time and share', () =>
     await page.locator(id('flamegraph')).hover({ position: { x: 300, y: 30 } });
     const tip = page.locator('.tip');
     await tip.getByText('_start').waitFor();
-    assert.match(plain(await tip.innerText()), /total\n8\d\.\d\d %, [\d ]+ samples, 1\d m \d\d s of CPU\nself\n0\.00 %, 0 samples, 0 s of CPU/);
+    assert.match(
+      plain(await tip.innerText()),
+      /total\n8\d\.\d\d %, [\d ]+ samples, 1\d m \d\d s of CPU\nself\n0\.00 %, 0 samples, 0 s of CPU/,
+    );
   }));
 
 test('a search shows the matched share, each sample once, and narrows the table', () =>
@@ -59,7 +74,10 @@ test('a search shows the matched share, each sample once, and narrows the table'
     await page.keyboard.press('f');
     await page.keyboard.type('postings::');
     // 9,000 + 7,000 + 6,900 of 85,000 samples.
-    await page.locator(id('match-share')).getByText(/26\.9.% of samples match/).waitFor();
+    await page
+      .locator(id('match-share'))
+      .getByText(/26\.9.% of samples match/)
+      .waitFor();
     await until('two functions', async () => (await page.locator(id('function-row')).count()) === 2);
     assert.match(page.url(), /q=postings/);
   }));
@@ -70,11 +88,22 @@ test('callers of a function that is reached on two ways show both, with their sh
     await page.getByRole('button', { name: 'postings::decode', exact: true }).click();
     assert.equal(await page.getByRole('button', { name: 'Callers' }).getAttribute('aria-pressed'), 'true');
     const by = page.getByRole('table', { name: 'Called by' });
-    assert.deepEqual((await by.locator('tbody tr').allInnerTexts()).map((t) => plain(t).split(/\t/)), [['query::execute', '50.4 %', '7 000'], ['cache::fill', '49.6 %', '6 900']]);
+    assert.deepEqual(
+      (await by.locator('tbody tr').allInnerTexts()).map((t) => plain(t).split(/\t/)),
+      [
+        ['query::execute', '50.4 %', '7 000'],
+        ['cache::fill', '49.6 %', '6 900'],
+      ],
+    );
     await by.getByRole('button', { name: 'cache::fill' }).click();
     await page.locator('.ftable h2').getByText('cache::fill').waitFor();
     await page.getByRole('button', { name: 'Callees' }).click();
-    assert.deepEqual((await page.getByRole('table', { name: 'Calls', exact: true }).locator('tbody tr').allInnerTexts()).map((t) => t.split(/\t/)[0]), ['postings::decode']);
+    assert.deepEqual(
+      (await page.getByRole('table', { name: 'Calls', exact: true }).locator('tbody tr').allInnerTexts()).map(
+        (t) => t.split(/\t/)[0],
+      ),
+      ['postings::decode'],
+    );
   }));
 
 test('a process is picked by its service and its number, and the address keeps it', () =>
@@ -83,7 +112,11 @@ test('a process is picked by its service and its number, and the address keeps i
     await page.locator(`${id('process')}[data-key="ebpf/python3"]`).click();
     await until('python only', async () => /26.?100 samples/.test(plain(await page.locator(id('covers')).innerText())));
     await page.locator(`${id('process')}[data-key="ebpf/python3 5211"]`).click();
-    await until('requested by number', () => mock.requests.some((r) => r.includes('/profile') && r.includes('pid=5211') && r.includes('service=ebpf%2Fpython3')));
+    await until('requested by number', () =>
+      mock.requests.some(
+        (r) => r.includes('/profile') && r.includes('pid=5211') && r.includes('service=ebpf%2Fpython3'),
+      ),
+    );
     assert.match(page.url(), /service=ebpf%2Fpython3&pid=5211/);
   }));
 
@@ -119,8 +152,13 @@ test('names out of programs are text: markup stays text, nothing turns the readi
     assert.equal(await page.locator('main img').count(), 0);
     const names = await page.locator(`${id('function-row')} button`).allInnerTexts();
     assert.ok(names.includes(MARKUP), 'markup is shown as it is');
-    assert.ok(names.every((n) => !/[\u202a-\u202e\u2066-\u2069\0\n]/.test(n)), 'no control character is shown');
-    const wide = await page.evaluate(() => document.querySelector('main').scrollWidth - document.querySelector('main').clientWidth);
+    assert.ok(
+      names.every((n) => !/[\u202a-\u202e\u2066-\u2069\0\n]/.test(n)),
+      'no control character is shown',
+    );
+    const wide = await page.evaluate(
+      () => document.querySelector('main').scrollWidth - document.querySelector('main').clientWidth,
+    );
     assert.ok(wide <= 0, `${wide} px too wide`);
     await page.locator(id('flamegraph')).click({ position: { x: 60, y: 30 } });
     await page.getByRole('navigation', { name: 'Zoomed to' }).getByText(MARKUP).waitFor();
@@ -132,26 +170,41 @@ test('fifty thousand nodes are drawn as what can be seen', () =>
     await ready(page);
     const boxes = await drawn(page);
     assert.ok(boxes > 500 && boxes < 10_000, `${boxes} boxes`);
-    await page.locator(id('covers')).getByText(/1.?234 small frames left out/).waitFor();
+    await page
+      .locator(id('covers'))
+      .getByText(/1.?234 small frames left out/)
+      .waitFor();
   }));
 
 test('the host comes first: CPU by mode, memory, disk, network and pressure, with their units', () =>
   on('well', 'metrics', {}, async (page) => {
-    const chart = (title) => page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
+    const chart = (title) =>
+      page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
     await chart('CPU').locator('.legend').getByText('user').waitFor();
     assert.equal(await chart('CPU').locator('.legend').getByText('idle').count(), 0, 'idle is the rest, not a use');
     await chart('Memory').locator('.legend').getByText('available').waitFor();
-    assert.match(plain(await chart('Memory').locator('.v').innerText()), /^[3-6]\.\d\d GiB$/, 'what is available, not the total of 7.6');
+    assert.match(
+      plain(await chart('Memory').locator('.v').innerText()),
+      /^[3-6]\.\d\d GiB$/,
+      'what is available, not the total of 7.6',
+    );
     assert.match(plain(await chart('Network in').locator('.v').innerText()), /KiB\/s$/);
     for (const title of ['Pressure', 'Disk reads', 'Load']) await chart(title).waitFor();
-    assert.match(await chart('CPU').locator('canvas').getAttribute('aria-label'), /^CPU, cores in use, by mode\. Now user 0\.\d+, system 0\.\d+$/);
+    assert.match(
+      await chart('CPU').locator('canvas').getAttribute('aria-label'),
+      /^CPU, cores in use, by mode\. Now user 0\.\d+, system 0\.\d+$/,
+    );
   }));
 
 test('counters are queried as rates, gauges as they are, and buckets become quantiles', () =>
   on('well', 'metrics?q=bulkhead', {}, async (page, mock) => {
     const commit = page.locator('.mini', { hasText: 'bulkhead_wal_commit_seconds_bucket' });
     await commit.locator('.legend').getByText('p99').waitFor();
-    assert.match(plain(await commit.locator('.v').innerText()), /^1\.00 ms$/, 'half of 180 calls are under the bound of the first bucket');
+    assert.match(
+      plain(await commit.locator('.v').innerText()),
+      /^1\.00 ms$/,
+      'half of 180 calls are under the bound of the first bucket',
+    );
     const requested = (name) => mock.requests.find((r) => r.includes('query_range') && r.includes(name));
     assert.match(requested('bulkhead_accepted_records_total'), /rate=1/);
     assert.match(requested('bulkhead_waiting_bytes'), /rate=0/);
@@ -169,19 +222,27 @@ test('charts share one time axis and one crosshair', () =>
     const other = await image(2);
     await page.mouse.move(box.x + box.width * 0.4, box.y + 40);
     await until('the line under the pointer appears in another chart too', async () => (await image(2)) !== other);
-    await until('values are those of that moment', async () => JSON.stringify(await values()) !== JSON.stringify(before));
+    await until(
+      'values are those of that moment',
+      async () => JSON.stringify(await values()) !== JSON.stringify(before),
+    );
   }));
 
 test('a name opens in full, is split by a label and narrowed by another', () =>
   on('well', 'metrics', {}, async (page, mock) => {
-    await page.locator('.pins').getByRole('button', { name: /^node_cpu_seconds_total/ }).click();
+    await page
+      .locator('.pins')
+      .getByRole('button', { name: /^node_cpu_seconds_total/ })
+      .click();
     const full = page.locator(id('metric-detail'));
     await full.locator('tbody tr').first().waitFor();
     assert.equal(await full.locator('tbody tr').count(), 8);
     await full.getByRole('combobox', { name: 'Split by' }).selectOption('mode');
     await until('one line a mode', async () => (await full.locator('tbody tr').count()) === 4);
     await full.getByRole('combobox', { name: 'cpu' }).selectOption('1');
-    await until('narrowed', () => mock.requests.some((r) => decodeURIComponent(r.replaceAll('+', ' ')).includes('node_cpu_seconds_total{cpu="1"}')));
+    await until('narrowed', () =>
+      mock.requests.some((r) => decodeURIComponent(r.replaceAll('+', ' ')).includes('node_cpu_seconds_total{cpu="1"}')),
+    );
     assert.match(page.url(), /name=node_cpu_seconds_total/);
     await page.getByRole('button', { name: 'All names' }).click();
     await page.getByRole('heading', { name: 'This host' }).waitFor();
@@ -206,12 +267,23 @@ test('label values that are hostile are quoted in the question and are text on t
     assert.equal(await page.locator('main img').count(), 0);
     await full.getByRole('combobox', { name: 'path' }).selectOption('quote " and \\ back');
     await until('one series', async () => (await full.locator('tbody tr').count()) === 1);
-    assert.ok(mock.requests.some((r) => new URLSearchParams(r.split('?')[1]).get('query')?.endsWith('{path="quote \\" and \\\\ back"}')));
+    assert.ok(
+      mock.requests.some((r) =>
+        new URLSearchParams(r.split('?')[1]).get('query')?.endsWith('{path="quote \\" and \\\\ back"}'),
+      ),
+    );
   }));
 
 test('the probe page shows rates, losses, ends, cost and the privileges that the kernel confirms', () =>
   on('well', 'probe', {}, async (page) => {
-    assert.equal(await page.locator(id('cpu')).count().then(() => page.locator(id('cpu')).first().waitFor()).then(() => page.locator(id('cpu')).count()), 4);
+    assert.equal(
+      await page
+        .locator(id('cpu'))
+        .count()
+        .then(() => page.locator(id('cpu')).first().waitFor())
+        .then(() => page.locator(id('cpu')).count()),
+      4,
+    );
     assert.match(plain(await page.locator(id('cpu')).first().innerText()), /^cpu 0\n\d\d \/s of 97/);
     assert.equal(await page.locator(id('end-row')).first().getAttribute('data-name'), 'complete');
     assert.match(plain(await page.locator(id('end-row')).first().innerText()), /95\.\d %/);
@@ -220,7 +292,10 @@ test('the probe page shows rates, losses, ends, cost and the privileges that the
     assert.match(await page.locator(`${id('caps')}[data-name=permitted]`).innerText(), /DAC_READ_SEARCH, SYS_PTRACE/);
     await page.getByText('mode 2, filter').waitFor();
     assert.equal(await page.locator(`${id('proof')} .st[data-state=ok]`).count(), 3);
-    await page.locator(`${id('feature')}[data-name=kernel_names]`).getByText('kernel.kptr_restrict is 2').waitFor();
+    await page
+      .locator(`${id('feature')}[data-name=kernel_names]`)
+      .getByText('kernel.kptr_restrict is 2')
+      .waitFor();
     await page.getByText('0.83 % of one core'.replace(' %', '\u2009%')).waitFor();
     assert.equal(await page.locator('td.bad').count(), 0);
   }));
@@ -245,7 +320,13 @@ test('a probe that is not there, or not expected, shows what to do, and appears 
 
 test('the overview names every source, and lines of pods, files and the journal show where they come from', () =>
   on('well', 'overview', {}, async (page) => {
-    for (const [title, via] of [['Journal', 'journalctl'], ['This host', 'kernel counters'], ['This gateway', 'its own numbers'], ['Probe', 'log files'], ['Probe', 'stacks']]) {
+    for (const [title, via] of [
+      ['Journal', 'journalctl'],
+      ['This host', 'kernel counters'],
+      ['This gateway', 'its own numbers'],
+      ['Probe', 'log files'],
+      ['Probe', 'stacks'],
+    ]) {
       await page.locator('.src', { hasText: title }).filter({ hasText: via }).waitFor();
     }
     await page.goto(page.url().replace('#/overview', '#/logs'));
@@ -262,7 +343,10 @@ test('the overview names every source, and lines of pods, files and the journal 
   }));
 
 test('a gateway that has just started is shown through the shortest window, an older one is not', async () => {
-  for (const [age_ms, range] of [[20_000, '5 m'], [900_000, '15 m']]) {
+  for (const [age_ms, range] of [
+    [20_000, '5 m'],
+    [900_000, '15 m'],
+  ]) {
     const mock = await new Mock({ scenario: 'well', auto: false }).listen();
     mock.scenario.started = Date.now() - age_ms;
     const { page } = await openPage(browser.context);

@@ -18,8 +18,15 @@ after(() => Promise.all([browser?.close(), incident?.stop()]));
 async function visit(hash, run, options) {
   const { page, errors } = await openPage(browser.context, options);
   await page.goto(hash.startsWith('file:') ? hash : `${new URL(incident.url).origin}/${hash}`);
-  await run(page, (name) => page.getByRole('button', { name }).click(), (text) => page.getByText(text).first().waitFor()).finally(() => page.close());
-  assert.deepEqual(errors.filter((text) => !text.includes('422')), []);
+  await run(
+    page,
+    (name) => page.getByRole('button', { name }).click(),
+    (text) => page.getByText(text).first().waitFor(),
+  ).finally(() => page.close());
+  assert.deepEqual(
+    errors.filter((text) => !text.includes('422')),
+    [],
+  );
 }
 
 async function download(page, name) {
@@ -38,7 +45,8 @@ test('by keyboard from the first page to the error line, its trace, and back', {
     assert.match(await page.getByTestId('time-by-service').innerText(), /payment 800.*web 300/s);
     await page.goBack();
     await see('at charge');
-  }));
+  }),
+);
 
 test('every span of 10,000 can be reached, with few of them in the document', { skip }, () =>
   visit(`#/traces?id=${FAILED}`, async (page, press, see) => {
@@ -56,28 +64,35 @@ test('every span of 10,000 can be reached, with few of them in the document', { 
     await page.locator('#span-search').fill('row 7777');
     await see(/^1 span$/);
     assert.match(page.url(), new RegExp(`id=${LARGE}.*order=slow`));
-  }));
+  }),
+);
 
 test('a pattern leads to its lines, which can be saved', { skip }, () =>
   visit('#/logs?view=patterns', async (page) => {
     await page.getByRole('link', { name: 'cache miss' }).click();
     await page.getByTestId('log-line').first().waitFor();
     assert.equal((await readFile(await download(page, 'Save text'), 'utf8')).match(/web: cache miss/g).length, 2500);
-  }));
+  }),
+);
 
 test('a late batch takes its place by time', { skip }, async () => {
   await incident.logs({ late: [line(20_001, 'first'), line(20_003, 'third')] });
   await visit('#/logs?service=late', async (page, _, see) => {
     await see('third');
     // The tail may open after the list is drawn.
-    while (!(await page.getByText('second').count())) await incident.logs({ late: [line(20_002, 'second')] }).then(() => page.waitForTimeout(500));
+    while (!(await page.getByText('second').count()))
+      await incident.logs({ late: [line(20_002, 'second')] }).then(() => page.waitForTimeout(500));
     assert.deepEqual([...new Set(await page.locator('.lg .ms').allInnerTexts())], ['first', 'second', 'third']);
   });
 });
 
 test('a saved view opens without a request, and holds no other', { skip }, async () => {
   await incident.logs({ markup: [line(20_000, '</script><!-- <b>')] });
-  for (const [hash, text] of [[`#/traces?id=${FAILED}`, 'Stacks at this time'], ['#/logs?service=markup', '</script><!-- <b>'], ['#/services', 'payment']]) {
+  for (const [hash, text] of [
+    [`#/traces?id=${FAILED}`, 'Stacks at this time'],
+    ['#/logs?service=markup', '</script><!-- <b>'],
+    ['#/services', 'payment'],
+  ]) {
     let file;
     await visit(hash, (page, _, see) => see(text).then(async () => (file = await download(page, 'Save this view'))));
     assert.doesNotMatch(await readFile(file, 'utf8'), /served cart/);
@@ -92,11 +107,17 @@ test('the palette finds services, metrics and traces', { skip }, () =>
   visit('#/metrics?service=payment', async (page, _, see) => {
     await see('queue_length');
     await page.keyboard.press('Control+k');
-    for (const [text, group] of [['paym', 'Service'], ['queue_len', 'Metric'], ['broken', 'Target'], [FAILED, 'Trace']]) {
+    for (const [text, group] of [
+      ['paym', 'Service'],
+      ['queue_len', 'Metric'],
+      ['broken', 'Target'],
+      [FAILED, 'Trace'],
+    ]) {
       await page.locator('#palette input').fill(text);
       await page.getByRole('option', { name: new RegExp(`^${group}.*${text}`) }).waitFor();
     }
-  }));
+  }),
+);
 
 test('a target shows since when it is down, its answer and its rules', { skip }, async () => {
   await visit('#/targets?job=static/db', (page, _, see) => see(/down since 20/).then(() => see(/pool exhausted/)));
@@ -108,29 +129,51 @@ test('a target shows since when it is down, its answer and its rules', { skip },
   });
 });
 
-test('a change is previewed without the variables of the process, and a value that waits is shown beside the one in force', { skip }, () =>
-  visit('#/config', async (page, press, see) => {
-    const next = { ...incident.config, local_view: { max: '100MiB' } };
-    await page.getByText('Preview a change').click();
-    for (const [text, expected] of [[JSON.stringify(next), 'at a restart'], ['node:\n  name: ${SECRET}', /SECRET.* not set/]]) {
-      await page.getByLabel('New configuration').fill(text);
-      await press('Show what would change');
-      await see(expected);
-    }
-    await writeFile(incident.file, JSON.stringify(next));
-    await page.getByRole('row', { name: /local_view.max 256MiB 100MiB/ }).waitFor();
-  }));
+test(
+  'a change is previewed without the variables of the process, and a value that waits is shown beside the one in force',
+  { skip },
+  () =>
+    visit('#/config', async (page, press, see) => {
+      const next = { ...incident.config, local_view: { max: '100MiB' } };
+      await page.getByText('Preview a change').click();
+      for (const [text, expected] of [
+        [JSON.stringify(next), 'at a restart'],
+        ['node:\n  name: ${SECRET}', /SECRET.* not set/],
+      ]) {
+        await page.getByLabel('New configuration').fill(text);
+        await press('Show what would change');
+        await see(expected);
+      }
+      await writeFile(incident.file, JSON.stringify(next));
+      await page.getByRole('row', { name: /local_view.max 256MiB 100MiB/ }).waitFor();
+    }),
+);
 
-for (const options of [{ width: 1440, theme: 'dark' }, { width: 360, theme: 'light' }]) {
+for (const options of [
+  { width: 1440, theme: 'dark' },
+  { width: 360, theme: 'light' },
+]) {
   test(`no finding of axe and no sideways scrolling at ${options.width} px`, { skip }, async () => {
-    for (const [hash, ready] of [['services', '.list'], ['usage', '.list'], ['logs?view=patterns', '.list'], [`traces?id=${LARGE}`, 'button.wf']]) {
-      await visit(`#/${hash}`, async (page) => {
-        await page.locator(ready).first().waitFor();
-        await page.evaluate(axe.source);
-        const { violations } = await page.evaluate(() => globalThis.axe.run());
-        assert.deepEqual(violations.map((v) => `${hash}: ${v.id} ${v.nodes[0].html}`), []);
-        assert.ok(await page.evaluate(() => document.querySelector('main').scrollWidth <= innerWidth), hash);
-      }, options);
+    for (const [hash, ready] of [
+      ['services', '.list'],
+      ['usage', '.list'],
+      ['logs?view=patterns', '.list'],
+      [`traces?id=${LARGE}`, 'button.wf'],
+    ]) {
+      await visit(
+        `#/${hash}`,
+        async (page) => {
+          await page.locator(ready).first().waitFor();
+          await page.evaluate(axe.source);
+          const { violations } = await page.evaluate(() => globalThis.axe.run());
+          assert.deepEqual(
+            violations.map((v) => `${hash}: ${v.id} ${v.nodes[0].html}`),
+            [],
+          );
+          assert.ok(await page.evaluate(() => document.querySelector('main').scrollWidth <= innerWidth), hash);
+        },
+        options,
+      );
     }
   });
 }
@@ -138,6 +181,10 @@ for (const options of [{ width: 1440, theme: 'dark' }, { width: 360, theme: 'lig
 test('a saved trace is an OTLP request with the same spans', { skip }, () =>
   visit(`#/traces?id=${FAILED}`, async (page) => {
     const copy = 'ef'.repeat(16);
-    await incident.send('traces', JSON.parse((await readFile(await download(page, 'Save OTLP'), 'utf8')).replaceAll(FAILED, copy)));
+    await incident.send(
+      'traces',
+      JSON.parse((await readFile(await download(page, 'Save OTLP'), 'utf8')).replaceAll(FAILED, copy)),
+    );
     assert.deepEqual(await incident.run('traces', copy), await incident.run('traces', FAILED));
-  }));
+  }),
+);

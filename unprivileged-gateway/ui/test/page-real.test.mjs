@@ -54,12 +54,26 @@ before(async () => {
   // Not the temporary folder: the log refuses a file system in memory, which that often is.
   folder = await mkdtemp('/var/tmp/bulkhead-');
   noProbe = await startProbe();
-  const gateway = start(bin, ['--storage', folder, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'], { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(folder, 'run', 'probe.sock') } });
+  const gateway = start(
+    bin,
+    ['--storage', folder, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'],
+    { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(folder, 'run', 'probe.sock') } },
+  );
   at = await addresses(gateway);
   await line(start(bin, ['demo', '--endpoint', `http://${at.http}`]), /calls of the last two minutes sent/);
   const python = path.join(root, 'target/tools/venv/bin/python');
-  if (await access(python).then(() => true, () => false)) {
-    const sender = start(python, [path.join(root, 'unprivileged-gateway/tests/senders/python/send.py'), 'http', `http://${at.http}`, '25']);
+  if (
+    await access(python).then(
+      () => true,
+      () => false,
+    )
+  ) {
+    const sender = start(python, [
+      path.join(root, 'unprivileged-gateway/tests/senders/python/send.py'),
+      'http',
+      `http://${at.http}`,
+      '25',
+    ]);
     sender.stdout.resume();
     await new Promise((done) => sender.on('exit', done));
   } else {
@@ -79,14 +93,33 @@ after(async () => {
 async function startProbe() {
   const probe = path.join(process.env.BULKHEAD_BIN_DIR, 'probe');
   if (process.getuid() !== 0) return 'only root can start the probe: run the tests as root';
-  if (!(await access(probe).then(() => true, () => false))) return `no probe at ${probe}: cargo build -p privileged-probe`;
+  if (
+    !(await access(probe).then(
+      () => true,
+      () => false,
+    ))
+  )
+    return `no probe at ${probe}: cargo build -p privileged-probe`;
   await chmod(folder, 0o755);
   for (const name of ['run', 'state', 'logs']) {
     await mkdir(path.join(folder, name));
     await chmod(path.join(folder, name), 0o777);
   }
   await appendFile(path.join(folder, 'logs', 'app.log'), 'first light of a file\n');
-  const child = start(probe, ['--socket', path.join(folder, 'run', 'probe.sock'), '--state', path.join(folder, 'state'), '--files', `app=${folder}/logs/*.log`, '--peer-uid', '0'], { stdio: ['ignore', 'ignore', 'pipe'] });
+  const child = start(
+    probe,
+    [
+      '--socket',
+      path.join(folder, 'run', 'probe.sock'),
+      '--state',
+      path.join(folder, 'state'),
+      '--files',
+      `app=${folder}/logs/*.log`,
+      '--peer-uid',
+      '0',
+    ],
+    { stdio: ['ignore', 'ignore', 'pipe'] },
+  );
   for await (const text of createInterface({ input: child.stderr })) {
     if (/ready/.test(text)) return null;
     if (/"ERROR"|\bERROR\b/.test(text)) return text;
@@ -115,95 +148,161 @@ async function visit(hash, look, name) {
 }
 
 test('the overview shows a ledger that adds up', { skip }, () =>
-  visit('#/overview', async (page) => {
-    const row = page.getByTestId('ledger-row').first();
-    await row.waitFor();
-    await page.waitForFunction(() => /[1-9]/.test(document.querySelector('[data-testid=ledger-row]')?.textContent ?? ''));
-    assert.match(await row.textContent(), /yes/);
-    // Two beats, so that the picture shows flow.
-    if (shots) await page.waitForTimeout(12_000);
-  }, 'overview'));
+  visit(
+    '#/overview',
+    async (page) => {
+      const row = page.getByTestId('ledger-row').first();
+      await row.waitFor();
+      await page.waitForFunction(() =>
+        /[1-9]/.test(document.querySelector('[data-testid=ledger-row]')?.textContent ?? ''),
+      );
+      assert.match(await row.textContent(), /yes/);
+      // Two beats, so that the picture shows flow.
+      if (shots) await page.waitForTimeout(12_000);
+    },
+    'overview',
+  ),
+);
 
 test('log lines of the shop arrive', { skip }, () =>
-  visit('#/logs', async (page) => {
-    await page.getByTestId('log-line').first().waitFor();
-    await page.getByText(/charged in|checkout of order/).first().waitFor();
-  }, 'logs'));
+  visit(
+    '#/logs',
+    async (page) => {
+      await page.getByTestId('log-line').first().waitFor();
+      await page
+        .getByText(/charged in|checkout of order/)
+        .first()
+        .waitFor();
+    },
+    'logs',
+  ),
+);
 
 test('a trace opens as a waterfall', { skip }, () =>
-  visit('#/traces', async (page) => {
-    await page.getByTestId('trace-row').filter({ hasText: 'POST /checkout' }).first().click();
-    await page.getByTestId('waterfall').waitFor();
-    await page.getByText('payment.charge').first().waitFor();
-  }, 'traces'));
+  visit(
+    '#/traces',
+    async (page) => {
+      await page.getByTestId('trace-row').filter({ hasText: 'POST /checkout' }).first().click();
+      await page.getByTestId('waterfall').waitFor();
+      await page.getByText('payment.charge').first().waitFor();
+    },
+    'traces',
+  ),
+);
 
 test('the host and the gateway appear as charts, counted by nothing else', { skip }, () =>
-  visit('#/metrics', async (page) => {
-    const chart = (title) => page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
-    await page.getByRole('heading', { name: 'This host' }).waitFor();
-    for (const title of ['CPU', 'Load', 'Memory', 'Accepted']) await chart(title).waitFor();
-    // Rates need two scrapes, 15 s apart.
-    await chart('CPU').locator('.legend').getByText('user').waitFor({ timeout: 60_000 });
-    await chart('Memory').locator('.legend').getByText('available').waitFor();
-    assert.match(await chart('Memory').locator('.v').innerText(), /iB$/);
-  }, 'metrics'));
+  visit(
+    '#/metrics',
+    async (page) => {
+      const chart = (title) =>
+        page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
+      await page.getByRole('heading', { name: 'This host' }).waitFor();
+      for (const title of ['CPU', 'Load', 'Memory', 'Accepted']) await chart(title).waitFor();
+      // Rates need two scrapes, 15 s apart.
+      await chart('CPU').locator('.legend').getByText('user').waitFor({ timeout: 60_000 });
+      await chart('Memory').locator('.legend').getByText('available').waitFor();
+      assert.match(await chart('Memory').locator('.v').innerText(), /iB$/);
+    },
+    'metrics',
+  ),
+);
 
 test('a series opens in full, with its labels to split by', { skip }, () =>
-  visit('#/metrics?name=node_cpu_seconds_total', async (page) => {
-    const full = page.getByTestId('metric-detail');
-    await full.getByRole('combobox', { name: 'Split by' }).selectOption('mode');
-    await full.locator('tbody tr', { hasText: 'idle' }).waitFor({ timeout: 60_000 });
-  }, 'metric'));
+  visit(
+    '#/metrics?name=node_cpu_seconds_total',
+    async (page) => {
+      const full = page.getByTestId('metric-detail');
+      await full.getByRole('combobox', { name: 'Split by' }).selectOption('mode');
+      await full.locator('tbody tr', { hasText: 'idle' }).waitFor({ timeout: 60_000 });
+    },
+    'metric',
+  ),
+);
 
 test('commits and pushes of the gateway itself are traces', { skip }, () =>
-  visit('#/traces?q=bulkhead', async (page) => {
-    await page.getByTestId('trace-row').first().waitFor({ timeout: 60_000 });
-    await page.getByTestId('waterfall').waitFor();
-  }, 'traces-own'));
+  visit(
+    '#/traces?q=bulkhead',
+    async (page) => {
+      await page.getByTestId('trace-row').first().waitFor({ timeout: 60_000 });
+      await page.getByTestId('waterfall').waitFor();
+    },
+    'traces-own',
+  ),
+);
 
 test('the overview names what feeds it beside OTLP', { skip }, () =>
   visit('#/overview', async (page) => {
     for (const title of ['This host', 'Journal']) await page.locator('.src', { hasText: title }).first().waitFor();
-  }));
+  }),
+);
 
-test('the probe says what the kernel left it, and its proofs hold', { skip }, (t) =>
-  need(t, noProbe) &&
-  visit('#/probe', async (page) => {
-    await page.getByTestId('caps').first().waitFor();
-    await page.getByTestId('proof').first().waitFor();
-    assert.equal(await page.locator('[data-testid=proof] .st:not([data-state=ok])').count(), 0);
-    assert.match(await page.locator('[data-testid=caps][data-name=effective]').innerText(), /SYS_PTRACE/);
-    assert.equal(await page.getByText('SYS_ADMIN, ').count(), 0);
-    await page.getByText('mode 2, filter').waitFor();
-  }, 'probe'));
+test(
+  'the probe says what the kernel left it, and its proofs hold',
+  { skip },
+  (t) =>
+    need(t, noProbe) &&
+    visit(
+      '#/probe',
+      async (page) => {
+        await page.getByTestId('caps').first().waitFor();
+        await page.getByTestId('proof').first().waitFor();
+        assert.equal(await page.locator('[data-testid=proof] .st:not([data-state=ok])').count(), 0);
+        assert.match(await page.locator('[data-testid=caps][data-name=effective]').innerText(), /SYS_PTRACE/);
+        assert.equal(await page.getByText('SYS_ADMIN, ').count(), 0);
+        await page.getByText('mode 2, filter').waitFor();
+      },
+      'probe',
+    ),
+);
 
-test('a line that the probe read from a file is on the page, with its file', { skip }, (t) =>
-  need(t, noProbe) &&
-  visit('#/logs?q=first%20light', async (page) => {
-    await page.getByTestId('log-line').getByText('of a file').first().click();
-    await page.getByTestId('log-details').getByText(/logs\/app\.log$/).waitFor();
-  }));
+test(
+  'a line that the probe read from a file is on the page, with its file',
+  { skip },
+  (t) =>
+    need(t, noProbe) &&
+    visit('#/logs?q=first%20light', async (page) => {
+      await page.getByTestId('log-line').getByText('of a file').first().click();
+      await page
+        .getByTestId('log-details')
+        .getByText(/logs\/app\.log$/)
+        .waitFor();
+    }),
+);
 
 test('programs of this machine appear in a flame graph', { skip }, async (t) => {
   if (!need(t, noProbe)) return;
-  const { features } = await fetch(`${new URL(at.page).origin}/api/v1/probe`, { headers: { authorization: `Bearer ${new URL(at.page).searchParams.get('token')}` } }).then(async (r) => (await r.json()).hello);
+  const { features } = await fetch(`${new URL(at.page).origin}/api/v1/probe`, {
+    headers: { authorization: `Bearer ${new URL(at.page).searchParams.get('token')}` },
+  }).then(async (r) => (await r.json()).hello);
   const off = features.find((f) => f.name === 'cpu' && !f.on);
   if (off) {
     // Then the page must report it, in the words of the probe.
     await visit('#/profiles', (page) => page.getByTestId('no-cpu').getByText(off.reason).waitFor());
     return void need(t, `the probe does not sample: ${off.reason}`);
   }
-  await visit('#/profiles', async (page) => {
-    // A window is 15 s.
-    await page.getByTestId('function-row').first().waitFor({ timeout: 60_000 });
-    assert.ok(Number(await page.getByTestId('flamegraph').getAttribute('data-drawn')) > 10);
-    assert.ok((await page.getByTestId('process').count()) > 2);
-  }, 'profiles');
+  await visit(
+    '#/profiles',
+    async (page) => {
+      // A window is 15 s.
+      await page.getByTestId('function-row').first().waitFor({ timeout: 60_000 });
+      assert.ok(Number(await page.getByTestId('flamegraph').getAttribute('data-drawn')) > 10);
+      assert.ok((await page.getByTestId('process').count()) > 2);
+    },
+    'profiles',
+  );
 });
 
 test('the configuration in force is shown with the layer of each value', { skip }, () =>
-  visit('#/config', async (page) => {
-    await page.getByTestId('config').waitFor();
-    await page.locator('.cfg .ln', { hasText: 'scrape' }).first().waitFor();
-    assert.doesNotMatch(await page.locator('main').innerText(), new RegExp(new URL(at.page).searchParams.get('token')));
-  }, 'config'));
+  visit(
+    '#/config',
+    async (page) => {
+      await page.getByTestId('config').waitFor();
+      await page.locator('.cfg .ln', { hasText: 'scrape' }).first().waitFor();
+      assert.doesNotMatch(
+        await page.locator('main').innerText(),
+        new RegExp(new URL(at.page).searchParams.get('token')),
+      );
+    },
+    'config',
+  ),
+);

@@ -10,7 +10,10 @@ test('ten thousand targets are some forty elements, and each can be reached', ()
     assert.ok((await rows.count()) < 80);
     await page.getByText(/10.000 scraped by this node, 3.000 down, 1 dropped by rules/).waitFor();
     await page.locator('.targets').evaluate((el) => (el.scrollTop = el.scrollHeight));
-    await page.locator(`${id('target-row')}[data-at="9999"]`).getByText('10.0.39.15:9100').waitFor();
+    await page
+      .locator(`${id('target-row')}[data-at="9999"]`)
+      .getByText('10.0.39.15:9100')
+      .waitFor();
     assert.ok((await rows.count()) < 80);
   }));
 
@@ -33,7 +36,10 @@ test('why a target is down is in its row and in its details; a filter finds it b
     await page.getByRole('button', { name: 'Down', exact: true }).click();
     await page.locator('[data-health=up]').first().waitFor({ state: 'detached' });
     await page.getByLabel('Address, label, error').fill('refused node');
-    await page.locator(`${id('target-row')}[data-at="0"]`).getByText('Connection refused').waitFor();
+    await page
+      .locator(`${id('target-row')}[data-at="0"]`)
+      .getByText('Connection refused')
+      .waitFor();
     await page.locator(id('target-row')).first().click();
     assert.match(await page.locator(id('target-error')).innerText(), /Connection refused/);
     assert.match(page.url(), /show=down/);
@@ -42,7 +48,10 @@ test('why a target is down is in its row and in its details; a filter finds it b
 test('a monitor that cannot be served says why, and a dropped target is shown with its labels', () =>
   on('well', 'targets', {}, async (page) => {
     const broken = page.locator(id('scrape-job')).first();
-    assert.match(plain(await broken.innerText()), /serviceMonitor\/shop\/broken\/1[^]*the Secret shop\/token has no key "password"/);
+    assert.match(
+      plain(await broken.innerText()),
+      /serviceMonitor\/shop\/broken\/1[^]*the Secret shop\/token has no key "password"/,
+    );
     await page.getByRole('button', { name: 'Dropped', exact: true }).click();
     await page.locator(id('dropped-target')).first().click();
     await page.getByText('__meta_kubernetes_pod_phase').waitFor();
@@ -68,6 +77,9 @@ test('without a target the page says what to write, and hostile text stays text'
 test('a job without targets shows its reason and its notice when it is chosen', () =>
   on('well', 'targets', {}, async (page) => {
     await page.locator(id('scrape-job')).filter({ hasText: 'no targets' }).click();
-    await page.locator(id('job-notes')).getByText('No targets: the service shop/cart matches but has no port').waitFor();
+    await page
+      .locator(id('job-notes'))
+      .getByText('No targets: the service shop/cart matches but has no port')
+      .waitFor();
     await page.locator(id('job-notes')).getByText('Notice: `scrapeClass` is not obeyed').waitFor();
   }));

@@ -9,12 +9,28 @@ import { browser, id, on, until } from './stage.mjs';
 
 const AXE = await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const PAGES = ['overview', 'profiles', 'logs', 'traces', 'metrics', 'targets', 'cluster', 'probe', 'config'];
-const READY = { overview: '[data-testid=ledger-row]', logs: '[data-testid=log-line]', traces: '[data-testid=waterfall]', config: '[data-testid=config]', metrics: '.mini .legend .dim', probe: '[data-testid=cpu]', profiles: '[data-testid=function-row]', targets: '[data-testid=target-details]', cluster: '[data-testid=peer-row]' };
+const READY = {
+  overview: '[data-testid=ledger-row]',
+  logs: '[data-testid=log-line]',
+  traces: '[data-testid=waterfall]',
+  config: '[data-testid=config]',
+  metrics: '.mini .legend .dim',
+  probe: '[data-testid=cpu]',
+  profiles: '[data-testid=function-row]',
+  targets: '[data-testid=target-details]',
+  cluster: '[data-testid=peer-row]',
+};
 
 async function axe(page) {
   await page.evaluate(AXE);
   const { violations } = await page.evaluate(() => globalThis.axe.run(document, { resultTypes: ['violations'] }));
-  return violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.target.join(' ')).slice(0, 3).join(', ')} (${v.help})`);
+  return violations.map(
+    (v) =>
+      `${v.id}: ${v.nodes
+        .map((n) => n.target.join(' '))
+        .slice(0, 3)
+        .join(', ')} (${v.help})`,
+  );
 }
 
 const tailing = (mock) => until('the tail is open', () => [...mock.streams].some((s) => s.tail));
@@ -28,10 +44,19 @@ for (const theme of ['dark', 'light']) {
           await page.locator(READY[name]).first().waitFor();
           assert.equal(await page.evaluate(() => document.documentElement.dataset.theme), theme);
           assert.deepEqual(await axe(page), [], name);
-          const wide = await page.evaluate(() => Math.max(document.documentElement.scrollWidth - innerWidth, document.querySelector('main').scrollWidth - document.querySelector('main').clientWidth));
+          const wide = await page.evaluate(() =>
+            Math.max(
+              document.documentElement.scrollWidth - innerWidth,
+              document.querySelector('main').scrollWidth - document.querySelector('main').clientWidth,
+            ),
+          );
           assert.ok(wide <= 0, `${name} is ${wide} px wider than the window`);
           assert.equal(await page.evaluate(() => document.getAnimations().length), 0, 'reduced motion: nothing runs');
-          for (const canvas of await page.locator('canvas').all()) assert.ok((await canvas.getAttribute('aria-label')) || (await canvas.getAttribute('aria-hidden')) === 'true', `${name}: a canvas without a text twin`);
+          for (const canvas of await page.locator('canvas').all())
+            assert.ok(
+              (await canvas.getAttribute('aria-label')) || (await canvas.getAttribute('aria-hidden')) === 'true',
+              `${name}: a canvas without a text twin`,
+            );
         });
       }
     });
@@ -145,9 +170,16 @@ test('refused records are shown on a phone, with all of it within the width', as
     await on(name, 'overview', { width: 360 }, async (page) => {
       await page.locator(id('banner')).waitFor();
       if (name === 'refused') await page.locator(id('quarantined')).first().waitFor();
-      const wide = await page.evaluate(() => [...document.querySelectorAll('main *')].filter((el) => !el.closest('.tw:not(:has(.quarantine))') && el.getBoundingClientRect().right > innerWidth + 1).map((el) => el.className));
+      const wide = await page.evaluate(() =>
+        [...document.querySelectorAll('main *')]
+          .filter(
+            (el) => !el.closest('.tw:not(:has(.quarantine))') && el.getBoundingClientRect().right > innerWidth + 1,
+          )
+          .map((el) => el.className),
+      );
       assert.deepEqual(wide, [], name);
-      for (const row of await page.locator(`${id('quarantined')} td`).all()) assert.ok((await row.boundingBox()).width <= 336, 'nothing is behind the edge');
+      for (const row of await page.locator(`${id('quarantined')} td`).all())
+        assert.ok((await row.boundingBox()).width <= 336, 'nothing is behind the edge');
     });
   }
 });
@@ -155,10 +187,15 @@ test('refused records are shown on a phone, with all of it within the width', as
 test('the ledger adds up, digit by digit', () =>
   on('down', 'overview', {}, async (page) => {
     await page.locator(id('ledger-row')).first().waitFor();
-    const rows = await page.locator(id('ledger-row')).evaluateAll((all) => all.map((row) => [...row.cells].map((cell) => cell.textContent)));
+    const rows = await page
+      .locator(id('ledger-row'))
+      .evaluateAll((all) => all.map((row) => [...row.cells].map((cell) => cell.textContent)));
     assert.equal(rows.length, 3);
     for (const [, , accepted, sent, waiting, quarantined, dropped, damaged, verdict] of rows) {
-      assert.equal(number(accepted), [sent, waiting, quarantined, dropped, damaged].map(number).reduce((a, b) => a + b));
+      assert.equal(
+        number(accepted),
+        [sent, waiting, quarantined, dropped, damaged].map(number).reduce((a, b) => a + b),
+      );
       assert.equal(verdict, 'yes');
     }
   }));
@@ -188,7 +225,10 @@ test('a destination that is down is an amber diamond with a word and a closed va
 
 test('a log that is nearly full is red, and says that senders keep what is refused', () =>
   on('full', 'overview', {}, async (page) => {
-    await page.locator(`${id('banner')}.risk`).getByText('New data is refused.').waitFor();
+    await page
+      .locator(`${id('banner')}.risk`)
+      .getByText('New data is refused.')
+      .waitFor();
     await page.locator('.lane').getByText('refused, sender keeps it').first().waitFor();
     await page.locator(`${id('destination')}[data-name="loki/logs"] .st.risk`).waitFor();
   }));
@@ -215,8 +255,18 @@ test('a gateway that is gone leaves its numbers, dimmed, and is found again', ()
     await mock.close();
     await page.locator(id('gone')).getByText('No answer from the gateway.').waitFor();
     assert.equal(await page.locator(id('ledger-row')).count(), 3);
-    assert.equal(await page.locator('main > *').last().evaluate((el) => getComputedStyle(el).opacity), '0.5');
-    assert.deepEqual(await axe(page).then((all) => all.filter((v) => !v.startsWith('color-contrast'))), [], 'dimmed on purpose');
+    assert.equal(
+      await page
+        .locator('main > *')
+        .last()
+        .evaluate((el) => getComputedStyle(el).opacity),
+      '0.5',
+    );
+    assert.deepEqual(
+      await axe(page).then((all) => all.filter((v) => !v.startsWith('color-contrast'))),
+      [],
+      'dimmed on purpose',
+    );
     await mock.listen(port);
     await page.locator(id('gone')).waitFor({ state: 'detached' });
     assert.equal(await page.locator(id('state')).innerText(), 'All delivered');
@@ -271,7 +321,10 @@ test('the tail follows, pauses on scroll, counts what is new, and continues', ()
     mock.emitLines(3);
     await until('three more lines', async () => (await rows.count()) === before + 3);
     const list = page.locator('.loglist');
-    assert.ok(await list.evaluate((el) => el.scrollHeight - el.scrollTop - el.clientHeight < 3), 'the newest line is in view');
+    assert.ok(
+      await list.evaluate((el) => el.scrollHeight - el.scrollTop - el.clientHeight < 3),
+      'the newest line is in view',
+    );
     await list.hover();
     await page.mouse.wheel(0, -400);
     await state.getByText('Paused, still receiving').waitFor();
@@ -283,7 +336,9 @@ test('the tail follows, pauses on scroll, counts what is new, and continues', ()
     await page.locator(id('resume')).getByText('305 new, continue').waitFor();
     await page.locator(id('resume')).click();
     await state.getByText('Live', { exact: true }).waitFor();
-    await until('the newest line is in view again', () => list.evaluate((el) => el.scrollHeight - el.scrollTop - el.clientHeight < 3));
+    await until('the newest line is in view again', () =>
+      list.evaluate((el) => el.scrollHeight - el.scrollTop - el.clientHeight < 3),
+    );
   }));
 
 test('older lines are fetched on request, each of them once', () =>
@@ -305,7 +360,11 @@ test('at most 400 lines are in the document, and lines that came too fast are co
     await rows.first().waitFor();
     await tailing(mock);
     for (let i = 0; i < 4; i++) mock.emitLines(250);
-    await page.locator('.skipped').first().getByText(/^\d+ lines came faster/).waitFor();
+    await page
+      .locator('.skipped')
+      .first()
+      .getByText(/^\d+ lines came faster/)
+      .waitFor();
     await until('the list is cut', async () => (await page.locator('.loglist > *').count()) === 400);
   }));
 
@@ -313,8 +372,15 @@ test('facets and the filter narrow the lines, are in the address, and are cleare
   on('well', 'logs', {}, async (page) => {
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
-    await page.locator('.facet').getByRole('button', { name: /^error/ }).click();
-    await until('errors only', async () => (await rows.evaluateAll((all) => all.every((r) => r.classList.contains('error')))) && (await rows.count()) > 0);
+    await page
+      .locator('.facet')
+      .getByRole('button', { name: /^error/ })
+      .click();
+    await until(
+      'errors only',
+      async () =>
+        (await rows.evaluateAll((all) => all.every((r) => r.classList.contains('error')))) && (await rows.count()) > 0,
+    );
     assert.match(page.url(), /level=error/);
     await page.keyboard.press('f');
     await page.keyboard.type('deadlock');
@@ -369,7 +435,10 @@ test('dragging on the histogram chooses a range and pauses; Escape clears it', (
     await page.mouse.move(box.x + box.width * 0.7, box.y + 30, { steps: 4 });
     await page.mouse.up();
     await page.locator(id('tail-state')).getByText('Paused on a range').waitFor();
-    await page.locator('.chip').getByText(/\d\d:\d\d:\d\d to \d\d:\d\d:\d\d/).waitFor();
+    await page
+      .locator('.chip')
+      .getByText(/\d\d:\d\d:\d\d to \d\d:\d\d:\d\d/)
+      .waitFor();
     await page.locator('.hist canvas').focus();
     await page.keyboard.press('Escape');
     await page.locator('.chip').waitFor({ state: 'detached' });
@@ -386,8 +455,16 @@ test('traces are walked with the arrows, narrowed to the failed ones, and a span
     assert.notEqual(first, second);
     assert.ok(page.url().includes(second));
     await page.getByRole('button', { name: 'Failed', exact: true }).click();
-    await until('failed ones only', async () => (await page.locator(`${id('trace-row')}:not(.err)`).count()) === 0 && (await page.locator(id('trace-row')).count()) > 0);
-    await page.locator(`${id('waterfall')} button`).nth(2).click();
+    await until(
+      'failed ones only',
+      async () =>
+        (await page.locator(`${id('trace-row')}:not(.err)`).count()) === 0 &&
+        (await page.locator(id('trace-row')).count()) > 0,
+    );
+    await page
+      .locator(`${id('waterfall')} button`)
+      .nth(2)
+      .click();
     await page.locator(id('span-details')).getByText('server.address').waitFor();
   }));
 
@@ -434,7 +511,17 @@ test('the keyboard goes everywhere', () =>
     await page.keyboard.type('trac');
     await page.keyboard.press('Enter');
     await hash('traces');
-    for (const [key, name] of [['o', 'overview'], ['p', 'profiles'], ['l', 'logs'], ['t', 'traces'], ['m', 'metrics'], ['a', 'targets'], ['c', 'cluster'], ['b', 'probe'], ['f', 'config']]) {
+    for (const [key, name] of [
+      ['o', 'overview'],
+      ['p', 'profiles'],
+      ['l', 'logs'],
+      ['t', 'traces'],
+      ['m', 'metrics'],
+      ['a', 'targets'],
+      ['c', 'cluster'],
+      ['b', 'probe'],
+      ['f', 'config'],
+    ]) {
       await page.keyboard.press('g');
       await page.keyboard.press(key);
       await hash(name);
@@ -474,7 +561,9 @@ test('the focus is always visible, and the first stop skips to the content', () 
       const bare = await page.evaluate(() => {
         const el = document.activeElement;
         const style = getComputedStyle(el);
-        return el === document.body || (style.outlineStyle !== 'none' && parseFloat(style.outlineWidth) >= 2) ? null : el.outerHTML.slice(0, 80);
+        return el === document.body || (style.outlineStyle !== 'none' && parseFloat(style.outlineWidth) >= 2)
+          ? null
+          : el.outerHTML.slice(0, 80);
       });
       assert.equal(bare, null, 'no ring on it');
     }

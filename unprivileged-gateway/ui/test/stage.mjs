@@ -16,7 +16,10 @@ export async function on(scenario, route, options, run) {
     await page.goto(`${mock.url}/#/${route}`);
     await run(page, mock);
     const allowed = options.expect ?? /^$/;
-    assert.deepEqual(errors.filter((e) => !allowed.test(e)), []);
+    assert.deepEqual(
+      errors.filter((e) => !allowed.test(e)),
+      [],
+    );
     assert.deepEqual(await page.evaluate(() => globalThis.violations), []);
   } finally {
     await page.close();

@@ -32,5 +32,13 @@ for key in (KEY, None):
         ("knoten-ä", 33, 2**64 - 1, 2**63 + 9, 2**40, 12, bytes(range(40))),
     ]:
         sealed = message(key, cluster, kind, sender, to, number, request, body)
-        words = [key.hex() if key else "-", cluster, f"{kind:x}", f"{sender:x}", f"{to:x}", f"{number:x}", f"{request:x}"]
+        words = [
+            key.hex() if key else "-",
+            cluster,
+            f"{kind:x}",
+            f"{sender:x}",
+            f"{to:x}",
+            f"{number:x}",
+            f"{request:x}",
+        ]
         print(" ".join([*words, body.hex() or "-", sealed.hex()]))

@@ -50,7 +50,9 @@ class Scraper(Prometheus):
             labels = row["metric"]
             name, side = labels.pop("__name__"), (labels.pop("job"), labels.pop("via", None) is not None)
             if name not in NOT_COMPARED:
-                found[side][name + json.dumps(labels, sort_keys=True, ensure_ascii=False)] = (row.get("value") or row["histogram"])[1]
+                found[side][name + json.dumps(labels, sort_keys=True, ensure_ascii=False)] = (
+                    row.get("value") or row["histogram"]
+                )[1]
         return found
 
 
@@ -61,7 +63,17 @@ class Converted(Gateway):
         super().__init__(program, folder, {})
         del self.config["send"]
         (folder / "prometheus.yml").write_text(json.dumps(config, indent=1))
-        command = [str(program), "convert", "--from", "prometheus", "prometheus.yml", "-o", "converted.yaml", "--report", "report.md"]
+        command = [
+            str(program),
+            "convert",
+            "--from",
+            "prometheus",
+            "prometheus.yml",
+            "-o",
+            "converted.yaml",
+            "--report",
+            "report.md",
+        ]
         result = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
         # With 4 it reports a lost setting, whose effect the comparison then shows.
         if result.returncode not in (0, 4):
@@ -105,7 +117,11 @@ def compare(cases: list[Case], programs: list[Path], folder: Path, listed: set[s
             gateway.start().wait_ready()
             for case in (case for case in cases if case.otlp):
                 body, headers = json.dumps(case.otlp).encode(), {"Content-Type": "application/json"}
-                expect(f"the gateway's response to {case.name}", call(gateway.otlp, "/v1/metrics", body, headers).status, 200)
+                expect(
+                    f"the gateway's response to {case.name}",
+                    call(gateway.otlp, "/v1/metrics", body, headers).status,
+                    200,
+                )
                 call(prometheus.port, "/api/v1/otlp/v1/metrics", body, headers)
             faults = {case.name: "it was never queried" for case in cases}
 
@@ -113,7 +129,9 @@ def compare(cases: list[Case], programs: list[Path], folder: Path, listed: set[s
             def is_settled() -> bool:
                 found = prometheus.series()
                 for case in (case for case in cases if case.name in faults):
-                    faults[case.name] = fault(case, found[case.name, False], found[case.name, True], case.name in listed) or ""
+                    faults[case.name] = (
+                        fault(case, found[case.name, False], found[case.name, True], case.name in listed) or ""
+                    )
                     if not faults[case.name]:
                         del faults[case.name]
                 return not faults
@@ -134,7 +152,11 @@ def isolate() -> bool:
         return True
     unshare = ["unshare", "--net", "--mount", "--uts", *([] if os.geteuid() == 0 else ["--map-root-user"])]
     if subprocess.run([*unshare, "ip", "link", "set", "lo", "up"], capture_output=True, check=False).returncode == 0:
-        os.execvpe("unshare", [*unshare, sys.executable, "-B", "-m", "differential", *sys.argv[1:]], {**ENVIRONMENT, ISOLATED: "1"})
+        os.execvpe(
+            "unshare",
+            [*unshare, sys.executable, "-B", "-m", "differential", *sys.argv[1:]],
+            {**ENVIRONMENT, ISOLATED: "1"},
+        )
     print("SKIP differential test, host names: no network and mount namespace can be made")
     return False
 
@@ -155,13 +177,17 @@ def main() -> int:
         cases = [case for group in groups.values() for case in group]
         faults = dict(compare(cases, [Path(path).absolute() for path in sys.argv[1:]], folder, listed))
     if is_isolated:
-        faults |= dict.fromkeys(listed - {case.name for case in cases}, "the manual lists it, but there is no such case")
+        faults |= dict.fromkeys(
+            listed - {case.name for case in cases}, "the manual lists it, but there is no such case"
+        )
     for name, why in faults.items():
         print(f"FAILED {name}: {why}")
     for title, group in groups.items():
         accepted, refused = ([case.name for case in group if case.is_up == is_up] for is_up in (True, False))
         same = [sum(name not in listed and name not in faults for name in part) for part in (accepted, refused)]
-        print(f"{title}: the same series for {same[0]} of {len(accepted)} that Prometheus accepts and {same[1]} of {len(refused)} that it refuses")
+        print(
+            f"{title}: the same series for {same[0]} of {len(accepted)} that Prometheus accepts and {same[1]} of {len(refused)} that it refuses"
+        )
     print(f"test result: {'FAILED' if faults else 'ok'}. {len(cases) - len(faults)} passed; {len(faults)} failed")
     return 1 if faults else 0
 

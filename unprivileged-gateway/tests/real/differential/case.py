@@ -33,7 +33,9 @@ def response(headers: bytes = b"", status: bytes = b"HTTP/1.1 200 OK", body: byt
     return status + b"\r\n" + kind + headers + b"Content-Length: %d\r\n\r\n" % len(body) + body
 
 
-def serve(respond: bytes | Callable[[bytes], bytes], tls: ssl.SSLContext | None = None, host: str = "127.0.0.1", port: int = 0) -> str:
+def serve(
+    respond: bytes | Callable[[bytes], bytes], tls: ssl.SSLContext | None = None, host: str = "127.0.0.1", port: int = 0
+) -> str:
     """Serves until the process exits, and returns the address. Each connection gets one response and is then closed."""
     listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
 

@@ -27,17 +27,23 @@ class Issuer:
         self.openssl(f"req -x509 -newkey {key} -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt {extension}")
         return self.folder / f"{name}.crt"
 
-    def signed(self, name: str, ca: Path, names: str = HERE, key: str = P256, options: str = "", subject: str = "") -> Path:
+    def signed(
+        self, name: str, ca: Path, names: str = HERE, key: str = P256, options: str = "", subject: str = ""
+    ) -> Path:
         """Without `names` the certificate has no extension, and OpenSSL 3.0 then makes it version 1."""
         self.openssl(f"req -newkey {key} -nodes -subj /CN={subject or name} -keyout {name}.key -out {name}.csr")
         if names:
-            (self.folder / f"{name}.ext").write_text("basicConstraints=CA:TRUE" if names == "CA" else f"subjectAltName={names}")
+            (self.folder / f"{name}.ext").write_text(
+                "basicConstraints=CA:TRUE" if names == "CA" else f"subjectAltName={names}"
+            )
             options += f" -extfile {name}.ext"
         self.openssl(f"x509 -req -in {name}.csr -CA {ca.name} -CAkey {ca.stem}.key -out {name}.crt {options}")
         return self.folder / f"{name}.crt"
 
 
-def serving(certificate: Path, suites: str = "ALL", version: ssl.TLSVersion | None = None, client_ca: Path | None = None) -> ssl.SSLContext:
+def serving(
+    certificate: Path, suites: str = "ALL", version: ssl.TLSVersion | None = None, client_ca: Path | None = None
+) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_ciphers(f"{suites}:!aNULL:@SECLEVEL=0")
     context.load_cert_chain(certificate, certificate.with_suffix(".key"))
@@ -74,7 +80,13 @@ def cases(folder: Path) -> list[Case]:
     ingress.sni_callback = choose
 
     def client(name: str, certificate: Path) -> Case:
-        return case(name, serving(usual, client_ca=ca), ca_file=ca, cert_file=certificate, key_file=certificate.with_suffix(".key"))
+        return case(
+            name,
+            serving(usual, client_ca=ca),
+            ca_file=ca,
+            cert_file=certificate,
+            key_file=certificate.with_suffix(".key"),
+        )
 
     return [
         case("tls-usual", serving(usual), ca_file=ca),
@@ -95,7 +107,9 @@ def cases(folder: Path) -> list[Case]:
         case("tls-cbc-only", serving(rsa, "ECDHE-RSA-AES128-SHA", tls12), ca_file=ca),
         case("tls-1.0-allowed", serving(rsa, version=ssl.TLSVersion.TLSv1), ca_file=ca, min_version="TLS10"),
         case("tls-chosen-by-sni", ingress, ca_file=ca, server_name="meter.example"),
-        case("tls-without-close-notify", serving(usual), body=b"HTTP/1.0 200 OK\r\n" + TYPE + b"\r\n" + PAGE, ca_file=ca),
+        case(
+            "tls-without-close-notify", serving(usual), body=b"HTTP/1.0 200 OK\r\n" + TYPE + b"\r\n" + PAGE, ca_file=ca
+        ),
         client("tls-client", usual),
         client("tls-client-version-1", version_1),
         client("tls-client-p521", p521),

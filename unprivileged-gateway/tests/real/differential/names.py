@@ -70,7 +70,10 @@ def cases(folder: Path) -> list[Case]:
     name_server("127.0.0.3", public)
 
     def discovered(kind: str) -> Case:
-        return Case(f"name-only-{kind.lower()}", {"dns_sd_configs": [{"names": ["dual.prod.example"], "type": kind, "port": 9100}]})
+        return Case(
+            f"name-only-{kind.lower()}",
+            {"dns_sd_configs": [{"names": ["dual.prod.example"], "type": kind, "port": 9100}]},
+        )
 
     return [
         scraping("name-underscore", "node_exporter:9100"),

@@ -12,7 +12,28 @@ NOW_NS = time.time_ns() // 1_000_000 * 1_000_000
 START_NS = NOW_NS - 7200 * 10**9
 CUMULATIVE = 2
 USUAL_RESOURCE = {"service.instance.id": "a", "host.name": "web-1"}
-UNITS = ["s", "ms", "By", "KiBy", "MBy", "B", "KB", "MB", "GB", "TB", "1", "%", "Cel", "Hz", "By/s", "m/h", "1/s", "{request}", "{packet}/s", "furlong"]
+UNITS = [
+    "s",
+    "ms",
+    "By",
+    "KiBy",
+    "MBy",
+    "B",
+    "KB",
+    "MB",
+    "GB",
+    "TB",
+    "1",
+    "%",
+    "Cel",
+    "Hz",
+    "By/s",
+    "m/h",
+    "1/s",
+    "{request}",
+    "{packet}/s",
+    "furlong",
+]
 UNITS += ["[degF]", "m/s²", "°C", "1/{x}", "/s", "By/[in_i]", "total", "square foot"]
 
 
@@ -31,36 +52,69 @@ def gauge(name: str, *points: Json, unit: str = "") -> Json:
 
 
 def counter(name: str, unit: str = "", is_monotonic: bool = True) -> Json:
-    return {"name": name, "unit": unit, "sum": {"aggregationTemporality": CUMULATIVE, "isMonotonic": is_monotonic, "dataPoints": [point()]}}
+    return {
+        "name": name,
+        "unit": unit,
+        "sum": {"aggregationTemporality": CUMULATIVE, "isMonotonic": is_monotonic, "dataPoints": [point()]},
+    }
 
 
 def case(name: str, metrics: list[Json], *resources: Mapping[str, Json]) -> Case:
     def entry(resource: Mapping[str, Json]) -> Json:
-        return {"resource": {"attributes": attributes({"service.name": f"otlp-{name}", **resource})}, "scopeMetrics": [{"metrics": metrics}]}
+        return {
+            "resource": {"attributes": attributes({"service.name": f"otlp-{name}", **resource})},
+            "scopeMetrics": [{"metrics": metrics}],
+        }
 
-    return Case(f"otlp-{name}", otlp={"resourceMetrics": [entry(resource) for resource in resources or [USUAL_RESOURCE]]})
+    return Case(
+        f"otlp-{name}", otlp={"resourceMetrics": [entry(resource) for resource in resources or [USUAL_RESOURCE]]}
+    )
 
 
 def cases() -> list[Case]:
     histogram = point(count="3", sum=4.5, bucketCounts=["1", "2", "0"], explicitBounds=[0.5, 10])
-    exponential = point(count="4", sum=9.0, scale=1, zeroCount="1", positive={"offset": 1, "bucketCounts": ["1", "0", "2"]})
-    summary = point(count="3", sum=4.5, quantileValues=[{"quantile": 0.5, "value": 1.0}, {"quantile": 1.0, "value": 2.5}])
+    exponential = point(
+        count="4", sum=9.0, scale=1, zeroCount="1", positive={"offset": 1, "bucketCounts": ["1", "0", "2"]}
+    )
+    summary = point(
+        count="3", sum=4.5, quantileValues=[{"quantile": 0.5, "value": 1.0}, {"quantile": 1.0, "value": 2.5}]
+    )
     kinds = [
         {"name": "wait", "unit": "s", "histogram": {"aggregationTemporality": CUMULATIVE, "dataPoints": [histogram]}},
         {"name": "size", "exponentialHistogram": {"aggregationTemporality": CUMULATIVE, "dataPoints": [exponential]}},
         {"name": "pause", "summary": {"dataPoints": [summary]}},
         counter("queue.length", is_monotonic=False),
     ]
-    names = [counter("http.requests"), counter("sent_total", "By"), gauge("wait.seconds", unit="s"), gauge("9lives"), gauge("a..b:c")]
+    names = [
+        counter("http.requests"),
+        counter("sent_total", "By"),
+        gauge("wait.seconds", unit="s"),
+        gauge("9lives"),
+        gauge("a..b:c"),
+    ]
     return [
-        case("units", [make(f"{make.__name__}{n}", unit=unit) for n, unit in enumerate(UNITS) for make in (gauge, counter)]),
+        case(
+            "units",
+            [make(f"{make.__name__}{n}", unit=unit) for n, unit in enumerate(UNITS) for make in (gauge, counter)],
+        ),
         case("names", names),
         case("kinds", kinds),
-        case("values", [gauge("x", point({"text": "ä", "flag": True, "number": 7, "ratio": 0.25, "empty": "", "1st": "a"}))]),
-        case("colliding-attributes", [gauge("x", point({"peer.name": "a", "peer_name": "b"}), point({"peer.name": "c", "peer_name": "b"}))]),
+        case(
+            "values",
+            [gauge("x", point({"text": "ä", "flag": True, "number": 7, "ratio": 0.25, "empty": "", "1st": "a"}))],
+        ),
+        case(
+            "colliding-attributes",
+            [gauge("x", point({"peer.name": "a", "peer_name": "b"}), point({"peer.name": "c", "peer_name": "b"}))],
+        ),
         case("no-latin-letters", [gauge("x", point({"город": "a", "улица": "b"}))]),
         case("point-has-instance", [gauge("x", point({"instance": "own"}))]),
         case("bare-resource", [gauge("x")], {"service.instance.id": "a"}),
         case("long-resource-value", [gauge("x")], {**USUAL_RESOURCE, "process.command_line": "c" * 18_000}),
-        case("processes", [gauge("x")], {"host.name": "web-1", "process.pid": 1}, {"host.name": "web-1", "process.pid": 2}),
+        case(
+            "processes",
+            [gauge("x")],
+            {"host.name": "web-1", "process.pid": 1},
+            {"host.name": "web-1", "process.pid": 2},
+        ),
     ]

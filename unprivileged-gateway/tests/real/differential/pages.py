@@ -34,7 +34,12 @@ def cases(folder: Path) -> list[Case]:
         page("long-help", f"# HELP x {'h' * 200_000}\nx 1\n"),
         page("utf-8-names", UTF8_PAGE, metric_name_validation_scheme="utf8"),
         page("every-100-ms", "x 1\n", scrape_interval="100ms", scrape_timeout="100ms"),
-        listed(folder, "nulls.json", '[{"targets": ["TARGET"], "labels": {"site": null, "rack": ""}}, {"targets": null}]'),
+        listed(
+            folder, "nulls.json", '[{"targets": ["TARGET"], "labels": {"site": null, "rack": ""}}, {"targets": null}]'
+        ),
         listed(folder, "empty.yaml", "- targets: [ TARGET ]\n  labels:\n- targets:\n- labels: { site: a }\n"),
-        replace(scraping("proxy-with-password", "meter.invalid:9100", proxy_url=f"http://u:p%40ss@{proxy}"), proxy_password="p@ss"),
+        replace(
+            scraping("proxy-with-password", "meter.invalid:9100", proxy_url=f"http://u:p%40ss@{proxy}"),
+            proxy_password="p@ss",
+        ),
     ]

@@ -58,29 +58,38 @@ ACCEPTED: dict[str, bytes] = {
     "type-with-latin-1": response(kind=b"Content-Type: text/plain; device=Z\xe4hler\r\n"),
     "two-types": response(b"Content-Type: application/openmetrics-text\r\n"),
     "protobuf-without-parameters": response(
-        kind=b"Content-Type: application/vnd.google.protobuf\r\n", body=b"\x12\n\x01x\x18\x01\x22\x0b\x12\x09\x09\0\0\0\0\0\0\xf0\x3f"
+        kind=b"Content-Type: application/vnd.google.protobuf\r\n",
+        body=b"\x12\n\x01x\x18\x01\x22\x0b\x12\x09\x09\0\0\0\0\0\0\xf0\x3f",
     ),
     "until-close": b"HTTP/1.1 200 OK\r\n" + TYPE + b"\r\n" + PAGE,
     "until-close-despite-keep-alive": b"HTTP/1.0 200 OK\r\n" + TYPE + b"Connection: keep-alive\r\n\r\n" + PAGE,
     "no-headers": b"HTTP/1.0 200 OK\r\n\r\n" + PAGE,
     "no-final-newline": response(body=b"x 1"),
     "repeated-length": response(b"Content-Length: 4\r\n"),
-    "length-beside-chunks": b"HTTP/1.1 200 OK\r\n" + TYPE + b"Content-Length: 99\r\nTransfer-Encoding: Chunked\r\n\r\n4\r\nx 1\n\r\n0\r\n\r\n",
+    "length-beside-chunks": b"HTTP/1.1 200 OK\r\n"
+    + TYPE
+    + b"Content-Length: 99\r\nTransfer-Encoding: Chunked\r\n\r\n4\r\nx 1\n\r\n0\r\n\r\n",
     "chunk-extensions": CHUNKED + b'2;a=b\r\nx \r\n2;c="d;e"\r\n1\n\r\n0;last\r\n\r\n',
     "chunk-sizes-padded": CHUNKED + b"0004  \r\nx 1\n\r\n0000\r\n\r\n",
     "chunks-of-one-byte": CHUNKED + b"".join(b"1\r\n%c\r\n" % byte for byte in PAGE) + b"0\r\n\r\n",
     "trailers": CHUNKED + b"4\r\nx 1\n\r\n0\r\nX-Sum: 1\r\nDevice Name : a\r\n\r\n",
     "continue-first": b"HTTP/1.1 100 Continue\r\n\r\n" + PLAIN,
-    "hints-first": b"HTTP/1.1 102 Processing\r\n\r\n" * 8 + b"HTTP/1.1 103 Early Hints\r\nContent-Encoding: gzip\r\n\r\n" + PLAIN,
+    "hints-first": b"HTTP/1.1 102 Processing\r\n\r\n" * 8
+    + b"HTTP/1.1 103 Early Hints\r\nContent-Encoding: gzip\r\n\r\n"
+    + PLAIN,
     "bytes-after-body": PLAIN + b"\r\n\r\n\0rest",
     "bytes-after-chunks": CHUNKED + b"4\r\nx 1\n\r\n0\r\n\r\n\r\n",
     "response-twice": PLAIN * 2,
     "keep-alive-but-closes": response(b"Connection: keep-alive\r\nKeep-Alive: timeout=60\r\n"),
     "upgrade-offered": response(b"Connection: Upgrade\r\nUpgrade: h2c\r\n"),
     "gzip": response(b"Content-Encoding: gzip\r\n", body=PACKED),
-    "gzip-members": response(b"Content-Encoding: gzip\r\n", body=b"".join(gzip.compress(part, mtime=0) for part in (b"x ", b"", b"1\n"))),
+    "gzip-members": response(
+        b"Content-Encoding: gzip\r\n", body=b"".join(gzip.compress(part, mtime=0) for part in (b"x ", b"", b"1\n"))
+    ),
     "gzip-until-close": b"HTTP/1.0 200 OK\r\n" + TYPE + b"Content-Encoding: gzip\r\n\r\n" + PACKED,
-    "gzip-with-name": response(b"Content-Encoding: gzip\r\n", body=PACKED[:3] + b"\x08" + PACKED[4:10] + b"metrics\0" + PACKED[10:]),
+    "gzip-with-name": response(
+        b"Content-Encoding: gzip\r\n", body=PACKED[:3] + b"\x08" + PACKED[4:10] + b"metrics\0" + PACKED[10:]
+    ),
     "redirect-relative": moved(b"moved"),
     "redirect-with-dots": moved(b"../a/../moved?a=1#b", b"307 Temporary Redirect"),
     "redirect-with-blank": moved(b"/moved/a b", b"301 Moved"),
@@ -117,7 +126,9 @@ REFUSED: dict[str, bytes] = {
 
 def case(name: str, raw: bytes, is_up: bool) -> Case:
     address = serve(lambda request: PLAIN if request.startswith(b"GET /moved") else raw)
-    return scraping(f"http-{name.removeprefix('http-')}", address, is_up=is_up, fallback_scrape_protocol="PrometheusText0.0.4")
+    return scraping(
+        f"http-{name.removeprefix('http-')}", address, is_up=is_up, fallback_scrape_protocol="PrometheusText0.0.4"
+    )
 
 
 def cases() -> list[Case]:

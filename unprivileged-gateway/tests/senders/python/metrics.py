@@ -18,7 +18,9 @@ from opentelemetry.sdk.resources import Resource
 def main():
     form, endpoint, steps = sys.argv[1], sys.argv[2], int(sys.argv[3])
     wanted = AggregationTemporality.DELTA if form == "delta" else AggregationTemporality.CUMULATIVE
-    exporter = OTLPMetricExporter(endpoint=endpoint + "/v1/metrics", preferred_temporality={Counter: wanted, Histogram: wanted})
+    exporter = OTLPMetricExporter(
+        endpoint=endpoint + "/v1/metrics", preferred_temporality={Counter: wanted, Histogram: wanted}
+    )
     reader = PeriodicExportingMetricReader(exporter, export_interval_millis=math.inf)
     resource = {"service.name": form, "service.namespace": "sdk", "service.instance.id": "i-1", "cloud.region": "north"}
     provider = MeterProvider(metric_readers=[reader], resource=Resource.create(resource))
@@ -37,18 +39,21 @@ def main():
             sys.exit("the SDK could not deliver within 20 s")
     provider.shutdown()
     who = f'job="sdk/{form}",instance="i-1"'
-    json.dump({
-        f'orders_total{{{who},shop_name="north"}}': sum(range(steps + 1)),
-        f'orders_total{{{who},shop_name="süd"}}': steps,
-        f'wait_time_seconds_count{{{who}}}': steps,
-        f'wait_time_seconds_sum{{{who}}}': sum(range(steps + 1)),
-        f'wait_time_seconds_bucket{{{who},le="1"}}': 1,
-        f'wait_time_seconds_bucket{{{who},le="2.5"}}': 2,
-        f'wait_time_seconds_bucket{{{who},le="+Inf"}}': steps,
-        f'queue_length{{{who}}}': 3 * ((steps + 1) // 2) - steps // 2,
-        f'oven_temperature_celsius{{{who}}}': 100.5 + steps,
-        f'target_info{{{who},cloud_region="north"}}': 1,
-    }, sys.stdout)
+    json.dump(
+        {
+            f'orders_total{{{who},shop_name="north"}}': sum(range(steps + 1)),
+            f'orders_total{{{who},shop_name="süd"}}': steps,
+            f"wait_time_seconds_count{{{who}}}": steps,
+            f"wait_time_seconds_sum{{{who}}}": sum(range(steps + 1)),
+            f'wait_time_seconds_bucket{{{who},le="1"}}': 1,
+            f'wait_time_seconds_bucket{{{who},le="2.5"}}': 2,
+            f'wait_time_seconds_bucket{{{who},le="+Inf"}}': steps,
+            f"queue_length{{{who}}}": 3 * ((steps + 1) // 2) - steps // 2,
+            f"oven_temperature_celsius{{{who}}}": 100.5 + steps,
+            f'target_info{{{who},cloud_region="north"}}': 1,
+        },
+        sys.stdout,
+    )
 
 
 main()

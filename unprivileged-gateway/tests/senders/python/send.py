@@ -16,22 +16,41 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
-SEVERITIES = [SeverityNumber.TRACE, SeverityNumber.DEBUG, SeverityNumber.INFO, SeverityNumber.INFO2,
-              SeverityNumber.WARN, SeverityNumber.ERROR, SeverityNumber.FATAL]
-BODIES = ["plain line", "", "umlauts äöü and 漢字 and a tab\t", 'quotes " and \\ and {braces}',
-          {"event": "login", "user": {"id": 7, "admin": False}}, ["a", 1, 2.5, True], 42, "two\nlines"]
+SEVERITIES = [
+    SeverityNumber.TRACE,
+    SeverityNumber.DEBUG,
+    SeverityNumber.INFO,
+    SeverityNumber.INFO2,
+    SeverityNumber.WARN,
+    SeverityNumber.ERROR,
+    SeverityNumber.FATAL,
+]
+BODIES = [
+    "plain line",
+    "",
+    "umlauts äöü and 漢字 and a tab\t",
+    'quotes " and \\ and {braces}',
+    {"event": "login", "user": {"id": 7, "admin": False}},
+    ["a", 1, 2.5, True],
+    42,
+    "two\nlines",
+]
 
 
 def exporters(protocol, endpoint):
     if protocol == "grpc":
         from opentelemetry.exporter.otlp.proto.grpc._log_exporter import OTLPLogExporter
         from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
+
         return OTLPLogExporter(endpoint=endpoint, insecure=True), OTLPSpanExporter(endpoint=endpoint, insecure=True)
     from opentelemetry.exporter.otlp.proto.http import Compression
     from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-    return (OTLPLogExporter(endpoint=endpoint + "/v1/logs", compression=Compression.Gzip),
-            OTLPSpanExporter(endpoint=endpoint + "/v1/traces", compression=Compression.Gzip))
+
+    return (
+        OTLPLogExporter(endpoint=endpoint + "/v1/logs", compression=Compression.Gzip),
+        OTLPSpanExporter(endpoint=endpoint + "/v1/traces", compression=Compression.Gzip),
+    )
 
 
 def hex_id(value, digits):
@@ -54,9 +73,16 @@ def send_spans(tracer, count, sent):
 
 def describe(span, parent, attributes, events, kind, status):
     context = span.get_span_context()
-    return {"trace_id": hex_id(context.trace_id, 32), "span_id": hex_id(context.span_id, 16),
-            "parent_id": hex_id(parent.get_span_context().span_id, 16) if parent else "",
-            "name": span.name, "kind": kind, "status": status, "attributes": attributes, "events": events}
+    return {
+        "trace_id": hex_id(context.trace_id, 32),
+        "span_id": hex_id(context.span_id, 16),
+        "parent_id": hex_id(parent.get_span_context().span_id, 16) if parent else "",
+        "name": span.name,
+        "kind": kind,
+        "status": status,
+        "attributes": attributes,
+        "events": events,
+    }
 
 
 def send_logs(logger, tracer, count, sent):
@@ -66,11 +92,25 @@ def send_logs(logger, tracer, count, sent):
         at = time.time_ns()
         with tracer.start_as_current_span(f"log {i}") as span:
             context = span.get_span_context()
-            logger.emit(timestamp=at, observed_timestamp=at, severity_number=severity, severity_text=severity.name,
-                        body=body, attributes=attributes)
-        sent.append({"ts_ns": str(at), "severity_number": severity.value, "severity_text": severity.name, "body": body,
-                     "attributes": attributes, "trace_id": hex_id(context.trace_id, 32),
-                     "span_id": hex_id(context.span_id, 16)})
+            logger.emit(
+                timestamp=at,
+                observed_timestamp=at,
+                severity_number=severity,
+                severity_text=severity.name,
+                body=body,
+                attributes=attributes,
+            )
+        sent.append(
+            {
+                "ts_ns": str(at),
+                "severity_number": severity.value,
+                "severity_text": severity.name,
+                "body": body,
+                "attributes": attributes,
+                "trace_id": hex_id(context.trace_id, 32),
+                "span_id": hex_id(context.span_id, 16),
+            }
+        )
 
 
 def main():

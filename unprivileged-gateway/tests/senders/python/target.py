@@ -9,7 +9,13 @@ from prometheus_client import CollectorRegistry, Counter, Enum, Gauge, Histogram
 
 registry = CollectorRegistry()
 requests = Counter("py_requests", "Requests, by path.", ["path"], registry=registry)
-took = Histogram("py_took_seconds", 'A help text with "quotes" and a \\ backslash.', ["path"], buckets=[0.1, 1, 2.5], registry=registry)
+took = Histogram(
+    "py_took_seconds",
+    'A help text with "quotes" and a \\ backslash.',
+    ["path"],
+    buckets=[0.1, 1, 2.5],
+    registry=registry,
+)
 for number, path in enumerate(["/", "/straße", 'with "quotes"', "two\nlines"]):
     requests.labels(path).inc(number + 0.5, {"trace_id": f"{number:032x}"})
     for value in (0.05, 0.7, 1, 9):

@@ -44,13 +44,22 @@ export async function getJson<T>(path: string, query: Query = {}, signal?: Abort
 
 /** Sends a command, which may take long. */
 export function postJson<T>(path: string, query: Query = {}, signal?: AbortSignal, body?: object): Promise<T> {
-  return call(address(path, query), { method: 'POST', body: body ? JSON.stringify(body) : null }, ORDER_TIMEOUT_MS, signal);
+  return call(
+    address(path, query),
+    { method: 'POST', body: body ? JSON.stringify(body) : null },
+    ORDER_TIMEOUT_MS,
+    signal,
+  );
 }
 
 async function call<T>(url: string, init: RequestInit, wait_ms: number, signal?: AbortSignal): Promise<T> {
   const timeout = AbortSignal.timeout(wait_ms);
   try {
-    const response = await request(url, { ...init, headers: { accept: 'application/json' }, signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+    const response = await request(url, {
+      ...init,
+      headers: { accept: 'application/json' },
+      signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
+    });
     return (await response.json()) as T;
   } catch (cause) {
     signal?.throwIfAborted();
@@ -61,7 +70,9 @@ async function call<T>(url: string, init: RequestInit, wait_ms: number, signal?:
 /** A response of 2xx, or an ApiError. */
 export async function request(url: string, init: RequestInit = {}): Promise<Response> {
   if (saved) throw new ApiError('refused', 'this is not part of the saved view');
-  const response = await fetch(url, { cache: 'no-store', ...init }).catch(() => Promise.reject(new ApiError('gone', 'no answer from the gateway')));
+  const response = await fetch(url, { cache: 'no-store', ...init }).catch(() =>
+    Promise.reject(new ApiError('gone', 'no answer from the gateway')),
+  );
   if (response.ok) return response;
   throw new ApiError(troubleOf(response.status), await sentence(response), response.status);
 }

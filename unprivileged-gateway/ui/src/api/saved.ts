@@ -15,8 +15,18 @@ export const requests = new Map<string, string>();
 export function remember(address: string): void {
   const [path = '', query] = address.split('?');
   const params = new URLSearchParams(query);
-  requests.set([path.replace(/traces\/.*/, 'trace'), params.get('query'), params.get('limit'), params.has('before'), params.has('baseline')].join(' '), address);
+  requests.set(
+    [
+      path.replace(/traces\/.*/, 'trace'),
+      params.get('query'),
+      params.get('limit'),
+      params.has('before'),
+      params.has('baseline'),
+    ].join(' '),
+    address,
+  );
 }
 
 /** Leaves out the time range, which differs whenever a live view is opened. */
-export const keyOf = (address: string): string => address.replace(/[?&](from_ms|to_ms|window_s)=\d+/g, '').replace('?', '&');
+export const keyOf = (address: string): string =>
+  address.replace(/[?&](from_ms|to_ms|window_s)=\d+/g, '').replace('?', '&');

@@ -288,7 +288,14 @@ export interface ProcessesAnswer {
 }
 
 /** Parent (node 0 is the root, parents come first), name, file, kind (0 user, 1 kernel, 2 python, 3 truncated), self, total. */
-export type ProfileNode = readonly [parent: number, name: number, file: number, kind: number, self: number, total: number];
+export type ProfileNode = readonly [
+  parent: number,
+  name: number,
+  file: number,
+  kind: number,
+  self: number,
+  total: number,
+];
 
 export interface ProfileAnswer {
   covers: Covers;
@@ -353,7 +360,12 @@ export interface ProbeAnswer {
   last_error?: { at_ms: number; text: string } | null;
   hello?: ProbeHello | null;
   status?: ProbeStatus | null;
-  rates?: { cpus: { cpu: number; per_s: number }[]; lost_per_s: number; log_bytes_per_s: number; probe_cpu_percent: number } | null;
+  rates?: {
+    cpus: { cpu: number; per_s: number }[];
+    lost_per_s: number;
+    log_bytes_per_s: number;
+    probe_cpu_percent: number;
+  } | null;
 }
 
 /** Prometheus' shape; `jobs`, `total` and `owner` are ours. */
@@ -496,7 +508,16 @@ export interface ServicesAnswer {
 
 export interface UsageAnswer {
   since_ms: number;
-  rows: { name: string; signal: SignalName; first_ms: number; bytes: number; records: number; bytes_per_s: number; records_per_s: number; cost_per_month: number | null }[];
+  rows: {
+    name: string;
+    signal: SignalName;
+    first_ms: number;
+    bytes: number;
+    records: number;
+    bytes_per_s: number;
+    records_per_s: number;
+    cost_per_month: number | null;
+  }[];
 }
 
 export interface PatternsAnswer {

@@ -27,9 +27,20 @@ export function timeTicks(from: number, to: number, count: number): { at: number
   return { at, step_s };
 }
 
-export function drawTimeAxis(g: CanvasRenderingContext2D, width: number, height: number, left: number, from: number, to: number): void {
+export function drawTimeAxis(
+  g: CanvasRenderingContext2D,
+  width: number,
+  height: number,
+  left: number,
+  from: number,
+  to: number,
+): void {
   const room = width - left;
-  const { at, step_s } = timeTicks(from, to, Math.max(2, Math.floor(room / (width < NARROW_CHART_PX ? TICK_NARROW_PX : TICK_PX))));
+  const { at, step_s } = timeTicks(
+    from,
+    to,
+    Math.max(2, Math.floor(room / (width < NARROW_CHART_PX ? TICK_NARROW_PX : TICK_PX))),
+  );
   g.font = font();
   g.fillStyle = token('--t3');
   g.textAlign = 'center';

@@ -79,7 +79,10 @@ export class Lines {
     this.stacked = stacked;
     this.canvas.redraw();
     const now = lines.map((line) => `${line.name} ${this.format(last(line))}`).slice(0, TIP_ROWS);
-    this.canvas.el.setAttribute('aria-label', `${this.o.label}. ${now.length ? `Now ${now.join(', ')}` : 'No value yet'}`);
+    this.canvas.el.setAttribute(
+      'aria-label',
+      `${this.o.label}. ${now.length ? `Now ${now.join(', ')}` : 'No value yet'}`,
+    );
   }
 
   /** Draws again where the window has moved on. */
@@ -128,7 +131,10 @@ export class Lines {
     if (this.o.limit !== undefined) {
       g.strokeStyle = token('--line-3');
       g.setLineDash([2, 4]);
-      stroke(g, [[this.left, Y(this.o.limit)], [w, Y(this.o.limit)]]);
+      stroke(g, [
+        [this.left, Y(this.o.limit)],
+        [w, Y(this.o.limit)],
+      ]);
       g.setLineDash([]);
     }
     if (this.stacked) this.drawStack(g, X, Y);
@@ -137,7 +143,14 @@ export class Lines {
     g.restore();
   }
 
-  private drawGrid(g: CanvasRenderingContext2D, w: number, hgt: number, bottom: number, top: number, Y: (v: number) => number): void {
+  private drawGrid(
+    g: CanvasRenderingContext2D,
+    w: number,
+    hgt: number,
+    bottom: number,
+    top: number,
+    Y: (v: number) => number,
+  ): void {
     g.font = font();
     g.textAlign = 'right';
     g.textBaseline = 'middle';
@@ -146,14 +159,22 @@ export class Lines {
       const v = bottom + (top - bottom) * share;
       const y = Math.round(Y(v)) + 0.5;
       g.strokeStyle = token(share ? '--line' : '--line-2');
-      stroke(g, [[this.left, y], [w, y]]);
+      stroke(g, [
+        [this.left, y],
+        [w, y],
+      ]);
       g.fillStyle = token('--t3');
       if (share || bottom < 0) g.fillText((this.o.tick ?? tick)(v), this.left - 7, share === 1 ? y + 4 : y);
     }
     drawTimeAxis(g, w, hgt, this.left, this.bounds[0], this.bounds[1]);
   }
 
-  private drawLines(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number, floor: number): void {
+  private drawLines(
+    g: CanvasRenderingContext2D,
+    X: (t: number) => number,
+    Y: (v: number) => number,
+    floor: number,
+  ): void {
     g.lineWidth = 1.35;
     g.lineJoin = 'round';
     for (let i = this.lines.length - 1; i >= 0; i--) {
@@ -197,13 +218,21 @@ export class Lines {
     }
   }
 
-  private drawCross(g: CanvasRenderingContext2D, floor: number, X: (t: number) => number, Y: (v: number) => number): void {
+  private drawCross(
+    g: CanvasRenderingContext2D,
+    floor: number,
+    X: (t: number) => number,
+    Y: (v: number) => number,
+  ): void {
     const t = this.o.time.cross;
     if (t === null || t < this.bounds[0] || t > this.bounds[1]) return;
     const x = Math.round(X(t)) + 0.5;
     g.strokeStyle = token('--line-3');
     g.lineWidth = 1;
-    stroke(g, [[x, 0], [x, floor]]);
+    stroke(g, [
+      [x, 0],
+      [x, floor],
+    ]);
     if (this.stacked) return;
     for (const line of this.lines) {
       const v = this.valueAt(line, t);
@@ -254,7 +283,15 @@ export class Lines {
     this.o.time.setCross(t);
     const rows = this.lines.map((line) => [line.name, this.valueAt(line, t)] as const).slice(0, TIP_ROWS);
     const more = this.lines.length - rows.length;
-    showTip(event.clientX, event.clientY, keyValues([[time(t), ''], ...rows.map(([name, v]) => [name, this.format(v)] as const), ...(more > 0 ? [[`and ${more} more`, ''] as const] : [])]));
+    showTip(
+      event.clientX,
+      event.clientY,
+      keyValues([
+        [time(t), ''],
+        ...rows.map(([name, v]) => [name, this.format(v)] as const),
+        ...(more > 0 ? [[`and ${more} more`, ''] as const] : []),
+      ]),
+    );
   }
 }
 
@@ -274,7 +311,10 @@ export function last(line: Line): number {
 
 /** All lines on the moments of the one that has most. */
 function aligned(lines: readonly Line[]): Line[] {
-  const longest = lines.reduce<readonly Point[]>((best, line) => (line.points.length > best.length ? line.points : best), []);
+  const longest = lines.reduce<readonly Point[]>(
+    (best, line) => (line.points.length > best.length ? line.points : best),
+    [],
+  );
   return lines.map((line) => {
     if (line.points.length === longest.length && line.points.every(([t], i) => t === longest[i]?.[0])) return line;
     let at = 0;

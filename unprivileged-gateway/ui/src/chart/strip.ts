@@ -92,7 +92,8 @@ export class Strip {
     const series = this.o.series();
     this.points = [];
     const phase = (this.o.phase_ms?.() ?? 0) % step;
-    for (let t = Math.floor((from - phase) / step) * step + phase; t <= to; t += step) this.points.push([t, ...series.map((s) => s.at(t, step))]);
+    for (let t = Math.floor((from - phase) / step) * step + phase; t <= to; t += step)
+      this.points.push([t, ...series.map((s) => s.at(t, step))]);
   }
 
   private top(): number {
@@ -209,7 +210,11 @@ export class Strip {
     this.o.time.setCross(t);
     if (event.buttons) return;
     const format = this.o.format ?? num;
-    showTip(event.clientX, event.clientY, keyValues([[time(t), ''], ...this.o.series().map((s) => [s.name, format(s.at(t, this.span_ms))] as const)]));
+    showTip(
+      event.clientX,
+      event.clientY,
+      keyValues([[time(t), ''], ...this.o.series().map((s) => [s.name, format(s.at(t, this.span_ms))] as const)]),
+    );
   }
 }
 

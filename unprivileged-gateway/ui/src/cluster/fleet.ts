@@ -13,15 +13,33 @@ const duration = (ms: number) => format.dur(ms / 1000);
 
 export function fleet({ scope }: PageContext): HTMLElement {
   const [rows, note] = [h('tbody'), h('span.note')];
-  const heads = h('tr', null, ['Node', 'State', 'Version'].map((title) => h('th', null, title)), ['Lag', 'Waiting', 'Lost'].map((title) => h('th.r', null, title)), h('th', null, 'Last error'));
-  const table = h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Nodes that report to this gateway' }, h('table', null, h('thead', null, heads), rows));
-  const section = h('section.sec', { 'data-testid': 'fleet' }, h('div.head', null, h('h2', null, 'Nodes'), note), table);
+  const heads = h(
+    'tr',
+    null,
+    ['Node', 'State', 'Version'].map((title) => h('th', null, title)),
+    ['Lag', 'Waiting', 'Lost'].map((title) => h('th.r', null, title)),
+    h('th', null, 'Last error'),
+  );
+  const table = h(
+    'div.tw',
+    { tabindex: '0', role: 'region', 'aria-label': 'Nodes that report to this gateway' },
+    h('table', null, h('thead', null, heads), rows),
+  );
+  const section = h(
+    'section.sec',
+    { 'data-testid': 'fleet' },
+    h('div.head', null, h('h2', null, 'Nodes'), note),
+    table,
+  );
   section.hidden = true;
   const load = async () => {
     try {
       const { total, nodes } = await getJson<FleetAnswer>('fleet', { limit: ROWS_MAX }, scope.signal);
       section.hidden = total === 0;
-      fill(note, `${format.int(total)} reporting to this gateway${total > nodes.length ? `; the ${nodes.length} most urgent are shown` : ''}`);
+      fill(
+        note,
+        `${format.int(total)} reporting to this gateway${total > nodes.length ? `; the ${nodes.length} most urgent are shown` : ''}`,
+      );
       fill(rows, nodes.map(row));
     } catch {
       fill(note, 'outdated: the gateway does not answer');
@@ -33,16 +51,30 @@ export function fleet({ scope }: PageContext): HTMLElement {
 }
 
 function row(node: FleetNode): HTMLElement {
-  const lost = [node.lost_bytes && format.bytes(node.lost_bytes), node.lost_records && `${format.int(node.lost_records)} records`].filter(Boolean).join(', ');
+  const lost = [
+    node.lost_bytes && format.bytes(node.lost_bytes),
+    node.lost_records && `${format.int(node.lost_records)} records`,
+  ]
+    .filter(Boolean)
+    .join(', ');
   return h(
     'tr',
     { 'data-testid': 'node-row' },
     h('td', null, h('b', null, format.shown(node.name))),
-    h('td', null, stateMark(STATES[node.state]), node.state === 'silent' ? ` silent for ${duration(node.report_age_ms)}` : ` ${node.state}`),
+    h(
+      'td',
+      null,
+      stateMark(STATES[node.state]),
+      node.state === 'silent' ? ` silent for ${duration(node.report_age_ms)}` : ` ${node.state}`,
+    ),
     h('td.mono', null, format.shown(node.version)),
     h('td.r', null, node.lag_ms ? duration(node.lag_ms) : 'none'),
     h('td.r', null, format.bytes(node.waiting_bytes)),
     h(lost ? 'td.r.bad' : 'td.r', null, lost || 'nothing'),
-    h('td', { style: { 'white-space': 'normal', 'min-width': '20em' } }, node.last_error && `${duration(node.error_age_ms + node.report_age_ms)} ago: ${format.shown(node.last_error)}`),
+    h(
+      'td',
+      { style: { 'white-space': 'normal', 'min-width': '20em' } },
+      node.last_error && `${duration(node.error_age_ms + node.report_age_ms)} ago: ${format.shown(node.last_error)}`,
+    ),
   );
 }

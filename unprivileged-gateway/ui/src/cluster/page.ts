@@ -52,12 +52,41 @@ class ClusterView {
   ) {
     const again = button('Query every member', () => void this.compare());
     this.built = [
-      h('section.sec', null, this.notice, h('div.head', null, h('h2', null, 'Members'), this.marks), this.shares, table(['Member', 'State', 'Address', 'Round trip', 'Share of the ring', 'Targets'], this.peers, 'Members of the cluster')),
+      h(
+        'section.sec',
+        null,
+        this.notice,
+        h('div.head', null, h('h2', null, 'Members'), this.marks),
+        this.shares,
+        table(
+          ['Member', 'State', 'Address', 'Round trip', 'Share of the ring', 'Targets'],
+          this.peers,
+          'Members of the cluster',
+        ),
+      ),
       h(
         'div.cols.sec',
         null,
-        h('div.c7', null, h('section.sec', null, head('Does every member see the same?', 'each reports the members that it sees', again), this.opinions)),
-        h('div.c5', null, h('section.sec', null, head('Lately', 'as this member learnt of it'), table(['Time', 'Member', 'What'], this.events, 'Latest changes of the cluster'))),
+        h(
+          'div.c7',
+          null,
+          h(
+            'section.sec',
+            null,
+            head('Does every member see the same?', 'each reports the members that it sees', again),
+            this.opinions,
+          ),
+        ),
+        h(
+          'div.c5',
+          null,
+          h(
+            'section.sec',
+            null,
+            head('Lately', 'as this member learnt of it'),
+            table(['Time', 'Member', 'What'], this.events, 'Latest changes of the cluster'),
+          ),
+        ),
       ),
     ];
   }
@@ -69,7 +98,10 @@ class ClusterView {
       if (turn === this.turn) this.show(answer);
     } catch (cause) {
       if (this.context.scope.signal.aborted || turn !== this.turn) return;
-      fill(this.body, errorNotice(cause, () => void this.load()));
+      fill(
+        this.body,
+        errorNotice(cause, () => void this.load()),
+      );
     }
   }
 
@@ -79,16 +111,42 @@ class ClusterView {
       return fill(this.body, alone(answer));
     }
     const { peers, ring, targets, name } = answer;
-    this.context.summary(`${count(peers.length, 'member')}${name ? ` of ${name}` : ''}, ${count(targets, 'target')} shared out`);
+    this.context.summary(
+      `${count(peers.length, 'member')}${name ? ` of ${name}` : ''}, ${count(targets, 'target')} shared out`,
+    );
     if (this.built[0]?.parentElement !== this.body) fill(this.body, this.built);
     const others = peers.filter((peer) => !peer.same_work && !peer.isSelf).map((peer) => peer.name);
-    const odd = others.length ? `${others.join(', ')} ${others.length > 1 ? 'have' : 'has'} other targets in the configuration than this member: some may have no owner` : '';
-    fill(this.notice, [answer.notice, odd].filter(Boolean).map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', null, format.shown(text ?? '')))));
+    const odd = others.length
+      ? `${others.join(', ')} ${others.length > 1 ? 'have' : 'has'} other targets in the configuration than this member: some may have no owner`
+      : '';
+    fill(
+      this.notice,
+      [answer.notice, odd]
+        .filter(Boolean)
+        .map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', null, format.shown(text ?? '')))),
+    );
     fill(this.marks, `${format.int(ring.tokens)} tokens, version ${ring.version_hash}`);
     const colour = new Map(peers.map((peer, i) => [peer.name, `var(--c${(i % COLOURS) + 1})`]));
-    this.shares.setAttribute('aria-label', `Share of the ring: ${peers.map((peer) => `${peer.name} ${format.percent(peer.share)}`).join(', ')}`);
-    fill(this.shares, peers.filter((peer) => peer.share > 0).map((peer) => h('i', { title: `${peer.name}: ${format.percent(peer.share)}`, style: { 'flex-grow': String(peer.share), background: colour.get(peer.name) ?? '' } })));
-    fill(this.peers, peers.map((peer) => row(peer, colour.get(peer.name) ?? '')), gone(answer, this.context.app.time.now()).map(lost));
+    this.shares.setAttribute(
+      'aria-label',
+      `Share of the ring: ${peers.map((peer) => `${peer.name} ${format.percent(peer.share)}`).join(', ')}`,
+    );
+    fill(
+      this.shares,
+      peers
+        .filter((peer) => peer.share > 0)
+        .map((peer) =>
+          h('i', {
+            title: `${peer.name}: ${format.percent(peer.share)}`,
+            style: { 'flex-grow': String(peer.share), background: colour.get(peer.name) ?? '' },
+          }),
+        ),
+    );
+    fill(
+      this.peers,
+      peers.map((peer) => row(peer, colour.get(peer.name) ?? '')),
+      gone(answer, this.context.app.time.now()).map(lost),
+    );
     fill(this.events, answer.events.slice(0, EVENTS_SHOWN).map(happened));
     const members = peers.map((peer) => `${peer.name} ${peer.state}`).join();
     if (members !== this.compared && !this.isRequesting) {
@@ -100,10 +158,17 @@ class ClusterView {
   private async compare(): Promise<void> {
     this.isRequesting = true;
     try {
-      const opinions = await dimmed(this.opinions, getJson<Opinion[]>('cluster/compare', {}, this.context.scope.signal));
+      const opinions = await dimmed(
+        this.opinions,
+        getJson<Opinion[]>('cluster/compare', {}, this.context.scope.signal),
+      );
       fill(this.opinions, assessed(opinions));
     } catch (cause) {
-      if (!this.context.scope.signal.aborted) fill(this.opinions, errorNotice(cause, () => void this.compare()));
+      if (!this.context.scope.signal.aborted)
+        fill(
+          this.opinions,
+          errorNotice(cause, () => void this.compare()),
+        );
     } finally {
       this.isRequesting = false;
     }
@@ -114,14 +179,37 @@ const count = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? 
 const RIGHT = /trip|share|targets/i;
 
 function table(heads: string[], body: HTMLElement, label: string): HTMLElement {
-  return h('div.tw', { tabindex: '0', role: 'region', 'aria-label': label }, h('table', null, h('thead', null, h('tr', null, heads.map((t) => h(RIGHT.test(t) ? 'th.r' : 'th', null, t)))), body));
+  return h(
+    'div.tw',
+    { tabindex: '0', role: 'region', 'aria-label': label },
+    h(
+      'table',
+      null,
+      h(
+        'thead',
+        null,
+        h(
+          'tr',
+          null,
+          heads.map((t) => h(RIGHT.test(t) ? 'th.r' : 'th', null, t)),
+        ),
+      ),
+      body,
+    ),
+  );
 }
 
 function row(peer: Peer, colour: string): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'peer-row', 'data-name': peer.name, 'data-state': peer.state },
-    h('td', null, h('span.sw', { style: { background: colour }, 'aria-hidden': 'true' }), h('b', null, format.shown(peer.name)), peer.isSelf ? h('span.dim', null, ' this one') : null),
+    h(
+      'td',
+      null,
+      h('span.sw', { style: { background: colour }, 'aria-hidden': 'true' }),
+      h('b', null, format.shown(peer.name)),
+      peer.isSelf ? h('span.dim', null, ' this one') : null,
+    ),
     h('td', null, stateMark(STATES[peer.state]), peer.state),
     h('td.mono', null, peer.addr),
     h('td.r', null, peer.rtt_ms === null ? (peer.isSelf ? '' : 'not yet') : format.dur(peer.rtt_ms / 1000)),
@@ -133,7 +221,9 @@ function row(peer: Peer, colour: string): HTMLElement {
 /** The newest event of each member that is gone. */
 function gone(answer: ClusterAnswer, now: number): ClusterEvent[] {
   const there = new Set(answer.peers.map((peer) => peer.name));
-  const last = answer.events.filter((event, i, all) => !there.has(event.member) && all.findIndex((other) => other.member === event.member) === i);
+  const last = answer.events.filter(
+    (event, i, all) => !there.has(event.member) && all.findIndex((other) => other.member === event.member) === i,
+  );
   return last.filter((event) => now - event.at_ms < GONE_MS);
 }
 
@@ -143,19 +233,58 @@ function lost(event: ClusterEvent): HTMLElement {
     'tr.gone',
     { 'data-testid': 'gone-row', 'data-name': event.member },
     h('td', null, h('span.sw', { 'aria-hidden': 'true' }), h('b', null, format.shown(event.member))),
-    h('td', { colspan: '5' }, stateMark(state), event.what === 'lost' ? `does not answer since ${format.time(event.at_ms)}; its targets went to the others` : `left at ${format.time(event.at_ms)}`),
+    h(
+      'td',
+      { colspan: '5' },
+      stateMark(state),
+      event.what === 'lost'
+        ? `does not answer since ${format.time(event.at_ms)}; its targets went to the others`
+        : `left at ${format.time(event.at_ms)}`,
+    ),
   );
 }
 
 function happened(event: ClusterEvent): HTMLElement {
-  return h('tr', { 'data-testid': 'event' }, h('td.mono', null, format.time(event.at_ms, true)), h('td', null, format.shown(event.member)), h('td', { class: event.what === 'lost' ? 'bad' : '' }, event.what));
+  return h(
+    'tr',
+    { 'data-testid': 'event' },
+    h('td.mono', null, format.time(event.at_ms, true)),
+    h('td', null, format.shown(event.member)),
+    h('td', { class: event.what === 'lost' ? 'bad' : '' }, event.what),
+  );
 }
 
 function assessed(opinions: readonly Opinion[]): Child {
   if (!opinions.length) return h('p.dim', null, 'There is no other member to query.');
   const differ = opinions.filter((o) => !o.answered || o.misses.length || o.adds.length || o.differs.length);
-  if (!differ.length) return h('p', { 'data-testid': 'agreed' }, stateMark('ok'), ` ${opinions.length === 1 ? 'The other member sees' : `All ${opinions.length} others see`} the same members in the same states.`);
-  return h('ul.opinions', null, differ.map((o) => h('li', { 'data-testid': 'disagrees', 'data-name': o.of }, stateMark(o.answered ? 'risk' : 'wait'), h('b', null, format.shown(o.of)), ' ', format.shown(words(o)))), opinions.length > differ.length ? h('li.dim', null, `${count(opinions.length - differ.length, 'other')} agree${opinions.length - differ.length === 1 ? 's' : ''} with this one.`) : null);
+  if (!differ.length)
+    return h(
+      'p',
+      { 'data-testid': 'agreed' },
+      stateMark('ok'),
+      ` ${opinions.length === 1 ? 'The other member sees' : `All ${opinions.length} others see`} the same members in the same states.`,
+    );
+  return h(
+    'ul.opinions',
+    null,
+    differ.map((o) =>
+      h(
+        'li',
+        { 'data-testid': 'disagrees', 'data-name': o.of },
+        stateMark(o.answered ? 'risk' : 'wait'),
+        h('b', null, format.shown(o.of)),
+        ' ',
+        format.shown(words(o)),
+      ),
+    ),
+    opinions.length > differ.length
+      ? h(
+          'li.dim',
+          null,
+          `${count(opinions.length - differ.length, 'other')} agree${opinions.length - differ.length === 1 ? 's' : ''} with this one.`,
+        )
+      : null,
+  );
 }
 
 function words(o: Opinion): string {
@@ -173,7 +302,14 @@ function alone(answer: ClusterAnswer): Child {
     'div.empty',
     { 'data-testid': 'no-cluster' },
     h('p.big', null, 'This gateway is standalone.'),
-    h('p.t2', null, `It scrapes ${answer.targets ? `all ${count(answer.targets, 'target')}` : 'every target'} alone. Several gateways with the same targets share them out once each has these lines and the same key:`),
-    copyableBlock('cluster:\n  name: c1\n  join: [ "ADDRESS OF ANOTHER GATEWAY" ]\n  key_file: /etc/bulkhead/cluster-key', 'Lines to add').el,
+    h(
+      'p.t2',
+      null,
+      `It scrapes ${answer.targets ? `all ${count(answer.targets, 'target')}` : 'every target'} alone. Several gateways with the same targets share them out once each has these lines and the same key:`,
+    ),
+    copyableBlock(
+      'cluster:\n  name: c1\n  join: [ "ADDRESS OF ANOTHER GATEWAY" ]\n  key_file: /etc/bulkhead/cluster-key',
+      'Lines to add',
+    ).el,
   );
 }

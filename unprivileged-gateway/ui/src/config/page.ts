@@ -23,7 +23,9 @@ export const config: Page = {
     const load = () => {
       getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
         (answer) => {
-          context.summary(answer.files.length ? `from ${answer.files.join(', ')}` : 'no file: defaults, flags and environment');
+          context.summary(
+            answer.files.length ? `from ${answer.files.join(', ')}` : 'no file: defaults, flags and environment',
+          );
           fill(body, new ConfigView(context, answer).el);
         },
         (cause) => {
@@ -62,9 +64,41 @@ class ConfigView {
     const filter = field('Key or value', '', (v) => this.set(() => (this.q = v.toLowerCase())), 'config-filter');
     context.filter(filter.input);
     const count = (layer: Explained['layer']) => answer.explain.filter((e) => e.layer === layer).length;
-    const layers = segments<Layer>('Layer', [['all', 'All'], ['file', `File ${count('file')}`], ['env', `Env ${count('env')}`], ['flag', `Flag ${count('flag')}`], ['default', `Default ${count('default')}`]], 'all', (v) => this.set(() => (this.layer = v)));
-    const views = segments<View>('View', [['effective', 'Effective'], ['explain', 'Explain']], 'effective', (v) => this.set(() => (this.view = v)));
-    this.el = h('div', null, notes(answer), h('div.row', null, views.el, layers.el, filter.el, button('Copy as YAML', () => copy(answer.yaml), 'push')), this.box);
+    const layers = segments<Layer>(
+      'Layer',
+      [
+        ['all', 'All'],
+        ['file', `File ${count('file')}`],
+        ['env', `Env ${count('env')}`],
+        ['flag', `Flag ${count('flag')}`],
+        ['default', `Default ${count('default')}`],
+      ],
+      'all',
+      (v) => this.set(() => (this.layer = v)),
+    );
+    const views = segments<View>(
+      'View',
+      [
+        ['effective', 'Effective'],
+        ['explain', 'Explain'],
+      ],
+      'effective',
+      (v) => this.set(() => (this.view = v)),
+    );
+    this.el = h(
+      'div',
+      null,
+      notes(answer),
+      h(
+        'div.row',
+        null,
+        views.el,
+        layers.el,
+        filter.el,
+        button('Copy as YAML', () => copy(answer.yaml), 'push'),
+      ),
+      this.box,
+    );
     this.draw();
   }
 
@@ -84,8 +118,18 @@ class ConfigView {
   private effective(): Child {
     const rows = this.lines.flatMap(({ text, explained }, i) => {
       if (!this.keep(text, explained?.layer)) return [];
-      const from: Child = explained ? [h('b', null, explained.layer), explained.where ? ` ${explained.where}` : ''] : null;
-      return [h('div.ln', null, h('span.no', null, i + 1), h('span.tx', { class: explained?.layer === 'default' ? 'def' : '' }, coloured(text)), h('span.ly', null, from))];
+      const from: Child = explained
+        ? [h('b', null, explained.layer), explained.where ? ` ${explained.where}` : '']
+        : null;
+      return [
+        h(
+          'div.ln',
+          null,
+          h('span.no', null, i + 1),
+          h('span.tx', { class: explained?.layer === 'default' ? 'def' : '' }, coloured(text)),
+          h('span.ly', null, from),
+        ),
+      ];
     });
     return rows.length ? h('div.cfg', { 'data-testid': 'config' }, rows) : none();
   }
@@ -93,16 +137,60 @@ class ConfigView {
   private explain(): Child {
     const rows = this.answer.explain.filter((e) => this.keep(`${e.path} ${e.value}`, e.layer));
     if (!rows.length) return none();
-    const table = h('table', null, h('thead', null, h('tr', null, ['Key', 'Value', 'Layer', 'Where'].map((name) => h('th', null, name)))), h('tbody', null, rows.map((e) => h('tr', null, h('td.mono', null, e.path), h('td.mono.wrap', null, e.value), h('td', null, e.layer), h('td.dim', null, e.where)))));
-    return h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Every key with its layer', 'data-testid': 'explain' }, table);
+    const table = h(
+      'table',
+      null,
+      h(
+        'thead',
+        null,
+        h(
+          'tr',
+          null,
+          ['Key', 'Value', 'Layer', 'Where'].map((name) => h('th', null, name)),
+        ),
+      ),
+      h(
+        'tbody',
+        null,
+        rows.map((e) =>
+          h(
+            'tr',
+            null,
+            h('td.mono', null, e.path),
+            h('td.mono.wrap', null, e.value),
+            h('td', null, e.layer),
+            h('td.dim', null, e.where),
+          ),
+        ),
+      ),
+    );
+    return h(
+      'div.tw',
+      { tabindex: '0', role: 'region', 'aria-label': 'Every key with its layer', 'data-testid': 'explain' },
+      table,
+    );
   }
 }
 
 /** What the files specify and this process does not do. */
 function notes({ refused, needs_restart, waiting }: ConfigAnswer): Child {
   return [
-    refused ? h('div.banner', { 'data-testid': 'config-refused' }, h('b', null, 'The files on the disk are refused; this is the configuration before.'), h('pre.tx', null, refused.text)) : null,
-    needs_restart?.length ? h('div.banner', { 'data-testid': 'config-restart' }, h('b', null, 'Waits for a restart: '), h('span', null, needs_restart.join(', '))) : null,
+    refused
+      ? h(
+          'div.banner',
+          { 'data-testid': 'config-refused' },
+          h('b', null, 'The files on the disk are refused; this is the configuration before.'),
+          h('pre.tx', null, refused.text),
+        )
+      : null,
+    needs_restart?.length
+      ? h(
+          'div.banner',
+          { 'data-testid': 'config-restart' },
+          h('b', null, 'Waits for a restart: '),
+          h('span', null, needs_restart.join(', ')),
+        )
+      : null,
     waiting?.length ? h('div.preview', null, changeTable(waiting)) : null,
   ];
 }
@@ -111,5 +199,7 @@ const none = () => h('p.dim', null, 'No key or value matches. Clear the filter, 
 
 function coloured(line: string): Child {
   const parts = /^(\s*(?:- )?)([\w.-]+)(:)(.*)$/.exec(line);
-  return parts ? [parts[1], h('span.k', null, parts[2]), h('span.s', null, parts[3]), h('span.v', null, parts[4])] : line || ' ';
+  return parts
+    ? [parts[1], h('span.k', null, parts[2]), h('span.s', null, parts[3]), h('span.v', null, parts[4])]
+    : line || ' ';
 }

@@ -4,7 +4,8 @@
 export type Child = Node | string | number | null | undefined | false | readonly Child[];
 
 type TagOf<S extends string> = S extends `${infer Name}.${string}` ? Name : S;
-type ElementOf<S extends string> = TagOf<S> extends keyof HTMLElementTagNameMap ? HTMLElementTagNameMap[TagOf<S>] : HTMLElement;
+type ElementOf<S extends string> =
+  TagOf<S> extends keyof HTMLElementTagNameMap ? HTMLElementTagNameMap[TagOf<S>] : HTMLElement;
 
 export interface Props {
   class?: string | false | undefined;
@@ -24,7 +25,8 @@ export function h<S extends string>(spec: S, props?: Props | null, ...kids: Chil
 function set(el: HTMLElement, key: string, value: unknown): void {
   if (value === null || value === undefined || value === false) return;
   if (key === 'class') el.classList.add(...String(value).split(' ').filter(Boolean));
-  else if (key === 'style') for (const [name, text] of Object.entries(value as Record<string, string>)) el.style.setProperty(name, text);
+  else if (key === 'style')
+    for (const [name, text] of Object.entries(value as Record<string, string>)) el.style.setProperty(name, text);
   else if (key.startsWith('on')) el.addEventListener(key.slice(2), value as EventListener);
   else el.setAttribute(key, value === true ? '' : String(value));
 }

@@ -96,5 +96,7 @@ export function nanosBetween(from: string, to: string): number {
 /** Text as it may be shown on one line: no control characters, none that turn the direction of what follows. */
 export function shown(text: string): string {
   // eslint-disable-next-line no-control-regex -- control characters are what this looks for
-  return text.replace(/[\u0000-\u001f\u007f-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g, '\ufffd').trim() || '(no name)';
+  return (
+    text.replace(/[\u0000-\u001f\u007f-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g, '\ufffd').trim() || '(no name)'
+  );
 }

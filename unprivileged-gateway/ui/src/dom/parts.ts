@@ -3,11 +3,21 @@ import { fill, h, type Child } from './element';
 import { icon } from './icon';
 
 export function head(title: string, note?: Child, ...push: Child[]): HTMLElement {
-  return h('div.head', null, h('h2', null, title), note ? h('span.note', null, note) : null, push.length ? h('span.push', null, push) : null);
+  return h(
+    'div.head',
+    null,
+    h('h2', null, title),
+    note ? h('span.note', null, note) : null,
+    push.length ? h('span.push', null, push) : null,
+  );
 }
 
 export function keyValues(pairs: readonly (readonly [Child, Child, string?])[], cls?: string): HTMLElement {
-  return h('dl.kv', { class: cls }, pairs.map(([key, value, c]) => [h('dt', null, key), h('dd', { class: c }, value)]));
+  return h(
+    'dl.kv',
+    { class: cls },
+    pairs.map(([key, value, c]) => [h('dt', null, key), h('dd', { class: c }, value)]),
+  );
 }
 
 /** State is shape, word and colour: round fine, diamond held, square at risk, ring off. The word is beside it. */
@@ -29,9 +39,16 @@ export interface Segments<V> {
   step(by: 1 | -1): void;
 }
 
-export function segments<V extends string | number>(label: string, items: readonly (readonly [V, Child])[], value: V, pick: (value: V) => void): Segments<V> {
+export function segments<V extends string | number>(
+  label: string,
+  items: readonly (readonly [V, Child])[],
+  value: V,
+  pick: (value: V) => void,
+): Segments<V> {
   let current = value;
-  const buttons = items.map(([v, text]) => h('button', { type: 'button', 'data-v': String(v), onclick: () => choose(v) }, text));
+  const buttons = items.map(([v, text]) =>
+    h('button', { type: 'button', 'data-v': String(v), onclick: () => choose(v) }, text),
+  );
   const el = h('div.seg', { role: 'group', 'aria-label': label }, buttons);
   const draw = () => buttons.forEach((b, i) => b.setAttribute('aria-pressed', String(items[i]?.[0] === current)));
   const choose = (v: V) => {
@@ -53,8 +70,20 @@ export function segments<V extends string | number>(label: string, items: readon
   };
 }
 
-export function field(label: string, value: string, change: (value: string) => void, id: string): { el: HTMLElement; input: HTMLInputElement } {
-  const input = h('input', { type: 'text', id, placeholder: label, spellcheck: 'false', autocomplete: 'off', oninput: () => change(input.value) });
+export function field(
+  label: string,
+  value: string,
+  change: (value: string) => void,
+  id: string,
+): { el: HTMLElement; input: HTMLInputElement } {
+  const input = h('input', {
+    type: 'text',
+    id,
+    placeholder: label,
+    spellcheck: 'false',
+    autocomplete: 'off',
+    oninput: () => change(input.value),
+  });
   input.value = value;
   return { el: h('label.field', null, icon('search'), h('span.vh', null, label), input), input };
 }
@@ -71,7 +100,12 @@ export function link(label: Child, href: string): HTMLElement {
 export function copyableBlock(lines: string, label: string): { el: HTMLElement; show(lines: string): void } {
   const pre = h('pre.paste', { tabindex: '0', role: 'region', 'aria-label': label }, lines);
   return {
-    el: h('div.copyable', null, pre, button('Copy', () => copy(pre.textContent ?? ''))),
+    el: h(
+      'div.copyable',
+      null,
+      pre,
+      button('Copy', () => copy(pre.textContent ?? '')),
+    ),
     show: (text) => fill(pre, text),
   };
 }

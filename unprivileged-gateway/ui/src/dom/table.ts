@@ -6,13 +6,27 @@ export type Column<T> = readonly [string, (row: T) => Child, string?];
 
 export function table<T>(label: string, columns: readonly Column<T>[], rows: readonly T[]): HTMLElement {
   const heads = columns.map(([title, , cls]) => h('th', { class: cls }, title));
-  const cells = (row: T) => columns.map(([title, cell, cls]) => h('td', { class: cls, 'data-title': title }, cell(row)));
-  return h('table.list', { 'aria-label': label }, h('thead', null, h('tr', null, heads)), h('tbody', null, rows.map((row) => h('tr', null, cells(row)))));
+  const cells = (row: T) =>
+    columns.map(([title, cell, cls]) => h('td', { class: cls, 'data-title': title }, cell(row)));
+  return h(
+    'table.list',
+    { 'aria-label': label },
+    h('thead', null, h('tr', null, heads)),
+    h(
+      'tbody',
+      null,
+      rows.map((row) => h('tr', null, cells(row))),
+    ),
+  );
 }
 
 export function trend(counts: readonly number[], cls = ''): HTMLElement {
   const most = Math.max(1, ...counts);
-  return h('span.trend', { class: cls, role: 'img', 'aria-label': `oldest first: ${counts.join(', ')}` }, counts.map((n) => h('i', { class: !n && 'zero', style: { height: `${(100 * n) / most}%` } })));
+  return h(
+    'span.trend',
+    { class: cls, role: 'img', 'aria-label': `oldest first: ${counts.join(', ')}` },
+    counts.map((n) => h('i', { class: !n && 'zero', style: { height: `${(100 * n) / most}%` } })),
+  );
 }
 
 /** As `fill`, and a link that had the focus has it again. */

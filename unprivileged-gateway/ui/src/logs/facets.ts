@@ -16,7 +16,12 @@ const SERVICES_SHOWN = 40;
 const split = (text: string | null) => new Set((text ?? '').split(',').filter(Boolean));
 
 export function emptyChoice(args: URLSearchParams): Choice {
-  return { q: args.get('q') ?? '', level: split(args.get('level')), service: split(args.get('service')), trace_id: args.get('trace_id') ?? '' };
+  return {
+    q: args.get('q') ?? '',
+    level: split(args.get('level')),
+    service: split(args.get('service')),
+    trace_id: args.get('trace_id') ?? '',
+  };
 }
 
 /** The four levels that have a colour; fatal reads as error, trace as debug, anything else as info. */
@@ -42,11 +47,18 @@ export class Facets {
   }
 
   draw(): void {
-    const focused = document.activeElement instanceof HTMLElement && this.el.contains(document.activeElement) ? document.activeElement.dataset['key'] : undefined;
+    const focused =
+      document.activeElement instanceof HTMLElement && this.el.contains(document.activeElement)
+        ? document.activeElement.dataset['key']
+        : undefined;
     const { level, service } = this.choice();
     const levels = Object.keys(this.counts.level).concat(LEVELS, [...level]);
-    const order = [...new Set(levels)].sort((a, b) => LEVELS.indexOf(levelClass(a)) - LEVELS.indexOf(levelClass(b)) || LEVELS.indexOf(b) - LEVELS.indexOf(a));
-    const services = [...new Set([...Object.keys(this.counts.service), ...service])].sort((a, b) => (this.counts.service[b] ?? 0) - (this.counts.service[a] ?? 0));
+    const order = [...new Set(levels)].sort(
+      (a, b) => LEVELS.indexOf(levelClass(a)) - LEVELS.indexOf(levelClass(b)) || LEVELS.indexOf(b) - LEVELS.indexOf(a),
+    );
+    const services = [...new Set([...Object.keys(this.counts.service), ...service])].sort(
+      (a, b) => (this.counts.service[b] ?? 0) - (this.counts.service[a] ?? 0),
+    );
     fill(
       this.el,
       h('h2.fh', null, 'Level'),
@@ -54,7 +66,9 @@ export class Facets {
       h('h2.fh', null, 'Service'),
       services.slice(0, SERVICES_SHOWN).map((v) => this.row('service', v, service)),
       services.length ? null : h('p.dim.none', null, 'none yet'),
-      services.length > SERVICES_SHOWN ? h('p.dim.none', null, `and ${format.int(services.length - SERVICES_SHOWN)} more; filter by name`) : null,
+      services.length > SERVICES_SHOWN
+        ? h('p.dim.none', null, `and ${format.int(services.length - SERVICES_SHOWN)} more; filter by name`)
+        : null,
     );
     if (focused) this.el.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
@@ -68,7 +82,12 @@ export class Facets {
     return h(
       'button.pick',
       { type: 'button', 'aria-pressed': String(on.has(value)), 'data-key': `${kind} ${value}`, onclick: toggle },
-      h('span.a', null, color ? h('span.sw', { style: { background: `var(${color})` } }) : null, h('span', null, value || 'none')),
+      h(
+        'span.a',
+        null,
+        color ? h('span.sw', { style: { background: `var(${color})` } }) : null,
+        h('span', null, value || 'none'),
+      ),
       h('span.b', null, format.num(this.counts[kind][value] ?? 0)),
     );
   }

@@ -12,14 +12,21 @@ export interface Histogram {
 
 const LEFT_PX = 40;
 
-export function histogram(host: HTMLElement, context: PageContext, range: () => [number, number] | null, brush: (range: [number, number] | null, done: boolean) => void): Histogram {
+export function histogram(
+  host: HTMLElement,
+  context: PageContext,
+  range: () => [number, number] | null,
+  brush: (range: [number, number] | null, done: boolean) => void,
+): Histogram {
   let answer: LogsAnswer['histogram'] = { t0_ms: 0, step_ms: 1000, levels: {} };
   let sums = new Map<string, number[]>();
-  const series = [...LEVELS].reverse().map((level) => ({
-    name: level,
-    color: `--lv-${level}`,
-    at: (ms: number) => sums.get(level)?.[Math.floor((ms - answer.t0_ms) / answer.step_ms)] ?? 0,
-  }));
+  const series = [...LEVELS]
+    .reverse()
+    .map((level) => ({
+      name: level,
+      color: `--lv-${level}`,
+      at: (ms: number) => sums.get(level)?.[Math.floor((ms - answer.t0_ms) / answer.step_ms)] ?? 0,
+    }));
   const strip = new Strip(host, {
     scope: context.scope,
     time: context.app.time,
@@ -44,7 +51,9 @@ export function histogram(host: HTMLElement, context: PageContext, range: () => 
         sums.set(kind, held);
       }
       strip.update();
-      strip.relabel(LEVELS.map((level) => `${level} ${format.int((sums.get(level) ?? []).reduce((a, b) => a + b, 0))}`).join(', '));
+      strip.relabel(
+        LEVELS.map((level) => `${level} ${format.int((sums.get(level) ?? []).reduce((a, b) => a + b, 0))}`).join(', '),
+      );
     },
     draw: () => strip.update(),
   };

@@ -26,7 +26,11 @@ interface Actions {
 export class LogList {
   readonly el = h('div.loglist', { tabindex: '0', role: 'group', 'aria-label': 'Log lines, newest last' });
   private readonly lines = new WeakMap<Element, LogLine>();
-  private readonly more = h('button.linklike.older', { type: 'button', onclick: () => this.loadOlder() }, 'Older lines');
+  private readonly more = h(
+    'button.linklike.older',
+    { type: 'button', onclick: () => this.loadOlder() },
+    'Older lines',
+  );
   /** The scroll position that we set: the scroll event that follows is not the user's. */
   private placed = -1;
 
@@ -38,7 +42,11 @@ export class LogList {
 
   show(lines: LogLine[], q: string, nothingHeld: boolean, open: string): void {
     if (!lines.length) return this.showMessage(nothingHeld ? empty() : noMatch(q, this.actions.clear));
-    fill(this.el, this.more, ordered(lines).map((line) => this.row(line, q)));
+    fill(
+      this.el,
+      this.more,
+      ordered(lines).map((line) => this.row(line, q)),
+    );
     const again = open && this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(open)}"]`);
     if (again) this.toggle(again);
     this.toEnd();
@@ -55,11 +63,23 @@ export class LogList {
     const newest = this.ids().reduce((a, b) => (a > b ? a : b), '');
     const fresh = ordered(lines).filter((line) => line.id > newest);
     if (!fresh.length) return;
-    if (skipped > 0) this.el.append(h('div.skipped', null, `${format.int(skipped)} lines came faster than they can be shown; a filter narrows, Older lines has them`));
+    if (skipped > 0)
+      this.el.append(
+        h(
+          'div.skipped',
+          null,
+          `${format.int(skipped)} lines came faster than they can be shown; a filter narrows, Older lines has them`,
+        ),
+      );
     // Services send in batches, so a line may belong before some that are shown.
     let next: Element | null = null;
     for (const line of fresh.reverse()) {
-      for (let row: Element | null = next ? next.previousElementSibling : this.el.lastElementChild; row && byTime(this.lines.get(row) ?? line, line) > 0; row = row.previousElementSibling) next = row;
+      for (
+        let row: Element | null = next ? next.previousElementSibling : this.el.lastElementChild;
+        row && byTime(this.lines.get(row) ?? line, line) > 0;
+        row = row.previousElementSibling
+      )
+        next = row;
       next = this.el.insertBefore(this.row(line, q), next);
     }
     this.trim('first');
@@ -90,7 +110,12 @@ export class LogList {
 
   private trim(end: 'first' | 'last'): void {
     while (this.el.childElementCount > ROWS_MAX) {
-      const victim = end === 'last' ? this.el.lastElementChild : this.more.isConnected ? this.more.nextElementSibling : this.el.firstElementChild;
+      const victim =
+        end === 'last'
+          ? this.el.lastElementChild
+          : this.more.isConnected
+            ? this.more.nextElementSibling
+            : this.el.firstElementChild;
       victim?.remove();
     }
   }
@@ -115,7 +140,14 @@ export class LogList {
     const ms = format.nanosToMs(line.ts_ns);
     const el = h(
       'div.lg',
-      { class: levelClass(line.level), tabindex: '-1', role: 'button', 'aria-expanded': 'false', 'data-testid': 'log-line', 'data-id': line.id },
+      {
+        class: levelClass(line.level),
+        tabindex: '-1',
+        role: 'button',
+        'aria-expanded': 'false',
+        'data-testid': 'log-line',
+        'data-id': line.id,
+      },
       h('i'),
       h('span.ts', null, Number.isFinite(ms) ? format.time(ms, !narrow()) : '–'),
       h('span.lv', { 'data-letter': line.level.charAt(0).toUpperCase() }, line.level),
@@ -149,17 +181,45 @@ export class LogList {
 
   private details(line: LogLine): HTMLElement {
     const ms = format.nanosToMs(line.ts_ns);
-    const block = (title: string, values: Record<string, string>) => h('div', null, h('div.dim', null, title), Object.keys(values).length ? keyValues(Object.entries(values)) : h('div.dim', null, 'none'));
-    const trace = line.trace_id ? h('a.btn', { href: `#/traces?id=${encodeURIComponent(line.trace_id)}${line.span_id ? `&span=${encodeURIComponent(line.span_id)}` : ''}` }, 'Open trace') : null;
-    const when = Number.isFinite(ms) ? new Date(ms).toISOString().replace(/\.\d+Z$/, `.${line.ts_ns.slice(-9)}Z`) : line.ts_ns;
+    const block = (title: string, values: Record<string, string>) =>
+      h(
+        'div',
+        null,
+        h('div.dim', null, title),
+        Object.keys(values).length ? keyValues(Object.entries(values)) : h('div.dim', null, 'none'),
+      );
+    const trace = line.trace_id
+      ? h(
+          'a.btn',
+          {
+            href: `#/traces?id=${encodeURIComponent(line.trace_id)}${line.span_id ? `&span=${encodeURIComponent(line.span_id)}` : ''}`,
+          },
+          'Open trace',
+        )
+      : null;
+    const when = Number.isFinite(ms)
+      ? new Date(ms).toISOString().replace(/\.\d+Z$/, `.${line.ts_ns.slice(-9)}Z`)
+      : line.ts_ns;
     const { exception_type: type, exception_message: message, exception_stacktrace: stack, ...others } = line.metadata;
-    const part = (ofResource: boolean) => Object.fromEntries(Object.entries(others).filter(([name]) => RESOURCE.test(name) === ofResource));
-    const ids = { ...(line.trace_id ? { trace_id: line.trace_id } : {}), ...(line.span_id ? { span_id: line.span_id } : {}) };
+    const part = (ofResource: boolean) =>
+      Object.fromEntries(Object.entries(others).filter(([name]) => RESOURCE.test(name) === ofResource));
+    const ids = {
+      ...(line.trace_id ? { trace_id: line.trace_id } : {}),
+      ...(line.span_id ? { span_id: line.span_id } : {}),
+    };
     return h(
       'div.lgx',
       { 'data-testid': 'log-details' },
-      h('div.acts', null, trace, line.service ? button(`Only ${line.service}`, () => this.actions.only(line.service)) : null, button('Copy line', () => copy(line.line))),
-      type || message || stack ? h('pre.raw', null, [[type, message].filter(Boolean).join(': '), stack].filter(Boolean).join('\n')) : null,
+      h(
+        'div.acts',
+        null,
+        trace,
+        line.service ? button(`Only ${line.service}`, () => this.actions.only(line.service)) : null,
+        button('Copy line', () => copy(line.line)),
+      ),
+      type || message || stack
+        ? h('pre.raw', null, [[type, message].filter(Boolean).join(': '), stack].filter(Boolean).join('\n'))
+        : null,
       block('Structured metadata', { timestamp: when, ...ids, ...part(false) }),
       block('Stream labels', line.labels),
       h('details', null, h('summary.dim', null, 'Resource'), keyValues(Object.entries(part(true)))),
@@ -169,7 +229,8 @@ export class LogList {
   private key(event: KeyboardEvent): void {
     const rows = [...this.el.querySelectorAll<HTMLElement>('.lg')];
     const at = rows.findIndex((row) => row === document.activeElement);
-    const by = event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
+    const by =
+      event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
     if (by) {
       event.preventDefault();
       this.actions.pause();
@@ -188,14 +249,45 @@ export function ordered(lines: LogLine[]): LogLine[] {
 }
 
 const byText = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
-const byTime = (a: LogLine, b: LogLine) => a.ts_ns.length - b.ts_ns.length || byText(a.ts_ns, b.ts_ns) || byText(a.id, b.id);
+const byTime = (a: LogLine, b: LogLine) =>
+  a.ts_ns.length - b.ts_ns.length || byText(a.ts_ns, b.ts_ns) || byText(a.id, b.id);
 
 /** Words and phrases of the search. */
 function marked(line: string, q: string): Child {
-  const terms = (q.match(/-?"[^"]+"|\S+/g) ?? []).filter((term) => !term.startsWith('-')).map((term) => term.replace(/^"(.+)"$/, '$1').replace(/[^\w\s]/g, '\\$&'));
-  return terms.length ? line.split(new RegExp(`(${terms.join('|')})`, 'i')).map((part, i) => (i % 2 && i < 2 * MARKS_MAX ? h('mark', null, part) : part)) : line;
+  const terms = (q.match(/-?"[^"]+"|\S+/g) ?? [])
+    .filter((term) => !term.startsWith('-'))
+    .map((term) => term.replace(/^"(.+)"$/, '$1').replace(/[^\w\s]/g, '\\$&'));
+  return terms.length
+    ? line
+        .split(new RegExp(`(${terms.join('|')})`, 'i'))
+        .map((part, i) => (i % 2 && i < 2 * MARKS_MAX ? h('mark', null, part) : part))
+    : line;
 }
 
-const empty = () => h('div.empty', null, h('p', null, 'No line has arrived yet. It appears here automatically.'), h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'));
+const empty = () =>
+  h(
+    'div.empty',
+    null,
+    h('p', null, 'No line has arrived yet. It appears here automatically.'),
+    h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'),
+  );
 
-const noMatch = (q: string, clear: () => void) => h('div.empty', null, h('p', null, 'No line in this window matches. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter')), q && h('p.dim', null, 'The text and the attributes of each line were searched for all of ', h('code', null, q), ', in any order and case.'));
+const noMatch = (q: string, clear: () => void) =>
+  h(
+    'div.empty',
+    null,
+    h(
+      'p',
+      null,
+      'No line in this window matches. ',
+      h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter'),
+    ),
+    q &&
+      h(
+        'p.dim',
+        null,
+        'The text and the attributes of each line were searched for all of ',
+        h('code', null, q),
+        ', in any order and case.',
+      ),
+  );

@@ -73,12 +73,20 @@ class LogsPage {
         this.keep();
       },
     });
-    this.facets = new Facets(() => this.choice, (change) => this.choose(change));
+    this.facets = new Facets(
+      () => this.choice,
+      (change) => this.choose(change),
+    );
     this.input = field('Words, "a phrase", -without, key=value, /regex/', this.choice.q, () => typed(), 'log-filter');
     const typed = debounce(TYPING_MS, () => this.choose({ q: this.input.input.value }));
     const chartHost = h('div.chart', { 'data-testid': 'chart' });
     main.append(this.layout(chartHost));
-    this.chart = histogram(chartHost, context, () => this.range, (range, done) => this.brush(range, done));
+    this.chart = histogram(
+      chartHost,
+      context,
+      () => this.range,
+      (range, done) => this.brush(range, done),
+    );
     context.filter(this.input.input);
     scope.add(app.stream.logs.on((event) => this.arrived(event)));
     scope.add(app.time.changed.on(() => this.timeChanged()));
@@ -89,17 +97,55 @@ class LogsPage {
   }
 
   private layout(chartHost: HTMLElement): HTMLElement {
-    const side = h('aside.side', { id: 'facets', class: narrow() ? 'shut' : '', 'aria-label': 'Facets' }, this.facets.el);
-    const open = h('button.btn.sideb', { type: 'button', 'aria-expanded': 'false', 'aria-controls': 'facets', onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))) }, 'Facets');
-    const views = segments('View', [['lines', 'Lines'], ['patterns', 'Patterns']], this.view, (view) => {
-      this.view = view;
-      this.choose({});
-    });
-    const text = (line: LogLine) => `${new Date(format.nanosToMs(line.ts_ns)).toISOString()} ${line.level} ${line.service}: ${line.line}`;
-    const saves = [button('Save text', () => save('lines.log', this.allLines(text)), 'hide-s'), button('Save JSON', () => save('lines.jsonl', this.allLines(JSON.stringify)), 'hide-s')];
+    const side = h(
+      'aside.side',
+      { id: 'facets', class: narrow() ? 'shut' : '', 'aria-label': 'Facets' },
+      this.facets.el,
+    );
+    const open = h(
+      'button.btn.sideb',
+      {
+        type: 'button',
+        'aria-expanded': 'false',
+        'aria-controls': 'facets',
+        onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))),
+      },
+      'Facets',
+    );
+    const views = segments(
+      'View',
+      [
+        ['lines', 'Lines'],
+        ['patterns', 'Patterns'],
+      ],
+      this.view,
+      (view) => {
+        this.view = view;
+        this.choose({});
+      },
+    );
+    const text = (line: LogLine) =>
+      `${new Date(format.nanosToMs(line.ts_ns)).toISOString()} ${line.level} ${line.service}: ${line.line}`;
+    const saves = [
+      button('Save text', () => save('lines.log', this.allLines(text)), 'hide-s'),
+      button('Save JSON', () => save('lines.jsonl', this.allLines(JSON.stringify)), 'hide-s'),
+    ];
     const bar = h('div.toolbar', null, h('div.grow', null, this.input.el), this.chips, views.el, saves);
-    const tail = h('div.tailbar', null, h('span.state', null, this.mark, this.state), this.count, h('span.push'), this.resume);
-    return h('div.split', null, open, side, h('div.pane', null, bar, h('div.hist', null, chartHost), this.list.el, tail));
+    const tail = h(
+      'div.tailbar',
+      null,
+      h('span.state', null, this.mark, this.state),
+      this.count,
+      h('span.push'),
+      this.resume,
+    );
+    return h(
+      'div.split',
+      null,
+      open,
+      side,
+      h('div.pane', null, bar, h('div.hist', null, chartHost), this.list.el, tail),
+    );
   }
 
   /** The newest SAVED_MAX that match. */
@@ -110,12 +156,20 @@ class LogsPage {
       if (!lines.length) break;
       all.push(...lines);
     }
-    if (all.length >= SAVED_MAX) toast(`The newest ${format.int(all.length)} lines are saved; gateway logs prints all.`);
-    return ordered(all).map((line) => `${write(line)}\n`).join('');
+    if (all.length >= SAVED_MAX)
+      toast(`The newest ${format.int(all.length)} lines are saved; gateway logs prints all.`);
+    return ordered(all)
+      .map((line) => `${write(line)}\n`)
+      .join('');
   }
 
   private keep(): void {
-    this.context.keep({ ...this.query(), time: rangeToArg(this.range), line: this.line, view: this.view === 'lines' ? '' : this.view });
+    this.context.keep({
+      ...this.query(),
+      time: rangeToArg(this.range),
+      line: this.line,
+      view: this.view === 'lines' ? '' : this.view,
+    });
   }
 
   private query(): Record<string, string> {
@@ -126,7 +180,9 @@ class LogsPage {
   private bounds(): Query {
     if (this.range) return { from_ms: Math.round(this.range[0]), to_ms: Math.round(this.range[1]) };
     const [from, to] = this.context.app.time.bounds();
-    return this.context.app.time.live ? { from_ms: Math.round(from) } : { from_ms: Math.round(from), to_ms: Math.round(to) };
+    return this.context.app.time.live
+      ? { from_ms: Math.round(from) }
+      : { from_ms: Math.round(from), to_ms: Math.round(to) };
   }
 
   private choose(change: Partial<Choice>): void {
@@ -163,16 +219,27 @@ class LogsPage {
     this.keep();
     try {
       if (this.view === 'patterns') {
-        const patterns = await dimmed(this.list.el, getJson<PatternsAnswer>('patterns', { ...this.query(), ...this.bounds() }, this.context.scope.signal));
+        const patterns = await dimmed(
+          this.list.el,
+          getJson<PatternsAnswer>('patterns', { ...this.query(), ...this.bounds() }, this.context.scope.signal),
+        );
         if (turn === this.turn) this.list.showMessage(patternTable(patterns));
         return this.drawState();
       }
-      const answer = await dimmed(this.list.el, getJson<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), before, limit: LINES_MAX }, this.context.scope.signal));
+      const answer = await dimmed(
+        this.list.el,
+        getJson<LogsAnswer>(
+          'logs',
+          { ...this.query(), ...this.bounds(), before, limit: LINES_MAX },
+          this.context.scope.signal,
+        ),
+      );
       if (turn !== this.turn) return;
       this.list.show(answer.lines, this.choice.q, answer.total === 0, this.line);
       this.learn(answer);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.showMessage(errorNotice(cause, () => void this.reload()));
+      if (!this.context.scope.signal.aborted && turn === this.turn)
+        this.list.showMessage(errorNotice(cause, () => void this.reload()));
     }
     this.drawState();
   }
@@ -193,13 +260,24 @@ class LogsPage {
     this.chart.learn(answer.histogram, this.choice.level);
     const { covers } = answer;
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
-    this.context.summary(answer.total ? `covers ${format.hourMinute(covers.from_ms)} to ${this.context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}` : 'nothing held yet');
+    this.context.summary(
+      answer.total
+        ? `covers ${format.hourMinute(covers.from_ms)} to ${this.context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}`
+        : 'nothing held yet',
+    );
     text(this.count, `${format.int(answer.matched)} of ${format.int(answer.total)} lines match`);
   }
 
   private async older(before: string): Promise<void> {
     try {
-      const answer = await dimmed(this.list.el, getJson<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), before, limit: LINES_MAX }, this.context.scope.signal));
+      const answer = await dimmed(
+        this.list.el,
+        getJson<LogsAnswer>(
+          'logs',
+          { ...this.query(), ...this.bounds(), before, limit: LINES_MAX },
+          this.context.scope.signal,
+        ),
+      );
       this.list.prepend(answer.lines, this.choice.q);
     } catch (cause) {
       if (!this.context.scope.signal.aborted) announce(cause instanceof Error ? cause.message : String(cause));
@@ -265,7 +343,13 @@ class LogsPage {
   }
 
   private drawChips(): void {
-    const chip = (label: string, value: string, remove: () => void) => h('span.chip', null, h('span', null, label ? h('span.dim', null, `${label} `) : null, value), h('button', { type: 'button', 'aria-label': `Remove ${label} ${value}`.trim(), onclick: remove }, '×'));
+    const chip = (label: string, value: string, remove: () => void) =>
+      h(
+        'span.chip',
+        null,
+        h('span', null, label ? h('span.dim', null, `${label} `) : null, value),
+        h('button', { type: 'button', 'aria-label': `Remove ${label} ${value}`.trim(), onclick: remove }, '×'),
+      );
     const without = (set: Set<string>, value: string) => new Set([...set].filter((v) => v !== value));
     const { level, service, trace_id } = this.choice;
     fill(
@@ -273,7 +357,9 @@ class LogsPage {
       [...level].map((v) => chip('level', v, () => this.choose({ level: without(level, v) }))),
       [...service].map((v) => chip('service', v, () => this.choose({ service: without(service, v) }))),
       trace_id ? chip('trace', trace_id.slice(0, 8) + '…', () => this.choose({ trace_id: '' })) : null,
-      this.range ? chip('', `${format.time(this.range[0])} to ${format.time(this.range[1])}`, () => this.follow()) : null,
+      this.range
+        ? chip('', `${format.time(this.range[0])} to ${format.time(this.range[1])}`, () => this.follow())
+        : null,
     );
   }
 

@@ -8,12 +8,27 @@ import { routeOf } from '../shell/router';
 const PHRASES_MAX = 8;
 
 function searchOf(pattern: string): string {
-  const phrases = pattern.split(/<\*>|"/).map((part) => part.trim()).filter((part) => /\p{L}/u.test(part));
-  return phrases.slice(0, PHRASES_MAX).map((part) => `"${part}"`).join(' ');
+  const phrases = pattern
+    .split(/<\*>|"/)
+    .map((part) => part.trim())
+    .filter((part) => /\p{L}/u.test(part));
+  return phrases
+    .slice(0, PHRASES_MAX)
+    .map((part) => `"${part}"`)
+    .join(' ');
 }
 
 const COLUMNS: Column<PatternsAnswer['patterns'][number]>[] = [
-  ['Pattern', ({ pattern, service, level }) => h('a.linklike', { href: routeOf('logs', { service, level, q: searchOf(pattern) }) }, format.shown(pattern.trim()) || '(empty)'), 'lead'],
+  [
+    'Pattern',
+    ({ pattern, service, level }) =>
+      h(
+        'a.linklike',
+        { href: routeOf('logs', { service, level, q: searchOf(pattern) }) },
+        format.shown(pattern.trim()) || '(empty)',
+      ),
+    'lead',
+  ],
   ['Service', (p) => format.shown(p.service)],
   ['Level', (p) => p.level],
   ['Lines', (p) => format.int(p.count), 'r'],
@@ -22,6 +37,10 @@ const COLUMNS: Column<PatternsAnswer['patterns'][number]>[] = [
 ];
 
 export function patternTable({ patterns, sampled, other }: PatternsAnswer): Child {
-  const notes = [!patterns.length && 'No line matches.', sampled && 'Frequent levels are counted by a sample. ', other > 0 && `${format.int(other)} lines have other patterns.`];
+  const notes = [
+    !patterns.length && 'No line matches.',
+    sampled && 'Frequent levels are counted by a sample. ',
+    other > 0 && `${format.int(other)} lines have other patterns.`,
+  ];
   return h('div.pad', null, table('Patterns', COLUMNS, patterns), h('p.dim', null, notes));
 }

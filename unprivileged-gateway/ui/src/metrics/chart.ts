@@ -6,7 +6,17 @@ import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import type { PageContext } from '../app';
 import type { Plan } from './host_dashboard';
-import { isCounter, nameOf, quantile, selector, splitting, summed, unitOf, type Labels, type Series } from './series_semantics';
+import {
+  isCounter,
+  nameOf,
+  quantile,
+  selector,
+  splitting,
+  summed,
+  unitOf,
+  type Labels,
+  type Series,
+} from './series_semantics';
 
 export const LINES_MAX = 8;
 const COLORS = ['--c1', '--c2', '--c3', '--c4', '--c5', '--c6', '--c7', '--c8'];
@@ -46,9 +56,30 @@ export class MetricChart {
     this.unit = unitOf(name, !bucket && this.rate(name));
     const host = h('div.chart', { 'data-testid': 'chart', 'data-name': name });
     this.note = h('div.k', { title: plan.note }, plan.note);
-    const heading: Child = open ? h('button.open', { type: 'button', title: name, onclick: open }, plan.title) : h('span', { title: name }, plan.title);
-    this.el = h('div.mini', null, h('div.t', null, h(open || plan.title !== name ? (plan.title === name ? 'h3.mono' : 'h3') : 'h2.mono', null, heading), this.value), this.note, host, this.legend);
-    this.lines = new Lines(host, { scope: context.scope, time: context.app.time, label: `${plan.title}, ${plan.note}`, format: this.unit.text, tick: this.unit.tick, binary: this.unit.binary });
+    const heading: Child = open
+      ? h('button.open', { type: 'button', title: name, onclick: open }, plan.title)
+      : h('span', { title: name }, plan.title);
+    this.el = h(
+      'div.mini',
+      null,
+      h(
+        'div.t',
+        null,
+        h(open || plan.title !== name ? (plan.title === name ? 'h3.mono' : 'h3') : 'h2.mono', null, heading),
+        this.value,
+      ),
+      this.note,
+      host,
+      this.legend,
+    );
+    this.lines = new Lines(host, {
+      scope: context.scope,
+      time: context.app.time,
+      label: `${plan.title}, ${plan.note}`,
+      format: this.unit.text,
+      tick: this.unit.tick,
+      binary: this.unit.binary,
+    });
     context.scope.add(context.app.time.crossed.on(() => this.drawValue()));
   }
 
@@ -76,12 +107,23 @@ export class MetricChart {
     const { app, scope } = this.context;
     const [from, to] = app.time.bounds();
     const one = (part: Plan['of'][number]) =>
-      getJson<RangeAnswer>('query_range', { query: selector(part.name, { ...part.where, ...this.view.where }), from_ms: Math.round(from - BEFORE_MS), to_ms: Math.round(to), max_points: POINTS_MAX, rate: this.rate(part.name) ? 1 : 0 }, scope.signal);
+      getJson<RangeAnswer>(
+        'query_range',
+        {
+          query: selector(part.name, { ...part.where, ...this.view.where }),
+          from_ms: Math.round(from - BEFORE_MS),
+          to_ms: Math.round(to),
+          max_points: POINTS_MAX,
+          rate: this.rate(part.name) ? 1 : 0,
+        },
+        scope.signal,
+      );
     try {
       const answers = await Promise.all(this.plan.of.map(one));
       if (turn === this.turn) this.show(answers);
     } catch (cause) {
-      if (!scope.signal.aborted && turn === this.turn) fill(this.legend, h('span.wait', { role: 'alert' }, cause instanceof Error ? cause.message : String(cause)));
+      if (!scope.signal.aborted && turn === this.turn)
+        fill(this.legend, h('span.wait', { role: 'alert' }, cause instanceof Error ? cause.message : String(cause)));
     }
   }
 
@@ -90,17 +132,31 @@ export class MetricChart {
     if (!first) return;
     const step = Math.max(1000, ...answers.map((a) => a.step_ms));
     const all = this.plan.of.length > 1 ? this.joined(answers) : this.split(first);
-    const kept = all.filter((line) => !this.plan.without?.includes(line.name) && line.points.length && (!this.plan.stacked || size(line) > 0)).sort((a, b) => (BUCKET.test(first.name) || this.plan.of.length > 1 ? 0 : size(b) - size(a)));
+    const kept = all
+      .filter(
+        (line) =>
+          !this.plan.without?.includes(line.name) && line.points.length && (!this.plan.stacked || size(line) > 0),
+      )
+      .sort((a, b) => (BUCKET.test(first.name) || this.plan.of.length > 1 ? 0 : size(b) - size(a)));
     const lines = kept.slice(0, LINES_MAX).map((line, i): Line => ({ ...line, color: COLORS[i] ?? '--t3' }));
     this.shown = lines;
     this.lines.show(lines, step, this.plan.stacked === true && lines.length > 1);
     this.drawLegend(lines, kept.length - lines.length + first.cut);
     this.drawValue();
-    this.drawn?.(kept.map((line, i) => ({ ...line, color: COLORS[i] ?? '--t3' })), first, this.unit.text);
+    this.drawn?.(
+      kept.map((line, i) => ({ ...line, color: COLORS[i] ?? '--t3' })),
+      first,
+      this.unit.text,
+    );
   }
 
   private joined(answers: RangeAnswer[]): Omit<Line, 'color'>[] {
-    return answers.flatMap((answer, i) => summed(answer.series, '', answer.step_ms).map(({ points }) => ({ name: this.plan.of[i]?.as ?? answer.name, points })));
+    return answers.flatMap((answer, i) =>
+      summed(answer.series, '', answer.step_ms).map(({ points }) => ({
+        name: this.plan.of[i]?.as ?? answer.name,
+        points,
+      })),
+    );
   }
 
   private split(answer: RangeAnswer): Omit<Line, 'color'>[] {
@@ -111,28 +167,51 @@ export class MetricChart {
       const named = answer.series.map((s) => ({ ...s, labels: labelsOf(s) }));
       const names = named.map((s) => nameOf(s.labels, named));
       return [...new Set(names)].flatMap((name) => {
-        const buckets = summed(answer.series.filter((_, i) => names[i] === name), 'le', answer.step_ms);
-        return [0.5, 0.99].map((q) => ({ name: `p${q * 100}${name === 'all' ? '' : ` ${name}`}`, points: quantile(buckets, q) }));
+        const buckets = summed(
+          answer.series.filter((_, i) => names[i] === name),
+          'le',
+          answer.step_ms,
+        );
+        return [0.5, 0.99].map((q) => ({
+          name: `p${q * 100}${name === 'all' ? '' : ` ${name}`}`,
+          points: quantile(buckets, q),
+        }));
       });
     }
     if (by === '*') return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
-    if (by) return summed(answer.series, by, answer.step_ms).map((line) => ({ ...line, name: line.name || `no ${by}` }));
-    if (answer.series.length <= LINES_MAX) return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
+    if (by)
+      return summed(answer.series, by, answer.step_ms).map((line) => ({ ...line, name: line.name || `no ${by}` }));
+    if (answer.series.length <= LINES_MAX)
+      return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
     // Too many to distinguish: the sums over the label with the fewest values that still differ.
     const row = this.rows.get(answer.name);
     const label = row && splitting(row).find((l) => (row.labels[l]?.length ?? 0) <= LINES_MAX);
-    return answer.rate && label ? summed(answer.series, label, answer.step_ms) : answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
+    return answer.rate && label
+      ? summed(answer.series, label, answer.step_ms)
+      : answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
   }
 
   private drawLegend(lines: readonly Line[], more: number): void {
     if (!lines.length) return fill(this.legend, h('span.dim', null, this.turn ? 'nothing in this window' : ''));
-    const entries = lines.length > 1 || lines[0]?.name !== 'all' ? lines.map((line) => h('span', { title: line.name }, h('span.sw', { style: { background: `var(${line.color})` } }), h('span.dim', null, line.name))) : [];
+    const entries =
+      lines.length > 1 || lines[0]?.name !== 'all'
+        ? lines.map((line) =>
+            h(
+              'span',
+              { title: line.name },
+              h('span.sw', { style: { background: `var(${line.color})` } }),
+              h('span.dim', null, line.name),
+            ),
+          )
+        : [];
     fill(this.legend, entries, more > 0 ? h('span.dim', null, `and ${format.int(more)} more`) : null);
   }
 
   private drawValue(): void {
     const t = this.context.app.time.cross;
-    const values = this.shown.map((line) => (t === null ? last(line) : this.lines.valueAt(line, t))).filter(Number.isFinite);
+    const values = this.shown
+      .map((line) => (t === null ? last(line) : this.lines.valueAt(line, t)))
+      .filter(Number.isFinite);
     const [first = NaN] = values;
     const sums = this.plan.stacked === true;
     text(this.value, sums ? this.unit.text(values.reduce((a, b) => a + b, 0)) : this.unit.text(first));
@@ -140,4 +219,5 @@ export class MetricChart {
   }
 }
 
-const size = (line: { points: readonly (readonly [number, number | null])[] }) => line.points.reduce((sum, [, v]) => sum + Math.abs(v ?? 0), 0);
+const size = (line: { points: readonly (readonly [number, number | null])[] }) =>
+  line.points.reduce((sum, [, v]) => sum + Math.abs(v ?? 0), 0);

@@ -12,11 +12,21 @@ import { isCounter, selector, splitting } from './series_semantics';
 const ROWS_MAX = 60;
 const FILTERS_MAX = 6;
 
-export function detail(context: PageContext, row: SeriesName, rows: ReadonlyMap<string, SeriesName>, view: View, changed: () => void, back: () => void): { el: HTMLElement; chart: MetricChart } {
+export function detail(
+  context: PageContext,
+  row: SeriesName,
+  rows: ReadonlyMap<string, SeriesName>,
+  view: View,
+  changed: () => void,
+  back: () => void,
+): { el: HTMLElement; chart: MetricChart } {
   const body = h('tbody');
   const note = h('p.dim');
   const drawn = (lines: Line[], answer: { cut: number }, show: (n: number) => string) => {
-    fill(body, lines.slice(0, ROWS_MAX).map((line) => values(line, show)));
+    fill(
+      body,
+      lines.slice(0, ROWS_MAX).map((line) => values(line, show)),
+    );
     const hidden = Math.max(0, lines.length - ROWS_MAX) + answer.cut;
     fill(note, hidden > 0 ? `${format.int(hidden)} more are not listed; split by another label or narrow it.` : null);
   };
@@ -29,29 +39,82 @@ export function detail(context: PageContext, row: SeriesName, rows: ReadonlyMap<
     changed();
   };
   const labels = splitting(row).filter((label) => label !== 'le');
-  const choose = (label: string, chosen: string | undefined, options: [string, string][], pick: (value: string) => void) =>
-    h('label.pickone', null, h('span.dim', null, label), h('select', { 'aria-label': label, onchange: (e: Event) => pick((e.target as HTMLSelectElement).value) }, options.map(([value, title]) => h('option', { value, selected: value === chosen }, title))));
+  const choose = (
+    label: string,
+    chosen: string | undefined,
+    options: [string, string][],
+    pick: (value: string) => void,
+  ) =>
+    h(
+      'label.pickone',
+      null,
+      h('span.dim', null, label),
+      h(
+        'select',
+        { 'aria-label': label, onchange: (e: Event) => pick((e.target as HTMLSelectElement).value) },
+        options.map(([value, title]) => h('option', { value, selected: value === chosen }, title)),
+      ),
+    );
   const bucket = /_bucket$/.test(row.name);
-  const split = choose('Split by', view.by, [['', bucket ? 'p50, p99' : 'what fits'], ...labels.map((l): [string, string] => [l, `${l} (${row.labels[l]?.length ?? 0})`]), ['*', 'nothing: each series']], (by) => change({ by }));
+  const split = choose(
+    'Split by',
+    view.by,
+    [
+      ['', bucket ? 'p50, p99' : 'what fits'],
+      ...labels.map((l): [string, string] => [l, `${l} (${row.labels[l]?.length ?? 0})`]),
+      ['*', 'nothing: each series'],
+    ],
+    (by) => change({ by }),
+  );
   const filters = labels.slice(0, FILTERS_MAX).map((label) =>
-    choose(label, view.where[label], [['', 'every'], ...(row.labels[label] ?? []).map((v): [string, string] => [v, v || '(empty)'])], (value) => {
-      const where = { ...view.where };
-      if (value) where[label] = value;
-      else delete where[label];
-      change({ where });
-    }),
+    choose(
+      label,
+      view.where[label],
+      [['', 'every'], ...(row.labels[label] ?? []).map((v): [string, string] => [v, v || '(empty)'])],
+      (value) => {
+        const where = { ...view.where };
+        if (value) where[label] = value;
+        else delete where[label];
+        change({ where });
+      },
+    ),
   );
   const kind = `${row.type || 'no type'}${isCounter(row.type, row.name) ? ', shown as rate a second' : ''}, ${format.int(row.series)} series`;
-  const fixed = Object.entries(row.labels).filter(([, v]) => v.length === 1).map(([label, v]) => h('span.chip', null, h('span.dim', null, label), v[0]));
+  const fixed = Object.entries(row.labels)
+    .filter(([, v]) => v.length === 1)
+    .map(([label, v]) => h('span.chip', null, h('span.dim', null, label), v[0]));
   const el = h(
     'div.metric',
     { 'data-testid': 'metric-detail' },
-    h('div.row', null, button('All names', back), button('Copy the query', () => copy(selector(row.name, view.where)))),
+    h(
+      'div.row',
+      null,
+      button('All names', back),
+      button('Copy the query', () => copy(selector(row.name, view.where))),
+    ),
     h('p.t2', null, row.help || 'This series has no help text.', ' ', h('span.dim', null, kind)),
     fixed.length ? h('div.chips.gap', null, fixed) : null,
     h('div.row.gap', null, labels.length || bucket ? split : null, filters),
     chart.el,
-    h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'The same in numbers' }, h('table', null, h('thead', null, h('tr', null, h('th', null, 'Series'), ['Now', 'Least', 'Most'].map((t) => h('th.r', null, t)))), body)),
+    h(
+      'div.tw',
+      { tabindex: '0', role: 'region', 'aria-label': 'The same in numbers' },
+      h(
+        'table',
+        null,
+        h(
+          'thead',
+          null,
+          h(
+            'tr',
+            null,
+            h('th', null, 'Series'),
+            ['Now', 'Least', 'Most'].map((t) => h('th.r', null, t)),
+          ),
+        ),
+        body,
+      ),
+    ),
     note,
   );
   return { el, chart };
@@ -64,5 +127,10 @@ function values(line: Line, show: (n: number) => string): HTMLElement {
     if (!(v >= least)) least = v;
     if (!(v <= most)) most = v;
   }
-  return h('tr', null, h('td.clip.mono', { title: line.name }, h('span.sw', { style: { '--sig': `var(${line.color})` } }), line.name), [last(line), least, most].map((v) => h('td.r', null, show(v))));
+  return h(
+    'tr',
+    null,
+    h('td.clip.mono', { title: line.name }, h('span.sw', { style: { '--sig': `var(${line.color})` } }), line.name),
+    [last(line), least, most].map((v) => h('td.r', null, show(v))),
+  );
 }

@@ -21,14 +21,56 @@ export interface Section {
 }
 
 const HOST: Plan[] = [
-  { title: 'CPU', note: 'cores in use, by mode', of: [{ name: 'node_cpu_seconds_total' }], by: 'mode', stacked: true, without: ['idle', 'iowait'] },
-  { title: 'Load', note: 'runnable and waiting threads', of: [{ name: 'node_load1', as: '1 m' }, { name: 'node_load5', as: '5 m' }, { name: 'node_load15', as: '15 m' }] },
-  { title: 'Memory', note: 'available, of what the machine has', of: [{ name: 'node_memory_MemAvailable_bytes', as: 'available' }, { name: 'node_memory_MemTotal_bytes', as: 'total' }, { name: 'node_memory_Cached_bytes', as: 'cached' }, { name: 'node_memory_Dirty_bytes', as: 'dirty' }] },
-  { title: 'Pressure', note: 'share of time a task waited', of: [{ name: 'node_pressure_cpu_waiting_seconds_total', as: 'CPU' }, { name: 'node_pressure_memory_waiting_seconds_total', as: 'memory' }, { name: 'node_pressure_io_waiting_seconds_total', as: 'disk' }] },
+  {
+    title: 'CPU',
+    note: 'cores in use, by mode',
+    of: [{ name: 'node_cpu_seconds_total' }],
+    by: 'mode',
+    stacked: true,
+    without: ['idle', 'iowait'],
+  },
+  {
+    title: 'Load',
+    note: 'runnable and waiting threads',
+    of: [
+      { name: 'node_load1', as: '1 m' },
+      { name: 'node_load5', as: '5 m' },
+      { name: 'node_load15', as: '15 m' },
+    ],
+  },
+  {
+    title: 'Memory',
+    note: 'available, of what the machine has',
+    of: [
+      { name: 'node_memory_MemAvailable_bytes', as: 'available' },
+      { name: 'node_memory_MemTotal_bytes', as: 'total' },
+      { name: 'node_memory_Cached_bytes', as: 'cached' },
+      { name: 'node_memory_Dirty_bytes', as: 'dirty' },
+    ],
+  },
+  {
+    title: 'Pressure',
+    note: 'share of time a task waited',
+    of: [
+      { name: 'node_pressure_cpu_waiting_seconds_total', as: 'CPU' },
+      { name: 'node_pressure_memory_waiting_seconds_total', as: 'memory' },
+      { name: 'node_pressure_io_waiting_seconds_total', as: 'disk' },
+    ],
+  },
   { title: 'Disk reads', note: 'by device', of: [{ name: 'node_disk_read_bytes_total' }], by: 'device' },
   { title: 'Disk writes', note: 'by device', of: [{ name: 'node_disk_written_bytes_total' }], by: 'device' },
-  { title: 'Disk busy', note: 'share of time, by device', of: [{ name: 'node_disk_io_time_seconds_total' }], by: 'device' },
-  { title: 'Free space', note: 'for those who are not root, by mount', of: [{ name: 'node_filesystem_avail_bytes' }], by: 'mountpoint' },
+  {
+    title: 'Disk busy',
+    note: 'share of time, by device',
+    of: [{ name: 'node_disk_io_time_seconds_total' }],
+    by: 'device',
+  },
+  {
+    title: 'Free space',
+    note: 'for those who are not root, by mount',
+    of: [{ name: 'node_filesystem_avail_bytes' }],
+    by: 'mountpoint',
+  },
   { title: 'Network in', note: 'by device', of: [{ name: 'node_network_receive_bytes_total' }], by: 'device' },
   { title: 'Network out', note: 'by device', of: [{ name: 'node_network_transmit_bytes_total' }], by: 'device' },
 ];
@@ -41,8 +83,18 @@ const MACHINES: Plan[] = [
 export const OWN_JOB = 'bulkhead';
 
 const OWN: Plan[] = [
-  { title: 'Accepted', note: 'records a second, by signal', of: [{ name: 'bulkhead_accepted_records_total' }], by: 'signal' },
-  { title: 'Waiting', note: 'bytes not yet delivered, by destination', of: [{ name: 'bulkhead_waiting_bytes' }], by: 'destination' },
+  {
+    title: 'Accepted',
+    note: 'records a second, by signal',
+    of: [{ name: 'bulkhead_accepted_records_total' }],
+    by: 'signal',
+  },
+  {
+    title: 'Waiting',
+    note: 'bytes not yet delivered, by destination',
+    of: [{ name: 'bulkhead_waiting_bytes' }],
+    by: 'destination',
+  },
   { title: 'Commit', note: 'time of one write to the disk', of: [{ name: 'bulkhead_wal_commit_seconds_bucket' }] },
 ];
 
@@ -50,10 +102,21 @@ const OWN: Plan[] = [
 export function curated(names: readonly SeriesName[], node: string): Section[] {
   const known = new Map(names.map((row) => [row.name, row.labels]));
   const present = (plans: Plan[], where: { job: string; instance: string }) =>
-    plans.map((plan) => ({ ...plan, of: plan.of.filter(({ name }) => known.get(name)?.['job']?.includes(where.job)).map((part) => ({ ...part, where })) })).filter((plan) => plan.of.length > 0);
+    plans
+      .map((plan) => ({
+        ...plan,
+        of: plan.of
+          .filter(({ name }) => known.get(name)?.['job']?.includes(where.job))
+          .map((part) => ({ ...part, where })),
+      }))
+      .filter((plan) => plan.of.length > 0);
   const hasOthers = known.get('node_load1')?.['instance']?.some((instance) => instance !== node);
   const sections = [
-    { title: 'This host', note: 'read from the kernel by the gateway', plans: present(HOST, { job: 'host', instance: node }) },
+    {
+      title: 'This host',
+      note: 'read from the kernel by the gateway',
+      plans: present(HOST, { job: 'host', instance: node }),
+    },
     { title: 'All machines', note: 'each by itself', plans: hasOthers ? MACHINES : [] },
     { title: 'This gateway', note: 'its own numbers', plans: present(OWN, { job: OWN_JOB, instance: node }) },
   ];

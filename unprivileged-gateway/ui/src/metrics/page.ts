@@ -63,7 +63,16 @@ class MetricsPage {
     const typed = debounce(TYPING_MS, () => this.search(input.input.value));
     context.filter(input.input);
     const side = h('aside.side', { id: 'names', class: narrow() ? 'shut' : '', 'aria-label': 'Names' }, this.list);
-    const open = h('button.btn.sideb', { type: 'button', 'aria-expanded': 'false', 'aria-controls': 'names', onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))) }, 'Names');
+    const open = h(
+      'button.btn.sideb',
+      {
+        type: 'button',
+        'aria-expanded': 'false',
+        'aria-controls': 'names',
+        onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))),
+      },
+      'Names',
+    );
     main.append(h('div.split.wideside', null, h('div.finder', null, input.el, open), side, this.pane));
     this.seer = new IntersectionObserver((entries) => this.look(entries));
     scope.add(() => this.seer.disconnect());
@@ -84,40 +93,101 @@ class MetricsPage {
   }
 
   private keep(): void {
-    this.context.keep({ q: this.q, name: this.name, service: this.service, by: this.view.by, where: String(new URLSearchParams(this.view.where)) });
+    this.context.keep({
+      q: this.q,
+      name: this.name,
+      service: this.service,
+      by: this.view.by,
+      where: String(new URLSearchParams(this.view.where)),
+    });
   }
 
   private async load(): Promise<void> {
     const turn = ++this.turn;
     try {
-      const answer = await dimmed(this.list, getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_HELD_MAX }, this.context.scope.signal));
+      const answer = await dimmed(
+        this.list,
+        getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_HELD_MAX }, this.context.scope.signal),
+      );
       if (turn !== this.turn) return;
       const isOwn = (row: SeriesName) => Number(row.labels['job']?.every((job) => job === OWN_JOB) ?? false);
-      const names = answer.names.filter((row) => !this.service || this.whereOf(row)['job']).sort((a, b) => isOwn(a) - isOwn(b));
+      const names = answer.names
+        .filter((row) => !this.service || this.whereOf(row)['job'])
+        .sort((a, b) => isOwn(a) - isOwn(b));
       this.rows = new Map(names.map((row) => [row.name, row]));
       const evicted = answer.covers.evicted ? `, ${format.int(answer.covers.evicted)} older evicted` : '';
-      this.context.summary(answer.names.length ? `${format.int(answer.total)} names, ${format.int(answer.series)} series, covers ${format.hourMinute(answer.covers.from_ms)} to now${evicted}` : this.q ? 'no name matches' : 'nothing held yet');
-      text(this.found, answer.total > answer.names.length ? `${format.int(answer.total - answer.names.length)} more; type a part of the name` : '');
+      this.context.summary(
+        answer.names.length
+          ? `${format.int(answer.total)} names, ${format.int(answer.series)} series, covers ${format.hourMinute(answer.covers.from_ms)} to now${evicted}`
+          : this.q
+            ? 'no name matches'
+            : 'nothing held yet',
+      );
+      text(
+        this.found,
+        answer.total > answer.names.length
+          ? `${format.int(answer.total - answer.names.length)} more; type a part of the name`
+          : '',
+      );
       this.drawList();
       const key = JSON.stringify([this.q, this.name, this.count, answer.names.map((row) => row.name)]);
       if (key !== this.drawnKey) this.drawCharts(key);
     } catch (cause) {
       if (this.context.scope.signal.aborted || turn !== this.turn) return;
       this.drawnKey = '';
-      fill(this.pane, errorNotice(cause, () => void this.load()));
+      fill(
+        this.pane,
+        errorNotice(cause, () => void this.load()),
+      );
     }
   }
 
   private drawList(): void {
-    const focused = document.activeElement instanceof HTMLElement && this.list.contains(document.activeElement) ? document.activeElement.dataset['key'] : undefined;
+    const focused =
+      document.activeElement instanceof HTMLElement && this.list.contains(document.activeElement)
+        ? document.activeElement.dataset['key']
+        : undefined;
     const row = (key: string, title: string, note: string, mono: boolean) =>
-      h('button.pick', { type: 'button', 'aria-pressed': String(this.name === key), 'data-key': key, title, onclick: () => this.choose(key) }, h('span.a', { class: mono ? 'mono' : '' }, h('span', null, title)), h('span.c', null, note));
-    const more = this.rows.size > this.limit && button(`${format.int(this.rows.size - this.limit)} more`, () => {
-      this.limit += NAMES_MAX;
-      this.drawList();
-    });
-    const rows = [...this.rows.values()].slice(0, this.limit).map((r) => row(r.name, r.name, `${r.type || 'no type'}${isCounter(r.type, r.name) ? ', shown as rate' : ''}, ${format.int(r.series)} series`, true));
-    fill(this.list, row('', this.q ? 'All that match' : 'At a glance', this.q ? `${this.rows.size} names` : 'host, gateway, then everything', false), rows, more, this.found);
+      h(
+        'button.pick',
+        {
+          type: 'button',
+          'aria-pressed': String(this.name === key),
+          'data-key': key,
+          title,
+          onclick: () => this.choose(key),
+        },
+        h('span.a', { class: mono ? 'mono' : '' }, h('span', null, title)),
+        h('span.c', null, note),
+      );
+    const more =
+      this.rows.size > this.limit &&
+      button(`${format.int(this.rows.size - this.limit)} more`, () => {
+        this.limit += NAMES_MAX;
+        this.drawList();
+      });
+    const rows = [...this.rows.values()]
+      .slice(0, this.limit)
+      .map((r) =>
+        row(
+          r.name,
+          r.name,
+          `${r.type || 'no type'}${isCounter(r.type, r.name) ? ', shown as rate' : ''}, ${format.int(r.series)} series`,
+          true,
+        ),
+      );
+    fill(
+      this.list,
+      row(
+        '',
+        this.q ? 'All that match' : 'At a glance',
+        this.q ? `${this.rows.size} names` : 'host, gateway, then everything',
+        false,
+      ),
+      rows,
+      more,
+      this.found,
+    );
     if (focused !== undefined) this.list.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
 
@@ -145,23 +215,50 @@ class MetricsPage {
     const row = this.rows.get(this.name);
     if (row) {
       const context = { ...this.context, scope: this.inner };
-      const shown = detail(context, row, this.rows, this.view, () => this.keep(), () => this.choose(''));
+      const shown = detail(
+        context,
+        row,
+        this.rows,
+        this.view,
+        () => this.keep(),
+        () => this.choose(''),
+      );
       this.charts.push(shown.chart);
       fill(this.pane, shown.el);
       this.seer.observe(shown.chart.el);
       return;
     }
-    if (this.name) return fill(this.pane, gone(this.name, () => this.choose('')));
-    if (this.service && !this.rows.size) return fill(this.pane, h('div.empty', null, h('p', null, `No series has the job ${this.service}. `, link('All metrics', '#/metrics'))));
+    if (this.name)
+      return fill(
+        this.pane,
+        gone(this.name, () => this.choose('')),
+      );
+    if (this.service && !this.rows.size)
+      return fill(
+        this.pane,
+        h('div.empty', null, h('p', null, `No series has the job ${this.service}. `, link('All metrics', '#/metrics'))),
+      );
     if (!this.rows.size) return fill(this.pane, this.q ? noMatch(() => this.clear()) : nothing());
-    const sections = this.q || this.service ? [] : curated([...this.rows.values()], this.context.app.status()?.node.name ?? '');
+    const sections =
+      this.q || this.service ? [] : curated([...this.rows.values()], this.context.app.status()?.node.name ?? '');
     const all = [...this.rows.values()];
     const rest = all.length - this.count;
     fill(
       this.pane,
       sections.map((s) => h('section.sec', null, head(s.title, s.note), this.grid(s.plans))),
-      h('section.sec', null, head(this.q ? 'Matches' : this.service || 'Everything', 'counters as rates; a name opens it'), this.grid(all.slice(0, this.count).map(planOf))),
-      rest > 0 ? h('p.gap', null, button(`${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.more())) : null,
+      h(
+        'section.sec',
+        null,
+        head(this.q ? 'Matches' : this.service || 'Everything', 'counters as rates; a name opens it'),
+        this.grid(all.slice(0, this.count).map(planOf)),
+      ),
+      rest > 0
+        ? h(
+            'p.gap',
+            null,
+            button(`${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.more()),
+          )
+        : null,
     );
   }
 
@@ -182,11 +279,21 @@ class MetricsPage {
     const context = { ...this.context, scope: this.inner };
     const charts = plans.map((plan) => {
       const name = plan.of.length === 1 ? plan.of[0]?.name : undefined;
-      return new MetricChart(context, plan, this.rows, { by: '', where: this.whereOf(this.rows.get(name ?? '')) }, name === undefined ? undefined : () => this.choose(name));
+      return new MetricChart(
+        context,
+        plan,
+        this.rows,
+        { by: '', where: this.whereOf(this.rows.get(name ?? '')) },
+        name === undefined ? undefined : () => this.choose(name),
+      );
     });
     this.charts.push(...charts);
     for (const chart of charts) this.seer.observe(chart.el);
-    return h('div.grid', null, charts.map((chart) => chart.el));
+    return h(
+      'div.grid',
+      null,
+      charts.map((chart) => chart.el),
+    );
   }
 
   private look(entries: IntersectionObserverEntry[]): void {
@@ -213,14 +320,42 @@ class MetricsPage {
   }
 }
 
-const gone = (name: string, back: () => void) => h('div.empty', null, h('p', null, h('b', null, 'No series of this name is held. '), h('span.mono', null, name)), h('p', null, h('button.linklike', { type: 'button', onclick: back }, 'All names')));
+const gone = (name: string, back: () => void) =>
+  h(
+    'div.empty',
+    null,
+    h('p', null, h('b', null, 'No series of this name is held. '), h('span.mono', null, name)),
+    h('p', null, h('button.linklike', { type: 'button', onclick: back }, 'All names')),
+  );
 
-const noMatch = (clear: () => void) => h('div.empty', null, h('p', null, 'No series has this in its name or help. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear the filter')));
+const noMatch = (clear: () => void) =>
+  h(
+    'div.empty',
+    null,
+    h(
+      'p',
+      null,
+      'No series has this in its name or help. ',
+      h('button.linklike', { type: 'button', onclick: clear }, 'Clear the filter'),
+    ),
+  );
 
 const nothing = () =>
   h(
     'div.empty',
     { 'data-testid': 'no-metrics' },
-    h('p', null, h('b', null, 'No series is held yet. '), 'The first values come with the first scrape, and appear here by themselves.'),
-    h('p.t2', null, 'The host and this gateway are read where the configuration has ', h('code', null, 'scrape: { self: { interval: 15s }, host: { interval: 15s } }'), '. ', link('Configuration in force', '#/config')),
+    h(
+      'p',
+      null,
+      h('b', null, 'No series is held yet. '),
+      'The first values come with the first scrape, and appear here by themselves.',
+    ),
+    h(
+      'p.t2',
+      null,
+      'The host and this gateway are read where the configuration has ',
+      h('code', null, 'scrape: { self: { interval: 15s }, host: { interval: 15s } }'),
+      '. ',
+      link('Configuration in force', '#/config'),
+    ),
   );

@@ -4,7 +4,13 @@ import * as format from '../dom/format';
 
 const THIN = '\u2009';
 const KIB = 1024;
-const PER_SECOND: Record<string, number> = { seconds: 1, milliseconds: 1e3, ms: 1e3, microseconds: 1e6, nanoseconds: 1e9 };
+const PER_SECOND: Record<string, number> = {
+  seconds: 1,
+  milliseconds: 1e3,
+  ms: 1e3,
+  microseconds: 1e6,
+  nanoseconds: 1e9,
+};
 
 export type Labels = Record<string, string>;
 export type Series = RangeAnswer['series'][number];
@@ -21,22 +27,36 @@ export interface Unit {
   tick(n: number): string;
 }
 
-const plain = (suffix: string): Unit => ({ binary: false, text: (n) => (Number.isFinite(n) ? format.num(n) + suffix : format.num(n)), tick: format.tick });
+const plain = (suffix: string): Unit => ({
+  binary: false,
+  text: (n) => (Number.isFinite(n) ? format.num(n) + suffix : format.num(n)),
+  tick: format.tick,
+});
 
 /** `node_network_receive_bytes_total` as rate: bytes a second. Seconds a second have no unit: they are a share, or cores. */
 export function unitOf(name: string, rate: boolean): Unit {
   const stem = name.replace(/_(total|sum|bucket|count)$/, '');
-  if (/_(time|timestamp)_seconds$/.test(stem) && !rate && !/_io_time|_cpu_/.test(stem)) return { binary: false, text: moment, tick: format.tick };
+  if (/_(time|timestamp)_seconds$/.test(stem) && !rate && !/_io_time|_cpu_/.test(stem))
+    return { binary: false, text: moment, tick: format.tick };
   if (/_count$/.test(name)) return plain(rate ? '/s' : '');
   if (/(^|_)bytes$/.test(stem) || /^node_memory_(?!HugePages_)/.test(stem)) {
     const suffix = rate ? '/s' : '';
     return { binary: true, text: (n) => (Number.isFinite(n) ? bytes(n) + suffix : format.bytes(n)), tick: binaryTick };
   }
   const perSecond = PER_SECOND[/(?:^|_)([a-z]*seconds|ms)$/.exec(stem)?.[1] ?? ''];
-  if (perSecond) return { binary: false, text: (n) => (rate ? format.num : format.dur)(n / perSecond), tick: (n) => (rate ? format.tick : shortSeconds)(n / perSecond) };
+  if (perSecond)
+    return {
+      binary: false,
+      text: (n) => (rate ? format.num : format.dur)(n / perSecond),
+      tick: (n) => (rate ? format.tick : shortSeconds)(n / perSecond),
+    };
   if (/(_ratio|_percent)$/.test(stem) && !rate) {
     const whole = /_percent$/.test(stem) ? 100 : 1;
-    return { binary: false, text: (n) => format.percent(n / whole), tick: (n) => format.tick((n / whole) * 100) + THIN + '%' };
+    return {
+      binary: false,
+      text: (n) => format.percent(n / whole),
+      tick: (n) => format.tick((n / whole) * 100) + THIN + '%',
+    };
   }
   if (/_celsius$/.test(stem)) return plain(THIN + '°C');
   if (/_hertz$/.test(stem)) return plain(THIN + 'Hz');
@@ -44,7 +64,10 @@ export function unitOf(name: string, rate: boolean): Unit {
 }
 
 const bytes = (n: number) => (n < 0 ? `-${format.bytes(-n)}` : format.bytes(n));
-const moment = (s: number) => (Number.isFinite(s) && Math.abs(s) < 8e12 ? new Date(s * 1000).toISOString().replace('T', ' ').slice(0, 19) : format.num(s));
+const moment = (s: number) =>
+  Number.isFinite(s) && Math.abs(s) < 8e12
+    ? new Date(s * 1000).toISOString().replace('T', ' ').slice(0, 19)
+    : format.num(s);
 
 function binaryTick(n: number): string {
   const a = Math.abs(n);
@@ -65,7 +88,9 @@ const escaped = (value: string) => value.replace(/\\/g, '\\\\').replace(/"/g, '\
 
 /** The selector for one name with some labels fixed. */
 export function selector(name: string, where: Labels): string {
-  const matchers = Object.entries(where).map(([label, value]) => `${/^[a-z_]\w*$/i.test(label) ? label : `"${escaped(label)}"`}="${escaped(value)}"`);
+  const matchers = Object.entries(where).map(
+    ([label, value]) => `${/^[a-z_]\w*$/i.test(label) ? label : `"${escaped(label)}"`}="${escaped(value)}"`,
+  );
   if (!/^[a-z_:][\w:]*$/i.test(name)) return `{${[`"${escaped(name)}"`, ...matchers].join(',')}}`;
   return matchers.length ? `${name}{${matchers.join(',')}}` : name;
 }
@@ -93,7 +118,10 @@ export function summed(series: readonly Series[], by: string, step_ms: number): 
       else group.set(Math.round(t / slot), [t, v]);
     }
   }
-  return [...groups].map(([name, points]) => ({ name, points: [...points.values()].sort((a, b) => a[0] - b[0]).map(([t, v]): Point => [t, v]) }));
+  return [...groups].map(([name, points]) => ({
+    name,
+    points: [...points.values()].sort((a, b) => a[0] - b[0]).map(([t, v]): Point => [t, v]),
+  }));
 }
 
 /** What distinguishes one series from the others: only the labels in which they differ. */
@@ -105,7 +133,10 @@ export function nameOf(labels: Labels, all: readonly Series[]): string {
 
 /** A quantile of buckets over time, as Prometheus' histogram_quantile: linear inside a bucket, the last finite bound above all. */
 export function quantile(buckets: readonly { name: string; points: readonly Point[] }[], q: number): Point[] {
-  const bounds = buckets.map((b) => ({ le: b.name === '+Inf' ? Infinity : Number(b.name), points: b.points })).filter((b) => !Number.isNaN(b.le)).sort((a, b) => a.le - b.le);
+  const bounds = buckets
+    .map((b) => ({ le: b.name === '+Inf' ? Infinity : Number(b.name), points: b.points }))
+    .filter((b) => !Number.isNaN(b.le))
+    .sort((a, b) => a.le - b.le);
   const whole = bounds.at(-1);
   if (!whole || whole.le !== Infinity || bounds.length < 2) return [];
   return whole.points.map(([t, all], i): Point => {
@@ -113,7 +144,8 @@ export function quantile(buckets: readonly { name: string; points: readonly Poin
     let [low, below] = [0, 0];
     for (const { le, points } of bounds) {
       const upTo = points[i]?.[1] ?? 0;
-      if (upTo >= q * all) return [t, le === Infinity ? low : low + (le - low) * (upTo > below ? (q * all - below) / (upTo - below) : 0)];
+      if (upTo >= q * all)
+        return [t, le === Infinity ? low : low + (le - low) * (upTo > below ? (q * all - below) / (upTo - below) : 0)];
       [low, below] = [le, upTo];
     }
     return [t, low];

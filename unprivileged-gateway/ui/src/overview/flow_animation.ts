@@ -34,7 +34,13 @@ const FRAMES = 12;
 const UNATTENDED_EACH = 3;
 const DASH_PX: [number, number] = [7, 13];
 
-export function pipes(context: PageContext, root: HTMLElement, gauge: HTMLElement, left: Pipe[], right: Pipe[]): (status: Status) => void {
+export function pipes(
+  context: PageContext,
+  root: HTMLElement,
+  gauge: HTMLElement,
+  left: Pipe[],
+  right: Pipe[],
+): (status: Status) => void {
   const { scope } = context;
   const elLeft = h('canvas');
   const elRight = h('canvas');
@@ -43,8 +49,12 @@ export function pipes(context: PageContext, root: HTMLElement, gauge: HTMLElemen
   let placedRight: Placed[] = [];
   let seconds = 0;
   let frame = 0;
-  const drawLeft = canvas(elLeft, scope, (g, w) => placedLeft.forEach((p) => drawPipe(g, p, seconds, [2, p.outer, w, p.inner])));
-  const drawRight = canvas(elRight, scope, (g, w) => placedRight.forEach((p) => drawPipe(g, p, seconds, [0, p.inner, w - 3, p.outer])));
+  const drawLeft = canvas(elLeft, scope, (g, w) =>
+    placedLeft.forEach((p) => drawPipe(g, p, seconds, [2, p.outer, w, p.inner])),
+  );
+  const drawRight = canvas(elRight, scope, (g, w) =>
+    placedRight.forEach((p) => drawPipe(g, p, seconds, [0, p.inner, w - 3, p.outer])),
+  );
   const flows = (list: Placed[]) => list.some((p) => p.bytes > 0);
   const place = () => {
     if (!root.isConnected || narrow()) return;
@@ -55,7 +65,13 @@ export function pipes(context: PageContext, root: HTMLElement, gauge: HTMLElemen
     if (!lane || !outs) return;
     span(elLeft, lane.right - base.left + 6, box.left - base.left);
     span(elRight, box.right - base.left, outs.left - base.left - 6);
-    const fix = (p: Pipe): Placed => ({ signal: p.signal, outer: p.outer() - base.top, inner: p.inner() - base.top, bytes: p.bytes(), valve: p.valve() });
+    const fix = (p: Pipe): Placed => ({
+      signal: p.signal,
+      outer: p.outer() - base.top,
+      inner: p.inner() - base.top,
+      bytes: p.bytes(),
+      valve: p.valve(),
+    });
     placedLeft = left.map(fix);
     placedRight = right.map(fix);
     drawLeft.redraw();
@@ -79,7 +95,12 @@ function span(el: HTMLElement, left: number, right: number): void {
 
 const width = (bytes: number) => Math.max(1.5, Math.min(9, (Math.log10((bytes || 0) + 1) - 2.6) * 2));
 
-function drawPipe(g: CanvasRenderingContext2D, p: Placed, seconds: number, [x1, y1, x2, y2]: [number, number, number, number]): void {
+function drawPipe(
+  g: CanvasRenderingContext2D,
+  p: Placed,
+  seconds: number,
+  [x1, y1, x2, y2]: [number, number, number, number],
+): void {
   const shut = p.valve === 'shut-wait' || p.valve === 'shut-risk';
   const color = token(`--${p.signal}`);
   const wide = shut ? 5 : width(p.bytes);

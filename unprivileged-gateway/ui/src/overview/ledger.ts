@@ -9,12 +9,17 @@ import type { Part } from './page';
 import { SIGNALS } from './pipeline';
 
 /** What the five outcomes leave unexplained; 0 when the row adds up. */
-export const unexplained = (d: DestinationStatus) => d.accepted - (d.sent + d.waiting.records + d.quarantined + d.dropped + d.damaged);
+export const unexplained = (d: DestinationStatus) =>
+  d.accepted - (d.sent + d.waiting.records + d.quarantined + d.dropped + d.damaged);
 
 type Cell = { text: string; style: string };
-const count = (n: number | null, style = ''): Cell => ({ text: n === null ? '' : format.int(n), style: n ? style : 'z' });
+const count = (n: number | null, style = ''): Cell => ({
+  text: n === null ? '' : format.int(n),
+  style: n ? style : 'z',
+});
 const isHeld = (d: DestinationStatus) => isStalled(d) || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
-const balance = (off: number): Cell => (off ? { text: `off by ${format.int(off)}`, style: 'bad' } : { text: 'yes', style: 'z' });
+const balance = (off: number): Cell =>
+  off ? { text: `off by ${format.int(off)}`, style: 'bad' } : { text: 'yes', style: 'z' };
 
 const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | null) => Cell }[] = [
   { title: 'Accepted', cell: (d) => count(d.accepted) },
@@ -30,12 +35,30 @@ const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | n
 export function ledger(): Part {
   const body = h('tbody');
   const rows = new Map<string, { el: HTMLElement; cells: HTMLElement[] }>();
-  const table = h('table.ledger', null, h('thead', null, h('tr', null, h('th', null, 'Signal'), h('th', null, 'Destination'), COLUMNS.map(({ title }) => h('th.r', null, title)))), body);
+  const table = h(
+    'table.ledger',
+    null,
+    h(
+      'thead',
+      null,
+      h(
+        'tr',
+        null,
+        h('th', null, 'Signal'),
+        h('th', null, 'Destination'),
+        COLUMNS.map(({ title }) => h('th.r', null, title)),
+      ),
+    ),
+    body,
+  );
   return {
     el: h(
       'section.sec',
       null,
-      head('Ledger since start', 'accepted = sent + waiting + quarantined + dropped + damaged, per destination; the numbers of /metrics'),
+      head(
+        'Ledger since start',
+        'accepted = sent + waiting + quarantined + dropped + damaged, per destination; the numbers of /metrics',
+      ),
       h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Ledger' }, table),
     ),
     update(status) {
@@ -56,9 +79,20 @@ export function ledger(): Part {
 
 function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] } {
   const cells = COLUMNS.map(() => h('td.r'));
-  const titles = d.signals.map((name) => h('span', { class: name }, h('span.sw'), SIGNALS.find((s) => s.name === name)?.title ?? name));
+  const titles = d.signals.map((name) =>
+    h('span', { class: name }, h('span.sw'), SIGNALS.find((s) => s.name === name)?.title ?? name),
+  );
   const name = [titleOf(d), ' ', h('span.dim.hide-s', null, isView(d) ? 'this page' : `send.${d.kind}.${d.name}`)];
-  return { el: h('tr', { 'data-testid': 'ledger-row', 'data-name': nameOf(d) }, h('td.sigs', null, titles), h('td', null, name), cells), cells };
+  return {
+    el: h(
+      'tr',
+      { 'data-testid': 'ledger-row', 'data-name': nameOf(d) },
+      h('td.sigs', null, titles),
+      h('td', null, name),
+      cells,
+    ),
+    cells,
+  };
 }
 
 /** Refusals happen before any destination is known, so each signal's are written once, in its first row. */
@@ -66,7 +100,10 @@ function refusedAtIntake(status: Status, d: DestinationStatus, seen: Set<SignalN
   const fresh = d.signals.filter((signal) => !seen.has(signal));
   for (const signal of fresh) seen.add(signal);
   if (!fresh.length) return null;
-  return fresh.reduce((sum, signal) => sum + Object.values(status.signals[signal]?.refused ?? {}).reduce((a, b) => a + b, 0), 0);
+  return fresh.reduce(
+    (sum, signal) => sum + Object.values(status.signals[signal]?.refused ?? {}).reduce((a, b) => a + b, 0),
+    0,
+  );
 }
 
 function write(cells: HTMLElement[], d: DestinationStatus, refused: number | null): void {

@@ -43,7 +43,10 @@ export const overview: Page = {
         inner.end();
         inner = new PageLifecycle();
         parts = build({ ...context, scope: inner }, status);
-        fill(body, parts.map((part) => part.el));
+        fill(
+          body,
+          parts.map((part) => part.el),
+        );
       }
       for (const part of parts) part.update(status);
       drawBanner(banner, status, context);
@@ -75,19 +78,21 @@ function shapeOf(status: Status): string {
 }
 
 /** Records that came in over OTLP. */
-const pushed = (status: Status) => status.sources.filter((s) => s.name.startsWith('otlp/')).reduce((sum, s) => sum + s.accepted, 0);
+const pushed = (status: Status) =>
+  status.sources.filter((s) => s.name.startsWith('otlp/')).reduce((sum, s) => sum + s.accepted, 0);
 
 function build(context: PageContext, status: Status): Part[] {
   const silent = acceptedOf(status) === 0;
   if (silent && keepsLocal(status)) return [firstRun(context, status)];
   const facts_ = facts();
-  const below: Part = {
-    el: h('section.sec.narrowed', null, head('This instance'), facts_.el),
-    update: facts_.update,
-  };
+  const below: Part = { el: h('section.sec.narrowed', null, head('This instance'), facts_.el), update: facts_.update };
   const parts = [pipeline(context, status), strips(context, status), ledger(), quarantine(context), below];
   // Only the machine's own telemetry has arrived, so the instructions for sending are shown.
-  return silent ? [sendSomething(status), ...parts] : pushed(status) === 0 ? [...parts.slice(0, -1), sendSomething(status), below] : parts;
+  return silent
+    ? [sendSomething(status), ...parts]
+    : pushed(status) === 0
+      ? [...parts.slice(0, -1), sendSomething(status), below]
+      : parts;
 }
 
 function drawBanner(el: HTMLElement, status: Status, context: PageContext): void {
@@ -95,5 +100,14 @@ function drawBanner(el: HTMLElement, status: Status, context: PageContext): void
   if (!health.lead) return el.childElementCount ? el.replaceChildren() : undefined;
   const line = `${health.lead} ${health.detail}`;
   if (el.textContent === line) return;
-  fill(el, h('div.banner', { class: health.state === 'risk' ? 'risk' : '', 'data-testid': 'banner' }, h('b', null, health.lead), ' ', h('span', null, health.detail)));
+  fill(
+    el,
+    h(
+      'div.banner',
+      { class: health.state === 'risk' ? 'risk' : '', 'data-testid': 'banner' },
+      h('b', null, health.lead),
+      ' ',
+      h('span', null, health.detail),
+    ),
+  );
 }

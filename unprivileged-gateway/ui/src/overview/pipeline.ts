@@ -63,7 +63,15 @@ export function pipeline(context: PageContext, status: Status): Part {
       if (lane) right.push(destinationPipe(context, d, signal, lane, row.el));
     }
   }
-  if (!status.destinations.length) outs.append(h('p.dim', null, 'No destination and no local view: nothing is accepted. ', h('a.linklike', { href: '#/config' }, 'Configuration')));
+  if (!status.destinations.length)
+    outs.append(
+      h(
+        'p.dim',
+        null,
+        'No destination and no local view: nothing is accepted. ',
+        h('a.linklike', { href: '#/config' }, 'Configuration'),
+      ),
+    );
   root.append(outs);
   for (const el of [water.el, outs]) el.style.setProperty('--span', String(Math.max(1, served.length)));
   const drawing = pipes(context, root, water.el, left, right);
@@ -79,7 +87,11 @@ export function pipeline(context: PageContext, status: Status): Part {
 
 function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNALS)[number]): Row & { pipes: Pipe[] } {
   const rate = h('span.rate');
-  const el = h('div.lane.in', { class: signal.name }, h('div.nm', null, h('span.sw'), h('b', null, signal.title), rate));
+  const el = h(
+    'div.lane.in',
+    { class: signal.name },
+    h('div.nm', null, h('span.sw'), h('b', null, signal.title), rate),
+  );
   const mine = status.sources.filter((s) => s.signal === signal.name);
   const updates: (() => void)[] = [];
   const drawn: Pipe[] = [];
@@ -146,7 +158,15 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
   const aside = setAside(context, first);
   const title = titleOf(first);
   const key = isView(first) ? 'this page' : `send.${first.kind}.${first.name}`;
-  const el = h('div.dst', { 'data-testid': 'destination', 'data-name': nameOf(first) }, h('div.top', null, mark, h('b', null, title), h('span.dim', null, key)), rate, sub, more, aside.el);
+  const el = h(
+    'div.dst',
+    { 'data-testid': 'destination', 'data-name': nameOf(first) },
+    h('div.top', null, mark, h('b', null, title), h('span.dim', null, key)),
+    rate,
+    sub,
+    more,
+    aside.el,
+  );
   return {
     el,
     update(status) {
@@ -170,11 +190,13 @@ function sentence(d: DestinationStatus, now_ms: number): string {
   const held = `${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`;
   if (d.state === 'removed') return `not configured any more, ${held}; gateway wal forget ${nameOf(d)} deletes them`;
   if (d.state === 'retrying') {
-    const next = d.next_try_ms === null ? '' : `, next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`;
+    const next =
+      d.next_try_ms === null ? '' : `, next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`;
     return `down, ${held}${next}`;
   }
   if (d.state === 'stopped') return `stopped, ${held}`;
-  if (catchingUp(d)) return `catching up, ${format.bytes(d.waiting.bytes)} left, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`;
+  if (catchingUp(d))
+    return `catching up, ${format.bytes(d.waiting.bytes)} left, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`;
   const aside = d.quarantined > 0 ? `, ${format.int(d.quarantined)} in quarantine` : '';
   if (d.state === 'idle' && d.sent === 0) return `idle, nothing to send yet${aside}`;
   const delay = d.waiting.records > 0 ? `waits ${format.dur(d.waiting.oldest_age_s ?? 0)}` : 'nothing waits';
@@ -186,14 +208,22 @@ function figures(d: DestinationStatus, now_ms: number): string {
   if (d.state === 'removed') return '';
   if (!d.summary) return d.state === 'retrying' && d.last_error ? d.last_error.text : '';
   const all: string[] = [];
-  if (isStalled(d) || catchingUp(d)) all.push(`${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`);
+  if (isStalled(d) || catchingUp(d))
+    all.push(`${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`);
   else if (d.sent > 0) all.push(`${format.num(d.sent)} sent`);
-  if (d.state === 'retrying' && d.next_try_ms !== null) all.push(`next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`);
+  if (d.state === 'retrying' && d.next_try_ms !== null)
+    all.push(`next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`);
   if (d.quarantined > 0) all.push(`${format.int(d.quarantined)} rejected since the start`);
   return all.join(', ');
 }
 
-function destinationPipe(context: PageContext, d: DestinationStatus, signal: SignalName, lane: HTMLElement, row: HTMLElement): Pipe {
+function destinationPipe(
+  context: PageContext,
+  d: DestinationStatus,
+  signal: SignalName,
+  lane: HTMLElement,
+  row: HTMLElement,
+): Pipe {
   const { app } = context;
   const offset = (d.signals.indexOf(signal) - (d.signals.length - 1) / 2) * 6;
   return {
@@ -208,7 +238,10 @@ function destinationPipe(context: PageContext, d: DestinationStatus, signal: Sig
     valve() {
       const status = app.status();
       const now = find(status, d);
-      if (isStalled(now) && status) return destinationState(now, isUnderPressure(status, paceOf(status, app.history))) === 'risk' ? 'shut-risk' : 'shut-wait';
+      if (isStalled(now) && status)
+        return destinationState(now, isUnderPressure(status, paceOf(status, app.history))) === 'risk'
+          ? 'shut-risk'
+          : 'shut-wait';
       return now.state === 'stopped' || now.state === 'removed' ? 'shut-wait' : 'open';
     },
   };

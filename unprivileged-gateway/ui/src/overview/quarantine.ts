@@ -19,22 +19,47 @@ export function quarantine({ scope }: PageContext): Part {
   const reported = h('div.said', { role: 'status' });
   const rows = h('tbody');
   const again = button('Send again', () => void send());
-  const table = h('table.quarantine', null, h('thead', null, h('tr', null, COLUMNS.map((name) => h('th', null, name)), h('th.r', null, 'Records'))), rows);
-  const inside = [head('Quarantine', note, again), reported, h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Quarantine' }, table)];
+  const table = h(
+    'table.quarantine',
+    null,
+    h(
+      'thead',
+      null,
+      h(
+        'tr',
+        null,
+        COLUMNS.map((name) => h('th', null, name)),
+        h('th.r', null, 'Records'),
+      ),
+    ),
+    rows,
+  );
+  const inside = [
+    head('Quarantine', note, again),
+    reported,
+    h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Quarantine' }, table),
+  ];
   let held = 0;
 
   const load = async () => {
     try {
       const answer = await getJson<QuarantineAnswer>('wal/quarantine', { limit: ROWS }, scope.signal);
       const more = answer.total > answer.items.length ? `, the newest ${answer.items.length} are shown` : '';
-      text(note, `${counted(answer.records, 'record')} in ${counted(answer.total, 'piece')}, kept until sent again${more}`);
+      text(
+        note,
+        `${counted(answer.records, 'record')} in ${counted(answer.total, 'piece')}, kept until sent again${more}`,
+      );
       fill(rows, answer.items.map(row));
       // A user who has just sent everything still wants to read what became of it.
       if (answer.total || reported.childElementCount) fill(el, inside);
       else fill(el);
       again.disabled = answer.total === 0;
     } catch (cause) {
-      if (!scope.signal.aborted) fill(el, errorNotice(cause, () => void load()));
+      if (!scope.signal.aborted)
+        fill(
+          el,
+          errorNotice(cause, () => void load()),
+        );
     }
   };
 
@@ -77,6 +102,8 @@ function row(piece: QuarantinedPiece): HTMLElement {
 
 function outcome(one: ReplayAnswer['destinations'][number]): HTMLElement {
   const stays = one.refused + one.left;
-  const rest = stays ? `; ${format.int(one.refused)} refused again, ${format.int(one.left)} not tried: ${format.shown(one.why ?? '')}` : '';
+  const rest = stays
+    ? `; ${format.int(one.refused)} refused again, ${format.int(one.left)} not tried: ${format.shown(one.why ?? '')}`
+    : '';
   return h('p', null, h('b', null, one.destination), ` ${counted(one.sent, 'piece')} sent${rest}`);
 }

@@ -17,15 +17,34 @@ export function strips(context: PageContext, first: Status): Part {
   const boxes = servedSignals(first).map((signal) => {
     const host = h('div.chart');
     const value = h('span');
-    const series = [{ name: 'accepted', color: `--${signal.name}`, at: (t: number, span: number) => accepted(context, signal.name, t, span) }, ...delivered(context, first, signal.name)];
-    const strip = new Strip(host, { scope, time: app.time, left: LEFT_PX, mode: 'area', series: () => series, label: `${signal.title}: accepted and delivered a second` });
+    const series = [
+      {
+        name: 'accepted',
+        color: `--${signal.name}`,
+        at: (t: number, span: number) => accepted(context, signal.name, t, span),
+      },
+      ...delivered(context, first, signal.name),
+    ];
+    const strip = new Strip(host, {
+      scope,
+      time: app.time,
+      left: LEFT_PX,
+      mode: 'area',
+      series: () => series,
+      label: `${signal.title}: accepted and delivered a second`,
+    });
     updates.push(() => {
       strip.update();
       const now = app.history.acceptedRate(signal.name, app.time.now());
       text(value, `${format.num(now)} ${signal.unit}`);
       strip.relabel(`Now ${format.num(now)} ${signal.unit} accepted`);
     });
-    return h('div.strip', { class: signal.name, 'data-testid': 'chart' }, h('div.lbl', null, h('span', null, h('span.sw'), signal.title), value), host);
+    return h(
+      'div.strip',
+      { class: signal.name, 'data-testid': 'chart' },
+      h('div.lbl', null, h('span', null, h('span.sw'), signal.title), value),
+      host,
+    );
   });
   const draw = () => {
     if (!document.hidden) for (const update of updates) update();
@@ -48,5 +67,9 @@ function accepted(context: PageContext, signal: SignalName, t: number, span: num
 /** Destinations of this signal alone: one that takes several cannot report how its records divide. */
 function delivered(context: PageContext, status: Status, signal: SignalName) {
   const alone = status.destinations.filter((d) => d.signals.length === 1 && d.signals[0] === signal);
-  return alone.map((d) => ({ name: destinationKey(d), color: '--t3', at: (t: number, span: number) => context.app.history.mean(`out.${destinationKey(d)}`, t, span) }));
+  return alone.map((d) => ({
+    name: destinationKey(d),
+    color: '--t3',
+    at: (t: number, span: number) => context.app.history.mean(`out.${destinationKey(d)}`, t, span),
+  }));
 }

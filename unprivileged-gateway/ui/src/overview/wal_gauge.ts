@@ -35,8 +35,18 @@ export function walGauge(context: PageContext): Part {
     const box = el.getBoundingClientRect();
     const [from, to] = app.time.bounds();
     const t = from + ((e.clientX - box.left) / box.width) * (to - from);
-    const each = SIGNALS.map((s) => [s.title, app.history.at(`waiting.${s.name}`, t)] as const).filter(([, v]) => Number.isFinite(v));
-    showTip(e.clientX, e.clientY, keyValues([[format.time(t), 'waiting'], ...each.map(([name, v]) => [name, format.bytes(v)] as const), ['All', format.bytes(app.history.at('waiting_bytes', t))]]));
+    const each = SIGNALS.map((s) => [s.title, app.history.at(`waiting.${s.name}`, t)] as const).filter(([, v]) =>
+      Number.isFinite(v),
+    );
+    showTip(
+      e.clientX,
+      e.clientY,
+      keyValues([
+        [format.time(t), 'waiting'],
+        ...each.map(([name, v]) => [name, format.bytes(v)] as const),
+        ['All', format.bytes(app.history.at('waiting_bytes', t))],
+      ]),
+    );
   });
   el.addEventListener('pointerleave', hideTip);
   scope.add(app.history.changed.on(() => !document.hidden && drawing.redraw()));
@@ -45,7 +55,10 @@ export function walGauge(context: PageContext): Part {
     update(status) {
       const pace = paceOf(status, app.history);
       const waiting = app.history.last('waiting_bytes');
-      const oldest = Math.max(0, ...status.destinations.filter((d) => !isView(d)).map((d) => d.waiting.oldest_age_s ?? 0));
+      const oldest = Math.max(
+        0,
+        ...status.destinations.filter((d) => !isView(d)).map((d) => d.waiting.oldest_age_s ?? 0),
+      );
       fill(big, format.bytes(waiting), h('small', null, 'waiting, all of it on disk'));
       text(share, shareOf(waiting, status, oldest));
       const full_s = secondsToFull(status, pace);
@@ -70,7 +83,9 @@ function roomFor(status: Status, full_s: number, alone_s: number, troubled: bool
   if (status.storage.state === 'closed' || status.storage.state === 'full' || full_s === 0) return 'Full';
   if (keepsLocal(status)) return 'No destination: only the local view reads along';
   if (Number.isFinite(full_s) && troubled) return `Room for ${format.dur(full_s)} more at this rate`;
-  return Number.isFinite(alone_s) ? `Room for ${format.dur(alone_s)} with every destination down` : 'Next to nothing flows in';
+  return Number.isFinite(alone_s)
+    ? `Room for ${format.dur(alone_s)} with every destination down`
+    : 'Next to nothing flows in';
 }
 
 function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: Status, context: PageContext): void {
@@ -95,15 +110,31 @@ function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: Statu
     if (!layer.some(Number.isFinite)) continue;
     const next = base.map((b, i) => b + (layer[i] ?? NaN));
     area(g, w, hgt, base, next, Y, token(`--${signal.name}`));
-    label(g, w, hgt, `${signal.title.toLowerCase()}  ${format.bytes(layer.at(-1) ?? 0)}`, base.at(-1) ?? 0, next.at(-1) ?? 0, Y);
+    label(
+      g,
+      w,
+      hgt,
+      `${signal.title.toLowerCase()}  ${format.bytes(layer.at(-1) ?? 0)}`,
+      base.at(-1) ?? 0,
+      next.at(-1) ?? 0,
+      Y,
+    );
     base = next.map((n, i) => (Number.isFinite(n) ? n : (base[i] ?? 0)));
   }
   marks(g, w, hgt, status, (status.storage.bytes || 0) / cap);
 }
 
-function area(g: CanvasRenderingContext2D, w: number, hgt: number, base: number[], top: number[], Y: (n: number) => number, color: string): void {
+function area(
+  g: CanvasRenderingContext2D,
+  w: number,
+  hgt: number,
+  base: number[],
+  top: number[],
+  Y: (n: number) => number,
+  color: string,
+): void {
   const X = (i: number) => (i / (top.length - 1)) * w;
-  for (let i = 0; i < top.length; ) {
+  for (let i = 0; i < top.length;) {
     if (!Number.isFinite(top[i])) {
       i++;
       continue;
@@ -125,7 +156,15 @@ function area(g: CanvasRenderingContext2D, w: number, hgt: number, base: number[
 
 const LABEL_PX = 26;
 
-function label(g: CanvasRenderingContext2D, w: number, hgt: number, words: string, low: number, high: number, Y: (n: number) => number): void {
+function label(
+  g: CanvasRenderingContext2D,
+  w: number,
+  hgt: number,
+  words: string,
+  low: number,
+  high: number,
+  Y: (n: number) => number,
+): void {
   if (!(Y(low) - Y(high) > LABEL_PX)) return;
   g.fillStyle = token('--t1');
   g.font = font(12);

@@ -37,7 +37,12 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
   const rows = cpus.map((cpu) => {
     const value = h('span');
     const host = h('div.chart', { 'data-testid': 'chart' });
-    const el = h('div', { 'data-testid': 'cpu', 'data-cpu': cpu }, h('div.t', null, h('span.dim', null, `cpu ${cpu}`), value), host);
+    const el = h(
+      'div',
+      { 'data-testid': 'cpu', 'data-cpu': cpu },
+      h('div.t', null, h('span.dim', null, `cpu ${cpu}`), value),
+      host,
+    );
     let lines: Lines | null = null;
     return {
       el,
@@ -45,14 +50,27 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
         text(value, `${Number.isFinite(per_s) ? per_s.toFixed(0) : '–'}\u2009/s of ${hz}`);
         if (!lines || wanted !== hz) {
           host.replaceChildren();
-          lines = new Lines(host, { scope: context.scope, time: context.app.time, bounds: last, bare: true, max: hz * HEADROOM, limit: hz, label: `CPU ${cpu}, samples a second; ${hz} wanted`, format: (n) => n.toFixed(0) });
+          lines = new Lines(host, {
+            scope: context.scope,
+            time: context.app.time,
+            bounds: last,
+            bare: true,
+            max: hz * HEADROOM,
+            limit: hz,
+            label: `CPU ${cpu}, samples a second; ${hz} wanted`,
+            format: (n) => n.toFixed(0),
+          });
         }
         lines.show([{ name: 'samples/s', color: '--profiles', points: memory.get(cpu) ?? [] }], STEP_MS);
       },
     };
   });
   return {
-    el: h('div.cpus', null, rows.map((row) => row.el)),
+    el: h(
+      'div.cpus',
+      null,
+      rows.map((row) => row.el),
+    ),
     update(answer, status, hello) {
       const hz = Math.max(1, hello?.hz ?? status.hz_now);
       const rates = new Map((answer.rates?.cpus ?? []).map((c) => [c.cpu, c.per_s]));

@@ -19,7 +19,11 @@ export function disconnected(answer: ProbeAnswer): HTMLElement {
   const error = answer.last_error;
   const steps = answer.configured
     ? [
-        h('p.t2', null, 'Start it beside the gateway, as root. It loads its programs, gives up what it no longer needs, and connects automatically; this page follows.'),
+        h(
+          'p.t2',
+          null,
+          'Start it beside the gateway, as root. It loads its programs, gives up what it no longer needs, and connects automatically; this page follows.',
+        ),
         copyableBlock(`probe --socket ${socket}`, 'Command that starts the probe').el,
         h('p.t2', null, 'If it does start and is not admitted, this shows what it finds and what it needs:'),
         copyableBlock('probe doctor', 'Command that checks the machine').el,
@@ -34,8 +38,18 @@ export function disconnected(answer: ProbeAnswer): HTMLElement {
     'div.empty',
     { 'data-testid': 'no-probe' },
     h('p.big', null, 'No probe connected.'),
-    h('p', null, probeMissingNotice(answer) ?? '', error ? h('span.wait', null, ` Last error, ${format.time(error.at_ms)}: ${error.text}`) : null),
+    h(
+      'p',
+      null,
+      probeMissingNotice(answer) ?? '',
+      error ? h('span.wait', null, ` Last error, ${format.time(error.at_ms)}: ${error.text}`) : null,
+    ),
     steps,
-    h('p.dim', null, 'The probe is a second process, the only one with a privilege: it samples stacks and opens log files. Without it the gateway still takes OTLP, the journal and the numbers of this host. ', link('Configuration in force', '#/config')),
+    h(
+      'p.dim',
+      null,
+      'The probe is a second process, the only one with a privilege: it samples stacks and opens log files. Without it the gateway still takes OTLP, the journal and the numbers of this host. ',
+      link('Configuration in force', '#/config'),
+    ),
   );
 }

@@ -23,10 +23,14 @@ export function changes(baseline: Tree, current: Tree): Change[] {
       byName.set(kind + name, change);
     }
   });
-  return [...byName.values()].sort((a, b) => Math.abs(growth(b.self)) - Math.abs(growth(a.self)) || Math.abs(growth(b.total)) - Math.abs(growth(a.total)));
+  return [...byName.values()].sort(
+    (a, b) =>
+      Math.abs(growth(b.self)) - Math.abs(growth(a.self)) || Math.abs(growth(b.total)) - Math.abs(growth(a.total)),
+  );
 }
 
-const points = (n: number) => h('span', { class: n > 0.01 ? 'risk' : n < -0.01 ? 'ok' : 'dim' }, `${n > 0 ? '+' : ''}${(100 * n).toFixed(1)}`);
+const points = (n: number) =>
+  h('span', { class: n > 0.01 ? 'risk' : n < -0.01 ? 'ok' : 'dim' }, `${n > 0 ? '+' : ''}${(100 * n).toFixed(1)}`);
 
 const COLUMNS: Column<Change>[] = [
   ['Function', (c) => h('bdi.mono', null, c.name), 'lead'],
@@ -37,5 +41,11 @@ const COLUMNS: Column<Change>[] = [
 ];
 
 export function comparison(baseline: Tree, current: Tree, q: string): HTMLElement {
-  return table('Changes against the baseline', COLUMNS, changes(baseline, current).filter((c) => c.name.toLowerCase().includes(q.toLowerCase())).slice(0, ROWS_MAX));
+  return table(
+    'Changes against the baseline',
+    COLUMNS,
+    changes(baseline, current)
+      .filter((c) => c.name.toLowerCase().includes(q.toLowerCase()))
+      .slice(0, ROWS_MAX),
+  );
 }

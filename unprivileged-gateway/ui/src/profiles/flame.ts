@@ -45,7 +45,12 @@ export class Flame {
     const el = h('canvas', { 'data-testid': 'flamegraph', tabindex: '0' });
     this.paper.append(el);
     this.el = h('div.flame.scroll', null, this.paper);
-    this.face = canvas(el, o.scope, (g, w, hgt) => this.draw(g, w, hgt), 'Flame graph. Arrow keys walk the frames, Enter zooms, Escape zooms out. The table below holds the same numbers.');
+    this.face = canvas(
+      el,
+      o.scope,
+      (g, w, hgt) => this.draw(g, w, hgt),
+      'Flame graph. Arrow keys walk the frames, Enter zooms, Escape zooms out. The table below holds the same numbers.',
+    );
     el.setAttribute('role', 'application');
     el.setAttribute('aria-roledescription', 'flame graph');
     o.scope.listen(this.el, 'scroll', () => this.face.redraw());
@@ -125,7 +130,15 @@ export class Flame {
     this.face.el.dataset['drawn'] = String(this.drawn);
   }
 
-  private drawBox(g: CanvasRenderingContext2D, tree: Tree, node: number, x: number, width: number, top: number, hgt: number): void {
+  private drawBox(
+    g: CanvasRenderingContext2D,
+    tree: Tree,
+    node: number,
+    x: number,
+    width: number,
+    top: number,
+    hgt: number,
+  ): void {
     const y = (tree.depth[node] ?? 0) * ROW_PX - top;
     if (y + ROW_PX < 0 || y > hgt) return;
     this.drawn++;
@@ -146,7 +159,8 @@ export class Flame {
       const label = fitted(g, nameAt(tree, node), width - 10);
       if (label) g.fillText(label, x + 5, y + ROW_PX / 2);
     }
-    const focused = node === this.focus && document.activeElement === this.face.el && this.face.el.matches(':focus-visible');
+    const focused =
+      node === this.focus && document.activeElement === this.face.el && this.face.el.matches(':focus-visible');
     if (node !== this.hover && !focused) return;
     g.globalAlpha = 1;
     g.strokeStyle = token(focused ? '--focus' : '--t1');
@@ -154,7 +168,15 @@ export class Flame {
     g.strokeRect(x + 1, y + 1, Math.max(2, width - 3), ROW_PX - 3);
   }
 
-  private drawPattern(g: CanvasRenderingContext2D, tree: Tree, node: number, kind: number, x: number, y: number, width: number): void {
+  private drawPattern(
+    g: CanvasRenderingContext2D,
+    tree: Tree,
+    node: number,
+    kind: number,
+    x: number,
+    y: number,
+    width: number,
+  ): void {
     if (kind === TRUNCATED) {
       this.hatch ??= hatching(g);
       if (this.hatch) g.fillStyle = this.hatch;
@@ -169,7 +191,8 @@ export class Flame {
     }
     g.fillStyle = alpha(token('--f-text'), 0.6);
     if (kind === KERNEL) g.fillRect(x, y + ROW_PX - 3, width, 2);
-    else if (kind === PYTHON || kind > TRUNCATED) for (let at = x + 1; at < x + width - 1; at += 5) g.fillRect(at, y + ROW_PX - 3, 2, 2);
+    else if (kind === PYTHON || kind > TRUNCATED)
+      for (let at = x + 1; at < x + width - 1; at += 5) g.fillRect(at, y + ROW_PX - 3, 2, 2);
   }
 
   private at(event: PointerEvent | MouseEvent): number {
@@ -223,7 +246,12 @@ export class Flame {
     const file = tree.files[tree.file[node] ?? 0] ?? '';
     const cpu = (n: number) => format.dur((n * this.o.period_ns()) / 1e9);
     const share = (n: number) => `${format.percent(n / all, 2)}, ${format.int(n)} samples, ${cpu(n)} of CPU`;
-    const origin = node === 0 ? 'every stack' : kind === TRUNCATED ? 'truncated: what called the rest is not known' : (KINDS[kind] ?? '');
+    const origin =
+      node === 0
+        ? 'every stack'
+        : kind === TRUNCATED
+          ? 'truncated: what called the rest is not known'
+          : (KINDS[kind] ?? '');
     return keyValues([
       ['frame', h('bdi.mono', null, name.length > TIP_NAME_MAX ? name.slice(0, TIP_NAME_MAX) + '…' : name)],
       ['origin', origin],
@@ -237,7 +265,11 @@ export class Flame {
     const tree = this.tree;
     if (!tree) return;
     const run: Record<string, () => void> = {
-      ArrowDown: () => this.walk(tree.kids[tree.first[this.focus] ?? 0] ?? 0, (tree.first[this.focus + 1] ?? 0) > (tree.first[this.focus] ?? 0)),
+      ArrowDown: () =>
+        this.walk(
+          tree.kids[tree.first[this.focus] ?? 0] ?? 0,
+          (tree.first[this.focus + 1] ?? 0) > (tree.first[this.focus] ?? 0),
+        ),
       ArrowUp: () => this.walk(tree.parent[this.focus] ?? 0, this.focus > 0),
       ArrowLeft: () => this.sibling(tree, -1),
       ArrowRight: () => this.sibling(tree, 1),
@@ -274,15 +306,22 @@ export class Flame {
     this.face.redraw();
     const kids = (tree.first[node + 1] ?? 0) - (tree.first[node] ?? 0);
     const kind = node === 0 ? '' : `, ${KINDS[tree.kind[node] ?? 0] ?? ''}`;
-    announce(`${nameAt(tree, node)}${kind}, ${format.percent((tree.total[node] ?? 0) / (tree.total[0] || 1))} of samples, self ${format.percent((tree.self[node] ?? 0) / (tree.total[0] || 1))}, ${kids} callees`);
+    announce(
+      `${nameAt(tree, node)}${kind}, ${format.percent((tree.total[node] ?? 0) / (tree.total[0] || 1))} of samples, self ${format.percent((tree.self[node] ?? 0) / (tree.total[0] || 1))}, ${kids} callees`,
+    );
     const box = this.face.el.getBoundingClientRect();
     const [x] = this.box(tree, node, box.width);
-    showTip(box.left + Math.max(0, x) + 20, box.top + (tree.depth[node] ?? 0) * ROW_PX - this.el.scrollTop, this.about(tree, node));
+    showTip(
+      box.left + Math.max(0, x) + 20,
+      box.top + (tree.depth[node] ?? 0) * ROW_PX - this.el.scrollTop,
+      this.about(tree, node),
+    );
   }
 
   private reveal(node: number): void {
     const y = (this.tree?.depth[node] ?? 0) * ROW_PX;
-    if (y < this.el.scrollTop || y + 2 * ROW_PX > this.el.scrollTop + this.el.clientHeight) this.el.scrollTop = Math.max(0, y - this.el.clientHeight / 3);
+    if (y < this.el.scrollTop || y + 2 * ROW_PX > this.el.scrollTop + this.el.clientHeight)
+      this.el.scrollTop = Math.max(0, y - this.el.clientHeight / 3);
   }
 }
 
@@ -294,7 +333,11 @@ function hatching(g: CanvasRenderingContext2D): CanvasPattern | null {
   q.strokeStyle = alpha(token('--t1'), 0.32);
   q.lineWidth = 1.6;
   q.beginPath();
-  for (const [x, y, to, down] of [[-2, 10, 10, -2], [-2, 2, 2, -2], [6, 10, 10, 6]] as const) {
+  for (const [x, y, to, down] of [
+    [-2, 10, 10, -2],
+    [-2, 2, 2, -2],
+    [6, 10, 10, 6],
+  ] as const) {
     q.moveTo(x, y);
     q.lineTo(to, down);
   }

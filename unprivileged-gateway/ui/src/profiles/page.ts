@@ -88,14 +88,43 @@ class ProfilesPage {
     this.kind = args.get('kind') === 'off_cpu' ? 'off_cpu' : '';
     [this.range, this.baseline] = [rangeFromArg(args.get('time')), rangeFromArg(args.get('baseline'))];
     this.path = args.get('zoom')?.split('\n') ?? [];
-    this.kinds = segments('Kind', [['', 'CPU'], ['off_cpu', 'Asleep']], this.kind, (kind) => {
-      this.kind = kind;
-      this.pick(this.picked);
-    }).el;
-    const saving = (format: string, name: string) => button(`Save ${format}`, () => save(name, bodyOf('profile', { ...this.bounds(), ...this.who(), format })), 'hide-s');
-    this.list = new ProcessList(() => this.picked, (next) => this.pick(next));
-    this.flame = new Flame({ scope, zoomed: (node) => this.zoomed(node), period_ns: () => this.answer?.period_ns ?? 0 });
-    this.views = segments<View>('View', [['all', 'All'], ['callers', 'Callers'], ['callees', 'Callees']], 'all', (v) => this.look(v));
+    this.kinds = segments(
+      'Kind',
+      [
+        ['', 'CPU'],
+        ['off_cpu', 'Asleep'],
+      ],
+      this.kind,
+      (kind) => {
+        this.kind = kind;
+        this.pick(this.picked);
+      },
+    ).el;
+    const saving = (format: string, name: string) =>
+      button(
+        `Save ${format}`,
+        () => save(name, bodyOf('profile', { ...this.bounds(), ...this.who(), format })),
+        'hide-s',
+      );
+    this.list = new ProcessList(
+      () => this.picked,
+      (next) => this.pick(next),
+    );
+    this.flame = new Flame({
+      scope,
+      zoomed: (node) => this.zoomed(node),
+      period_ns: () => this.answer?.period_ns ?? 0,
+    });
+    this.views = segments<View>(
+      'View',
+      [
+        ['all', 'All'],
+        ['callers', 'Callers'],
+        ['callees', 'Callees'],
+      ],
+      'all',
+      (v) => this.look(v),
+    );
     const search = field('Search functions', this.q, () => typed(), 'frame-search');
     const typed = debounce(TYPING_MS, () => this.search(search.input.value));
     context.filter(search.input);
@@ -105,7 +134,18 @@ class ProfilesPage {
       null,
       this.notice,
       h('div.hist', null, chart),
-      h('div.toolbar.bare', null, h('div.grow', null, search.el), this.share, this.views.el, this.kinds, this.compare, this.traces, saving('pprof', 'profile.pb.gz'), saving('folded', 'profile.folded')),
+      h(
+        'div.toolbar.bare',
+        null,
+        h('div.grow', null, search.el),
+        this.share,
+        this.views.el,
+        this.kinds,
+        this.compare,
+        this.traces,
+        saving('pprof', 'profile.pb.gz'),
+        saving('folded', 'profile.folded'),
+      ),
       h('div.under', null, this.legend, this.cover, this.cut),
       this.crumbs,
       this.flame.el,
@@ -113,7 +153,18 @@ class ProfilesPage {
     );
     main.append(this.layout());
     const line = { name: 'cores used', color: '--profiles', at: (ms: number) => this.coresAt(ms) };
-    this.strip = new Strip(chart, { scope, time: app.time, mode: 'area', left: LEFT_PX, series: () => [line], label: 'Cores used by all processes. Drag to choose a range', format: (n) => format.num(n), brush: { get: () => this.range, set: (range, done) => this.brush(range, done) }, column_ms: () => Math.max(1000, this.processes?.timeline.step_ms ?? 0), phase_ms: () => this.processes?.timeline.t0_ms ?? 0 });
+    this.strip = new Strip(chart, {
+      scope,
+      time: app.time,
+      mode: 'area',
+      left: LEFT_PX,
+      series: () => [line],
+      label: 'Cores used by all processes. Drag to choose a range',
+      format: (n) => format.num(n),
+      brush: { get: () => this.range, set: (range, done) => this.brush(range, done) },
+      column_ms: () => Math.max(1000, this.processes?.timeline.step_ms ?? 0),
+      phase_ms: () => this.processes?.timeline.t0_ms ?? 0,
+    });
     scope.add(app.time.changed.on(() => this.timeChanged()));
     scope.add(app.stream.changed.on((state) => state === 'live' && void this.load()));
     void this.load();
@@ -122,8 +173,22 @@ class ProfilesPage {
 
   private layout(): HTMLElement {
     const filter = field('Process, pod, namespace', '', (v) => this.list.narrow(v), 'process-filter');
-    const side = h('aside.side', { id: 'processes', class: narrow() ? 'shut' : '', 'aria-label': 'Processes' }, h('div.within', null, filter.el), this.list.el);
-    const open = h('button.btn.sideb', { type: 'button', 'aria-expanded': 'false', 'aria-controls': 'processes', onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))) }, 'Processes');
+    const side = h(
+      'aside.side',
+      { id: 'processes', class: narrow() ? 'shut' : '', 'aria-label': 'Processes' },
+      h('div.within', null, filter.el),
+      this.list.el,
+    );
+    const open = h(
+      'button.btn.sideb',
+      {
+        type: 'button',
+        'aria-expanded': 'false',
+        'aria-controls': 'processes',
+        onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))),
+      },
+      'Processes',
+    );
     return h('div.split.tallpage', null, open, side, this.pane, this.empty);
   }
 
@@ -136,7 +201,9 @@ class ProfilesPage {
 
   private bounds(range = this.range): Query {
     const [from, to] = range ?? this.context.app.time.bounds();
-    return range || !this.context.app.time.live ? { from_ms: Math.round(from), to_ms: Math.round(to) } : { from_ms: Math.round(from) };
+    return range || !this.context.app.time.live
+      ? { from_ms: Math.round(from), to_ms: Math.round(to) }
+      : { from_ms: Math.round(from) };
   }
 
   /** The query parameters that select the process, pod and kind. */
@@ -152,13 +219,19 @@ class ProfilesPage {
   }
 
   private drawTools(): void {
-    const processes = this.processes?.groups.filter((g) => g.service === this.picked.service).flatMap((g) => g.processes) ?? [];
-    const names = new Set(processes.filter((p) => !this.picked.pid || String(p.pid) === this.picked.pid).map((p) => p.service ?? ''));
+    const processes =
+      this.processes?.groups.filter((g) => g.service === this.picked.service).flatMap((g) => g.processes) ?? [];
+    const names = new Set(
+      processes.filter((p) => !this.picked.pid || String(p.pid) === this.picked.pid).map((p) => p.service ?? ''),
+    );
     const [service = this.picked.service] = names.size > 1 ? [''] : names;
     this.traces.href = routeOf('traces', { service, time: rangeToArg(this.range), order: 'slow' });
     this.kinds.hidden = !this.kind && !this.probe?.hello?.features.some((f) => f.name === 'off_cpu' && f.on);
     this.compare.setAttribute('aria-pressed', String(this.baseline !== null));
-    text(this.compare, this.baseline ? `Baseline ${this.baseline.map((ms) => format.time(ms)).join(' to ')}` : 'Compare');
+    text(
+      this.compare,
+      this.baseline ? `Baseline ${this.baseline.map((ms) => format.time(ms)).join(' to ')}` : 'Compare',
+    );
   }
 
   private async load(): Promise<void> {
@@ -171,7 +244,11 @@ class ProfilesPage {
       const [processes, profile, probe, baseline] = await dimmed(
         this.flame.el,
         Promise.all([
-          getJson<ProcessesAnswer>('processes', { ...this.bounds(this.baseline ? null : this.range), kind: this.kind }, signal),
+          getJson<ProcessesAnswer>(
+            'processes',
+            { ...this.bounds(this.baseline ? null : this.range), kind: this.kind },
+            signal,
+          ),
           getJson<ProfileAnswer>('profile', { ...this.bounds(), ...this.who() }, signal),
           // Only gives the reason: a gateway that cannot answer it still shows what it holds.
           getJson<ProbeAnswer>('probe', {}, signal).catch(() => null),
@@ -196,16 +273,30 @@ class ProfilesPage {
     this.swap(null);
     const { covers } = processes;
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
-    this.context.summary(`${format.int(processes.groups.length)} services, covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`);
+    this.context.summary(
+      `${format.int(processes.groups.length)} services, covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`,
+    );
     this.tree = buildTree(profile);
     fill(this.legend, legend(this.tree));
     this.drawTools();
     this.fns = ranked(this.tree);
     if (this.key >= 0 && !this.fns.some((fn) => fn.key === this.key)) this.key = -1;
     this.strip.update();
-    this.strip.relabel(`${format.num(this.coresAt(covers.to_ms - processes.timeline.step_ms))} cores in the newest window`);
+    this.strip.relabel(
+      `${format.num(this.coresAt(covers.to_ms - processes.timeline.step_ms))} cores in the newest window`,
+    );
     const gone = probe && !probe.connected ? probeMissingNotice(probe) : null;
-    fill(this.notice, gone ? h('div.banner', { 'data-testid': 'probe-gone' }, h('b', null, 'No probe connected: '), h('span', null, `${gone} What is shown is older. `, link('What to do', '#/probe'))) : null);
+    fill(
+      this.notice,
+      gone
+        ? h(
+            'div.banner',
+            { 'data-testid': 'probe-gone' },
+            h('b', null, 'No probe connected: '),
+            h('span', null, `${gone} What is shown is older. `, link('What to do', '#/probe')),
+          )
+        : null,
+    );
     this.drawCovers(profile);
     this.drawGraph(true);
   }
@@ -215,8 +306,20 @@ class ProfilesPage {
     const { probe } = this;
     if (probe && !probe.connected) return disconnected(probe);
     const off = probe?.hello?.features.find((f) => f.name === 'cpu' && !f.on);
-    if (off) return h('div.empty', { 'data-testid': 'no-cpu' }, h('p.big', null, 'The probe is connected, and does not sample.'), h('p', null, `Its feature "cpu" is off: ${off.reason || 'no reason given'}.`), h('p', null, link('Everything the probe says', '#/probe')));
-    return h('div.empty', { 'data-testid': 'no-profile' }, h('p.big', null, 'No stack has arrived yet.'), h('p.t2', null, 'The probe gathers a window of 15 s before it sends one; the first appears here automatically.'));
+    if (off)
+      return h(
+        'div.empty',
+        { 'data-testid': 'no-cpu' },
+        h('p.big', null, 'The probe is connected, and does not sample.'),
+        h('p', null, `Its feature "cpu" is off: ${off.reason || 'no reason given'}.`),
+        h('p', null, link('Everything the probe says', '#/probe')),
+      );
+    return h(
+      'div.empty',
+      { 'data-testid': 'no-profile' },
+      h('p.big', null, 'No stack has arrived yet.'),
+      h('p.t2', null, 'The probe gathers a window of 15 s before it sends one; the first appears here automatically.'),
+    );
   }
 
   /** The graph, or what is in its place. */
@@ -227,15 +330,37 @@ class ProfilesPage {
   }
 
   private drawCovers(profile: ProfileAnswer): void {
-    const [from, to] = this.range ?? [Math.max(profile.covers.from_ms, this.context.app.time.bounds()[0]), profile.covers.to_ms];
+    const [from, to] = this.range ?? [
+      Math.max(profile.covers.from_ms, this.context.app.time.bounds()[0]),
+      profile.covers.to_ms,
+    ];
     const small = profile.cut ? `, ${format.int(profile.cut)} small frames left out` : '';
-    fill(this.cover, this.range && 'profiles that overlap ', `${format.time(from)} to ${format.time(to)}, ${format.int(profile.samples)} samples, ${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.kind ? 'asleep' : 'of CPU'}${small}`, this.range ? [' ', button('Whole window', () => this.brush(null, true), 'ghost')] : null);
-    const reasons = Object.entries(profile.ends).filter(([name, n]) => !whole(name) && n > 0).sort((a, b) => b[1] - a[1]);
+    fill(
+      this.cover,
+      this.range && 'profiles that overlap ',
+      `${format.time(from)} to ${format.time(to)}, ${format.int(profile.samples)} samples, ${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.kind ? 'asleep' : 'of CPU'}${small}`,
+      this.range ? [' ', button('Whole window', () => this.brush(null, true), 'ghost')] : null,
+    );
+    const reasons = Object.entries(profile.ends)
+      .filter(([name, n]) => !whole(name) && n > 0)
+      .sort((a, b) => b[1] - a[1]);
     const sum = reasons.reduce((all, [, n]) => all + n, 0);
-    const named = reasons.slice(0, REASONS_SHOWN).map(([name, n]) => `${endTitle(name)} ${format.percent(n / (profile.samples || 1))}`);
-    const unreadable = this.probe?.status?.files_refused.some((c) => c.name === 'executable_no_permission' && c.value > 0);
-    if (unreadable && sum > profile.samples / 4) named.push('the probe may not read some programs: open their folders to other users');
-    text(this.cut, profile.samples ? (sum ? `${format.percent(sum / profile.samples)} of samples are truncated: ${named.join(', ')}` : 'every stack is complete') : '');
+    const named = reasons
+      .slice(0, REASONS_SHOWN)
+      .map(([name, n]) => `${endTitle(name)} ${format.percent(n / (profile.samples || 1))}`);
+    const unreadable = this.probe?.status?.files_refused.some(
+      (c) => c.name === 'executable_no_permission' && c.value > 0,
+    );
+    if (unreadable && sum > profile.samples / 4)
+      named.push('the probe may not read some programs: open their folders to other users');
+    text(
+      this.cut,
+      profile.samples
+        ? sum
+          ? `${format.percent(sum / profile.samples)} of samples are truncated: ${named.join(', ')}`
+          : 'every stack is complete'
+        : '',
+    );
   }
 
   private fn(): Fn | undefined {
@@ -262,7 +387,14 @@ class ProfilesPage {
     const fn = this.fn();
     if (!tree || !this.answer) return;
     const choose = (key: number) => this.choose(key);
-    fill(this.table, this.view !== 'all' && fn ? callersAndCallees(tree, fn, choose) : this.baselineTree ? comparison(this.baselineTree, tree, this.q) : topTable(tree, this.fns, this.q, this.answer.period_ns, choose));
+    fill(
+      this.table,
+      this.view !== 'all' && fn
+        ? callersAndCallees(tree, fn, choose)
+        : this.baselineTree
+          ? comparison(this.baselineTree, tree, this.q)
+          : topTable(tree, this.fns, this.q, this.answer.period_ns, choose),
+    );
   }
 
   private drawShare(): void {
@@ -282,15 +414,22 @@ class ProfilesPage {
       if (node < 0) return h('span.dim', null, `${path.length - CRUMBS_SHOWN - 1} more`);
       const name = nameAt(tree, node);
       const label = h('bdi', null, name.length > CRUMB_LETTERS ? '…' + name.slice(-CRUMB_LETTERS) : name);
-      return node === last ? h('span', { 'aria-current': 'true' }, label) : h('button.linklike', { type: 'button', onclick: () => this.flame.zoomTo(node) }, label);
+      return node === last
+        ? h('span', { 'aria-current': 'true' }, label)
+        : h('button.linklike', { type: 'button', onclick: () => this.flame.zoomTo(node) }, label);
     };
-    fill(this.crumbs, kept.map((node, i) => [i ? h('span.dim', { 'aria-hidden': 'true' }, '›') : null, crumb(node)]));
+    fill(
+      this.crumbs,
+      kept.map((node, i) => [i ? h('span.dim', { 'aria-hidden': 'true' }, '›') : null, crumb(node)]),
+    );
   }
 
   private zoomed(node: number): void {
     const tree = this.shown;
     if (!tree) return;
-    this.path = pathTo(tree, node).slice(1).map((n) => nameAt(tree, n));
+    this.path = pathTo(tree, node)
+      .slice(1)
+      .map((n) => nameAt(tree, n));
     this.keep();
     if (node > 0) this.key = keyOf(tree, node);
     this.drawCrumbs(node);
@@ -330,7 +469,13 @@ class ProfilesPage {
   }
 
   private keep(): void {
-    this.context.keep({ ...this.who(), q: this.q, time: rangeToArg(this.range), baseline: rangeToArg(this.baseline), zoom: this.path.join('\n') });
+    this.context.keep({
+      ...this.who(),
+      q: this.q,
+      time: rangeToArg(this.range),
+      baseline: rangeToArg(this.baseline),
+      zoom: this.path.join('\n'),
+    });
   }
 
   private brush(range: [number, number] | null, done: boolean): void {

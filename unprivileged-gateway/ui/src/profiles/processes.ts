@@ -35,31 +35,97 @@ export class ProcessList {
   draw(): void {
     const { answer } = this;
     if (!answer) return;
-    const focused = document.activeElement instanceof HTMLElement && this.el.contains(document.activeElement) ? document.activeElement.dataset['key'] : undefined;
+    const focused =
+      document.activeElement instanceof HTMLElement && this.el.contains(document.activeElement)
+        ? document.activeElement.dataset['key']
+        : undefined;
     const now = this.picked();
     const most = Math.max(1, ...answer.groups.map((g) => g.samples));
-    const found = answer.groups.filter((g) => !this.filter || [g.service, g.comm, g.namespace, g.pod, ...g.processes.flatMap((p) => [p.comm, p.script ?? '', p.service ?? '', String(p.pid)])].some((t) => t.toLowerCase().includes(this.filter)));
+    const found = answer.groups.filter(
+      (g) =>
+        !this.filter ||
+        [
+          g.service,
+          g.comm,
+          g.namespace,
+          g.pod,
+          ...g.processes.flatMap((p) => [p.comm, p.script ?? '', p.service ?? '', String(p.pid)]),
+        ].some((t) => t.toLowerCase().includes(this.filter)),
+    );
     const share = (n: number) => (answer.total_samples ? format.percent(n / answer.total_samples) : '–');
     fill(
       this.el,
-      this.row('', 'All processes', answer.total_samples ? '100\u2009%' : '–', '', 0, !now.service, { service: '', pid: '' }),
+      this.row('', 'All processes', answer.total_samples ? '100\u2009%' : '–', '', 0, !now.service, {
+        service: '',
+        pid: '',
+      }),
       found.slice(0, GROUPS_SHOWN).map((g) => {
         const open = g.service === now.service;
         const names = [...new Set(g.processes.map((p) => p.service || p.script).filter(Boolean))].slice(0, NAMES_SHOWN);
-        const where = g.namespace ? `${g.namespace}/${g.pod}` : g.processes.length === 1 ? `pid ${g.processes[0]?.pid ?? ''}` : `${g.processes.length} processes`;
-        const pids = open && g.processes.length > 1 ? g.processes.slice(0, PIDS_SHOWN).map((p) => this.row(`${g.service} ${p.pid}`, `${p.service || p.script || p.comm} ${p.pid}`, share(p.samples), '', 0, now.pid === String(p.pid), { service: g.service, pid: now.pid === String(p.pid) ? '' : String(p.pid) }, true)) : null;
-        return [this.row(g.service, titleOf(g), share(g.samples), [...names, where].join(', '), g.samples / most, open && !now.pid, { service: g.service, pid: '' }), pids];
+        const where = g.namespace
+          ? `${g.namespace}/${g.pod}`
+          : g.processes.length === 1
+            ? `pid ${g.processes[0]?.pid ?? ''}`
+            : `${g.processes.length} processes`;
+        const pids =
+          open && g.processes.length > 1
+            ? g.processes
+                .slice(0, PIDS_SHOWN)
+                .map((p) =>
+                  this.row(
+                    `${g.service} ${p.pid}`,
+                    `${p.service || p.script || p.comm} ${p.pid}`,
+                    share(p.samples),
+                    '',
+                    0,
+                    now.pid === String(p.pid),
+                    { service: g.service, pid: now.pid === String(p.pid) ? '' : String(p.pid) },
+                    true,
+                  ),
+                )
+            : null;
+        return [
+          this.row(
+            g.service,
+            titleOf(g),
+            share(g.samples),
+            [...names, where].join(', '),
+            g.samples / most,
+            open && !now.pid,
+            { service: g.service, pid: '' },
+          ),
+          pids,
+        ];
       }),
       found.length ? null : h('p.dim.none', null, answer.groups.length ? 'No process matches.' : 'none yet'),
-      found.length > GROUPS_SHOWN ? h('p.dim.none', null, `and ${format.int(found.length - GROUPS_SHOWN)} more; filter by name`) : null,
+      found.length > GROUPS_SHOWN
+        ? h('p.dim.none', null, `and ${format.int(found.length - GROUPS_SHOWN)} more; filter by name`)
+        : null,
     );
     if (focused !== undefined) this.el.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
 
-  private row(key: string, title: string, value: string, note: string, width: number, on: boolean, next: Picked, inner = false): HTMLElement {
+  private row(
+    key: string,
+    title: string,
+    value: string,
+    note: string,
+    width: number,
+    on: boolean,
+    next: Picked,
+    inner = false,
+  ): HTMLElement {
     return h(
       'button.pick.profiles',
-      { type: 'button', class: inner ? 'inner' : '', 'aria-pressed': String(on), 'data-key': key, 'data-testid': 'process', title: format.shown(key || title), onclick: () => this.pick(next) },
+      {
+        type: 'button',
+        class: inner ? 'inner' : '',
+        'aria-pressed': String(on),
+        'data-key': key,
+        'data-testid': 'process',
+        title: format.shown(key || title),
+        onclick: () => this.pick(next),
+      },
       h('span.a', null, h('bdi', null, format.shown(title))),
       h('span.b', null, value),
       note ? h('span.c', null, h('bdi', null, format.shown(note))) : null,

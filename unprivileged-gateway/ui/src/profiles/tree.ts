@@ -124,7 +124,8 @@ export function functions(tree: Tree): Fn[] {
   walkOutermost(tree, (node, outermost) => {
     const key = keyOf(tree, node);
     let fn = found.get(key);
-    if (!fn) found.set(key, (fn = { key, name: nameAt(tree, node), file: '', kind: tree.kind[node] ?? 0, self: 0, total: 0 }));
+    if (!fn)
+      found.set(key, (fn = { key, name: nameAt(tree, node), file: '', kind: tree.kind[node] ?? 0, self: 0, total: 0 }));
     fn.file ||= tree.files[tree.file[node] ?? 0] ?? '';
     fn.self += tree.self[node] ?? 0;
     if (outermost) fn.total += tree.total[node] ?? 0;

@@ -24,30 +24,61 @@ export const services: Page = {
 /** An address without a page leads here once a service has sent spans; until then Overview shows how to send. */
 export async function beginWithServices(): Promise<void> {
   const answer = await getJson<ServicesAnswer>('services').catch(() => null);
-  if (answer?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview') location.replace(routeOf('services'));
+  if (answer?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview')
+    location.replace(routeOf('services'));
 }
 
 const none = () => h('span.dim', null, '–');
-const to = (row: ServiceRow, page: PageName, label: string, args: Record<string, string> = {}, cls = '') => h('a.linklike', { class: cls, href: routeOf(page, { service: row.name, ...args }), title: `${page} of ${row.name}` }, label);
+const to = (row: ServiceRow, page: PageName, label: string, args: Record<string, string> = {}, cls = '') =>
+  h(
+    'a.linklike',
+    { class: cls, href: routeOf(page, { service: row.name, ...args }), title: `${page} of ${row.name}` },
+    label,
+  );
 
 function title(row: ServiceRow): Child {
-  const note = [CHANGES[row.change], row.errors_since_ms && `${row.change === 'more_errors' ? '' : 'errors '}since ${format.time(row.errors_since_ms)}`].filter(Boolean).join(', ');
+  const note = [
+    CHANGES[row.change],
+    row.errors_since_ms && `${row.change === 'more_errors' ? '' : 'errors '}since ${format.time(row.errors_since_ms)}`,
+  ]
+    .filter(Boolean)
+    .join(', ');
   const state = row.change === 'more_errors' ? 'risk' : note && note !== 'new' ? 'wait' : 'ok';
   return [stateMark(state), h('b', null, h('bdi', null, format.shown(row.name))), ' ', h('span.dim', null, note)];
 }
 
 function instances({ instances: all }: ServiceRow): Child {
   const names = all.map((one) => ('pod' in one ? one.pod : `pid ${one.pid}`));
-  return all[0] ? h('span', { title: names.join(', ') }, all.length === 1 ? names : `${all.length} ${'pod' in all[0] ? 'pods' : 'processes'}`) : none();
+  return all[0]
+    ? h(
+        'span',
+        { title: names.join(', ') },
+        all.length === 1 ? names : `${all.length} ${'pod' in all[0] ? 'pods' : 'processes'}`,
+      )
+    : none();
 }
 
 const COLUMNS: Column<ServiceRow>[] = [
   ['Service', title, 'lead'],
   ['Requests/s', (r) => (r.requests_per_s ? to(r, 'traces', format.num(r.requests_per_s)) : none()), 'r'],
-  ['Failed', (r) => (r.errors_per_s ? to(r, 'traces', format.percent(r.errors_per_s / r.requests_per_s), { show: 'error' }, 'risk') : none()), 'r'],
+  [
+    'Failed',
+    (r) =>
+      r.errors_per_s
+        ? to(r, 'traces', format.percent(r.errors_per_s / r.requests_per_s), { show: 'error' }, 'risk')
+        : none(),
+    'r',
+  ],
   ['p95', (r) => (r.p95_ms === null ? none() : to(r, 'traces', format.dur(r.p95_ms / 1000), { order: 'slow' })), 'r'],
   ['Lines/s', (r) => to(r, 'logs', format.num(r.lines_per_s)), 'r'],
-  ['Error lines/s', (r) => (r.error_lines_per_s ? to(r, 'logs', format.num(r.error_lines_per_s), { level: 'error,critical,fatal' }, 'risk') : none()), 'r'],
+  [
+    'Error lines/s',
+    (r) =>
+      r.error_lines_per_s
+        ? to(r, 'logs', format.num(r.error_lines_per_s), { level: 'error,critical,fatal' }, 'risk')
+        : none(),
+    'r',
+  ],
   ['Errors, 15 m', (r) => trend(r.error_trend, 'risk')],
   ['Cores', (r) => (r.cores === null ? none() : to(r, 'profiles', format.num(r.cores))), 'r'],
   ['Runs as', instances],
@@ -61,16 +92,35 @@ function start(context: PageContext): void {
     const q = filter.input.value.toLowerCase();
     const rows = answer.services.filter((row) => row.name.toLowerCase().includes(q));
     context.keep({ q });
-    context.summary(`${answer.services.length} services, ${answer.services.filter((row) => row.errors_since_ms).length} with errors; rates of the last one to two minutes`);
-    const empty = h('div.empty', null, h('p', null, q ? 'No service has this name.' : ['No service has sent lines or spans in the last 15 minutes. ', link('How to send', '#/overview')]));
-    refill(body, rows.length ? table('Services', COLUMNS, rows) : empty, answer.is_cut && h('p.dim', null, 'Some services are left out; ', link('Usage', '#/usage'), ' lists more.'));
+    context.summary(
+      `${answer.services.length} services, ${answer.services.filter((row) => row.errors_since_ms).length} with errors; rates of the last one to two minutes`,
+    );
+    const empty = h(
+      'div.empty',
+      null,
+      h(
+        'p',
+        null,
+        q
+          ? 'No service has this name.'
+          : ['No service has sent lines or spans in the last 15 minutes. ', link('How to send', '#/overview')],
+      ),
+    );
+    refill(
+      body,
+      rows.length ? table('Services', COLUMNS, rows) : empty,
+      answer.is_cut && h('p.dim', null, 'Some services are left out; ', link('Usage', '#/usage'), ' lists more.'),
+    );
   };
   const load = async () => {
     try {
       answer = await getJson<ServicesAnswer>('services', {}, context.scope.signal);
       if (!body.querySelector('a:hover')) draw();
     } catch (cause) {
-      fill(body, errorNotice(cause, () => void load()));
+      fill(
+        body,
+        errorNotice(cause, () => void load()),
+      );
     }
   };
   const filter = field('Service', context.args.get('q') ?? '', draw, 'service-filter');

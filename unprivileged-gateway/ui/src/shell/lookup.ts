@@ -8,17 +8,42 @@ import { routeOf } from './router';
 
 const EACH_MAX = 8;
 
-const entry = (group: string, name: string, hint: string, page: PageName, args: Record<string, string>): Entry => ({ group, name, hint, run: () => void (location.hash = routeOf(page, args)) });
+const entry = (group: string, name: string, hint: string, page: PageName, args: Record<string, string>): Entry => ({
+  group,
+  name,
+  hint,
+  run: () => void (location.hash = routeOf(page, args)),
+});
 
 export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
   if (/^[0-9a-f]{32}$/.test(text)) return [entry('Trace', text, '', 'traces', { id: text })];
-  const matching = (entries: Entry[]) => entries.filter((e) => `${e.name} ${e.hint}`.toLowerCase().includes(text)).slice(0, EACH_MAX);
+  const matching = (entries: Entry[]) =>
+    entries.filter((e) => `${e.name} ${e.hint}`.toLowerCase().includes(text)).slice(0, EACH_MAX);
   const inView = () => [
-    getJson<ServicesAnswer>('services').then((a) => matching(a.services.map((s) => entry('Service', s.name, '', 'services', { q: s.name })))),
-    getJson<SeriesAnswer>('series', { q: text, limit: EACH_MAX }).then((a) => a.names.map(({ name }) => entry('Metric', name, '', 'metrics', { name, q: name }))),
-    getJson<ProcessesAnswer>('processes').then((a) => matching(a.groups.flatMap((g) => g.processes.map((p) => entry('Process', p.service || p.script || p.comm, `${p.comm} ${p.pid}`, 'profiles', { service: g.service, pid: String(p.pid) }))))),
+    getJson<ServicesAnswer>('services').then((a) =>
+      matching(a.services.map((s) => entry('Service', s.name, '', 'services', { q: s.name }))),
+    ),
+    getJson<SeriesAnswer>('series', { q: text, limit: EACH_MAX }).then((a) =>
+      a.names.map(({ name }) => entry('Metric', name, '', 'metrics', { name, q: name })),
+    ),
+    getJson<ProcessesAnswer>('processes').then((a) =>
+      matching(
+        a.groups.flatMap((g) =>
+          g.processes.map((p) =>
+            entry('Process', p.service || p.script || p.comm, `${p.comm} ${p.pid}`, 'profiles', {
+              service: g.service,
+              pid: String(p.pid),
+            }),
+          ),
+        ),
+      ),
+    ),
   ];
-  const targets = getJson<TargetsAnswer>('targets', { state: 'active', search: text, limit: EACH_MAX }).then((a) => a.data.activeTargets.map((t) => entry('Target', addressOf(t), t.health, 'targets', { q: t.labels['instance'] ?? text, job: t.scrapePool })));
+  const targets = getJson<TargetsAnswer>('targets', { state: 'active', search: text, limit: EACH_MAX }).then((a) =>
+    a.data.activeTargets.map((t) =>
+      entry('Target', addressOf(t), t.health, 'targets', { q: t.labels['instance'] ?? text, job: t.scrapePool }),
+    ),
+  );
   const answers = await Promise.allSettled([...(hasView ? inView() : []), targets]);
   return answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []));
 }

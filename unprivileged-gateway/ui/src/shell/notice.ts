@@ -8,7 +8,12 @@ export function linkNotice(stream: Stream, status: Status | null): Child {
   const retry = `Trying again every ${RETRY_MS / 1000} s; the page reconnects automatically.`;
   if (stream.link === 'gone') {
     const old = status ? `The numbers below are of ${time(status.now_ms)}. ` : '';
-    return h('div.banner.lost', { 'data-testid': 'gone' }, h('b', null, 'No answer from the gateway.'), h('span', null, old, retry));
+    return h(
+      'div.banner.lost',
+      { 'data-testid': 'gone' },
+      h('b', null, 'No answer from the gateway.'),
+      h('span', null, old, retry),
+    );
   }
   if (stream.link === 'unauthorised') {
     return h(

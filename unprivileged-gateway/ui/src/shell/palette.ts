@@ -37,7 +37,13 @@ export class Palette {
     private readonly entries: () => Entry[],
     private readonly lookUp: (text: string) => Promise<Entry[]>,
   ) {
-    const foot = h('div.foot', null, h('span', null, h('kbd', null, '↑'), ' ', h('kbd', null, '↓'), ' choose'), h('span', null, h('kbd', null, 'Enter'), ' go'), h('span', null, h('kbd', null, 'Esc'), ' close'));
+    const foot = h(
+      'div.foot',
+      null,
+      h('span', null, h('kbd', null, '↑'), ' ', h('kbd', null, '↓'), ' choose'),
+      h('span', null, h('kbd', null, 'Enter'), ' go'),
+      h('span', null, h('kbd', null, 'Esc'), ' close'),
+    );
     this.el.append(this.input, this.list, foot);
     this.el.addEventListener('click', (e) => {
       if (e.target === this.el) this.el.close();
@@ -72,9 +78,18 @@ export class Palette {
 
   private draw(): void {
     const rows = this.found.map((e, i) =>
-      h('li', { role: 'option', id: `palette-${i}`, 'aria-selected': String(i === this.at), onclick: () => this.run(i) }, h('span.g', null, e.group), h('span', null, e.name), h('span.h', null, e.hint)),
+      h(
+        'li',
+        { role: 'option', id: `palette-${i}`, 'aria-selected': String(i === this.at), onclick: () => this.run(i) },
+        h('span.g', null, e.group),
+        h('span', null, e.name),
+        h('span.h', null, e.hint),
+      ),
     );
-    fill(this.list, rows.length ? rows : h('li.dim', { role: 'option', 'aria-selected': 'false' }, 'Nothing has this name.'));
+    fill(
+      this.list,
+      rows.length ? rows : h('li.dim', { role: 'option', 'aria-selected': 'false' }, 'Nothing has this name.'),
+    );
     this.input.setAttribute('aria-activedescendant', this.found.length ? `palette-${this.at}` : '');
     this.list.children[this.at]?.scrollIntoView({ block: 'nearest' });
   }

@@ -29,20 +29,37 @@ export class Shell {
   private readonly sum = h('span.sum');
   private readonly mark = stateMark('off');
   private readonly word = h('span', null, 'Connecting');
-  private readonly pill = h('a.pill', { href: '#/overview', 'aria-live': 'polite', 'data-testid': 'state' }, this.mark, this.word);
+  private readonly pill = h(
+    'a.pill',
+    { href: '#/overview', 'aria-live': 'polite', 'data-testid': 'state' },
+    this.mark,
+    this.word,
+  );
   /** Blinks with each status that arrives: it reflects the stream, not a timer. */
   private readonly dot = h('span.d');
-  private readonly live = h('button.btn.live', { type: 'button', onclick: () => this.pause() }, this.dot, h('span', null, 'Live'));
+  private readonly live = h(
+    'button.btn.live',
+    { type: 'button', onclick: () => this.pause() },
+    this.dot,
+    h('span', null, 'Live'),
+  );
   private readonly range = segments('Time range', RANGES, 900, (s) => this.app.time.setRange(s));
   private readonly times = h('div.tools.time', null, this.range.el, this.live);
   private readonly who = h('div.me');
   private readonly notice = h('div.notice', { role: 'alert' });
-  private readonly menu = h('button.btn.icon.menu', { type: 'button', 'aria-label': 'Pages', 'aria-expanded': 'false', onclick: () => this.drawer() }, icon('menu'));
+  private readonly menu = h(
+    'button.btn.icon.menu',
+    { type: 'button', 'aria-label': 'Pages', 'aria-expanded': 'false', onclick: () => this.drawer() },
+    icon('menu'),
+  );
   private readonly links = new Map<PageName, { a: HTMLElement; n: HTMLElement }>();
   private readonly rail: HTMLElement;
   private readonly frame: HTMLElement;
   private readonly help = helpDialog();
-  private readonly palette = new Palette(() => this.entries(), (text) => lookUp(text, this.app.status()?.view.enabled === true));
+  private readonly palette = new Palette(
+    () => this.entries(),
+    (text) => lookUp(text, this.app.status()?.view.enabled === true),
+  );
 
   constructor(
     private readonly app: App,
@@ -66,12 +83,37 @@ export class Shell {
       this.links.set(name, { a, n });
       nav.append(a);
     }
-    return h('nav.rail', { 'aria-label': 'Pages' }, h('a.brand', { href: '#/overview' }, mark(), h('span.t', null, 'Bulkhead')), nav, this.who);
+    return h(
+      'nav.rail',
+      { 'aria-label': 'Pages' },
+      h('a.brand', { href: '#/overview' }, mark(), h('span.t', null, 'Bulkhead')),
+      nav,
+      this.who,
+    );
   }
 
   private buildBar(): HTMLElement {
-    const tool = (name: 'search' | 'theme' | 'save' | 'help', label: string, run: () => void) => h('button.btn.icon', { type: 'button', class: name === 'help' || name === 'save' ? 'wide' : '', 'aria-label': label, title: label, onclick: run }, icon(name));
-    const right = h('div.tools', null, this.pill, tool('search', 'Search or go to (/ or Ctrl K)', () => this.palette.open()), saved ? null : tool('save', 'Save this view as one HTML file', () => this.save()), tool('theme', 'Light or dark (t)', flipTheme), tool('help', 'Keyboard (?)', () => this.help.showModal()));
+    const tool = (name: 'search' | 'theme' | 'save' | 'help', label: string, run: () => void) =>
+      h(
+        'button.btn.icon',
+        {
+          type: 'button',
+          class: name === 'help' || name === 'save' ? 'wide' : '',
+          'aria-label': label,
+          title: label,
+          onclick: run,
+        },
+        icon(name),
+      );
+    const right = h(
+      'div.tools',
+      null,
+      this.pill,
+      tool('search', 'Search or go to (/ or Ctrl K)', () => this.palette.open()),
+      saved ? null : tool('save', 'Save this view as one HTML file', () => this.save()),
+      tool('theme', 'Light or dark (t)', flipTheme),
+      tool('help', 'Keyboard (?)', () => this.help.showModal()),
+    );
     return h('header.bar', null, this.menu, this.title, this.sum, this.times, right);
   }
 
@@ -123,7 +165,8 @@ export class Shell {
     text(this.title, page.title);
     text(this.sum, '');
     this.times.hidden = page.timeless === true || saved !== null;
-    for (const [key, { a }] of this.links) key === name ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current');
+    for (const [key, { a }] of this.links)
+      key === name ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current');
     this.drawTools();
     page.mount({
       app: this.app,
@@ -152,7 +195,11 @@ export class Shell {
     }
     if (status) {
       const local = status.destinations.every((d) => d.kind === 'view');
-      const lines = [status.node.name, `gateway ${status.node.version}`, local ? 'local view' : `role ${status.node.role}`];
+      const lines = [
+        status.node.name,
+        `gateway ${status.node.version}`,
+        local ? 'local view' : `role ${status.node.role}`,
+      ];
       lines.forEach((line, i) => text(this.who.children[i] ?? this.who.appendChild(h(i ? 'span' : 'b')), line));
     }
     document.title = `${badge ? `(${badge}) ` : ''}${this.pages[this.current].title} · Bulkhead`;
@@ -164,13 +211,24 @@ export class Shell {
     const key = `${link} ${why}`;
     if (this.notice.dataset['key'] === key) return;
     this.notice.dataset['key'] = key;
-    fill(this.notice, saved ? h('div.banner', null, `Saved at ${new Date(saved.now_ms).toISOString()}; it holds this view only.`) : linkNotice(this.app.stream, this.app.status()));
+    fill(
+      this.notice,
+      saved
+        ? h('div.banner', null, `Saved at ${new Date(saved.now_ms).toISOString()}; it holds this view only.`)
+        : linkNotice(this.app.stream, this.app.status()),
+    );
   }
 
   private drawPill(health: Health | null): void {
     const { link } = this.app.stream;
     const [state, word] =
-      link === 'gone' ? (['off', 'No answer'] as const) : link === 'unauthorised' ? (['off', 'No access'] as const) : health ? ([health.state, health.word] as const) : (['off', 'Connecting'] as const);
+      link === 'gone'
+        ? (['off', 'No answer'] as const)
+        : link === 'unauthorised'
+          ? (['off', 'No access'] as const)
+          : health
+            ? ([health.state, health.word] as const)
+            : (['off', 'Connecting'] as const);
     setMark(this.mark, state);
     text(this.word, word);
     setAttributes(this.pill, state === 'wait' || state === 'risk' ? `pill ${state}` : 'pill');
@@ -216,8 +274,18 @@ export class Shell {
     const go = (hash: string) => () => void (location.hash = hash);
     const status = this.app.status();
     return [
-      ...PAGES.map((name) => ({ group: 'Go to', name: this.pages[name].title, hint: `g ${this.pages[name].key}`, run: go(routeOf(name)) })),
-      ...(status?.destinations ?? []).map((d) => ({ group: 'Send', name: nameOf(d), hint: d.url ?? d.state, run: go('#/overview') })),
+      ...PAGES.map((name) => ({
+        group: 'Go to',
+        name: this.pages[name].title,
+        hint: `g ${this.pages[name].key}`,
+        run: go(routeOf(name)),
+      })),
+      ...(status?.destinations ?? []).map((d) => ({
+        group: 'Send',
+        name: nameOf(d),
+        hint: d.url ?? d.state,
+        run: go('#/overview'),
+      })),
       { group: 'Logs', name: 'Errors', hint: 'level error', run: go(routeOf('logs', { level: 'error' })) },
       { group: 'Traces', name: 'Failed traces', hint: 'status error', run: go(routeOf('traces', { show: 'error' })) },
       { group: 'Do', name: 'Save this view', hint: 'as one HTML file', run: () => this.save() },

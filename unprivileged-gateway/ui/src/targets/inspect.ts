@@ -9,7 +9,10 @@ import { MetricChart } from '../metrics/chart';
 import type { Labels } from '../metrics/series_semantics';
 
 const AGAIN_MS = 15_000;
-const CURVES = [['Duration', 'scrape_duration_seconds'], ['Samples', 'scrape_samples_scraped']] as const;
+const CURVES = [
+  ['Duration', 'scrape_duration_seconds'],
+  ['Samples', 'scrape_samples_scraped'],
+] as const;
 
 interface Step {
   action: string;
@@ -21,26 +24,54 @@ export function inspect(context: PageContext, target: Target): Child {
   const { signal } = context.scope;
   const output = h('pre.raw', { hidden: true, tabindex: '0', 'data-testid': 'target-output' });
   const show = (text: Promise<string>) =>
-    void text.catch((cause: Error) => cause.message).then((shown) => {
-      output.hidden = false;
-      fill(output, shown);
-    });
+    void text
+      .catch((cause: Error) => cause.message)
+      .then((shown) => {
+        output.hidden = false;
+        fill(output, shown);
+      });
   const answer = async () => {
-    const got = await postJson<{ content_type: string; bytes: number; is_cut: boolean; text: string }>('targets/response', query, signal);
+    const got = await postJson<{ content_type: string; bytes: number; is_cut: boolean; text: string }>(
+      'targets/response',
+      query,
+      signal,
+    );
     return `${got.content_type}, ${format.bytes(got.bytes)}${got.is_cut ? ', of which this is the beginning' : ''}\n\n${got.text}`;
   };
-  const steps = async () => describe(target.discoveredLabels, (await getJson<{ steps: Step[] }>('targets/relabeling', query, signal)).steps);
+  const steps = async () =>
+    describe(target.discoveredLabels, (await getJson<{ steps: Step[] }>('targets/relabeling', query, signal)).steps);
   const where = { job: target.labels['job'] ?? '', instance: target.labels['instance'] ?? '' };
-  const charts = context.app.status()?.view.enabled ? CURVES.map(([title, name]) => new MetricChart(context, { title, note: 'of each scrape', of: [{ name }] }, new Map(), { by: '', where })) : [];
+  const charts = context.app.status()?.view.enabled
+    ? CURVES.map(
+        ([title, name]) =>
+          new MetricChart(context, { title, note: 'of each scrape', of: [{ name }] }, new Map(), { by: '', where }),
+      )
+    : [];
   context.scope.every(AGAIN_MS, () => charts.forEach((chart) => void chart.load()));
-  return [h('div.grid', null, charts.map((chart) => chart.el)), h('div.row.gap', null, button('Fetch the raw answer', () => show(answer())), button('Relabelling steps', () => show(steps()))), output];
+  return [
+    h(
+      'div.grid',
+      null,
+      charts.map((chart) => chart.el),
+    ),
+    h(
+      'div.row.gap',
+      null,
+      button('Fetch the raw answer', () => show(answer())),
+      button('Relabelling steps', () => show(steps())),
+    ),
+    output,
+  ];
 }
 
 function describe(discovered: Labels, steps: readonly Step[]): string {
   const lines = steps.flatMap(({ action, labels }, i) => {
     const before = steps[i - 1]?.labels ?? discovered;
     const changed = Object.keys({ ...before, ...labels }).filter((name) => before[name] !== labels[name]);
-    return [`rule ${i + 1}: ${action}${changed.length ? '' : ', no change'}`, ...changed.map((name) => `  ${name}: ${before[name] ?? '(none)'} -> ${labels[name] ?? '(none)'}`)];
+    return [
+      `rule ${i + 1}: ${action}${changed.length ? '' : ', no change'}`,
+      ...changed.map((name) => `  ${name}: ${before[name] ?? '(none)'} -> ${labels[name] ?? '(none)'}`),
+    ];
   });
   return lines.join('\n') || 'Its job has no rules.';
 }

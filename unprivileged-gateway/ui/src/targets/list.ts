@@ -117,7 +117,9 @@ export class TargetList {
       stateMark(STATES[t.health]),
       h('span.mono', null, h('span.vh', null, `${t.health} `), addressOf(t).replace(/^http:\/\//, '')),
       h('span.dim', null, t.labels['job'] ?? t.scrapePool),
-      problemOf(t) ? h('span.risk', null, format.shown(problemOf(t))) : h('span.r', null, t.health === 'up' ? format.dur(t.lastScrapeDuration) : 'not scraped yet'),
+      problemOf(t)
+        ? h('span.risk', null, format.shown(problemOf(t)))
+        : h('span.r', null, t.health === 'up' ? format.dur(t.lastScrapeDuration) : 'not scraped yet'),
     );
   }
 
@@ -127,14 +129,16 @@ export class TargetList {
   }
 
   private key(event: KeyboardEvent): void {
-    const by = event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
+    const by =
+      event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
     if (!by || !this.total) return;
     event.preventDefault();
     const now = [...this.rows].find(([, target]) => keyOf(target) === this.selected)?.[0] ?? -1;
     const next = Math.max(0, Math.min(this.total - 1, now + by));
     const top = next * ROW_PX;
     if (top < this.el.scrollTop) this.el.scrollTop = top;
-    else if (top + ROW_PX > this.el.scrollTop + this.el.clientHeight) this.el.scrollTop = top + ROW_PX - this.el.clientHeight;
+    else if (top + ROW_PX > this.el.scrollTop + this.el.clientHeight)
+      this.el.scrollTop = top + ROW_PX - this.el.clientHeight;
     this.pick(next);
   }
 }

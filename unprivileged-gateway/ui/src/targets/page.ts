@@ -17,7 +17,13 @@ const AGAIN_EACH = 6; // and one time in six of that when the user has not touch
 const DROPPED_MAX = 500;
 
 type Show = 'all' | Health | 'dropped';
-const SHOWS: readonly (readonly [Show, string])[] = [['all', 'All'], ['down', 'Down'], ['up', 'Up'], ['unknown', 'Not scraped yet'], ['dropped', 'Dropped']];
+const SHOWS: readonly (readonly [Show, string])[] = [
+  ['all', 'All'],
+  ['down', 'Down'],
+  ['up', 'Up'],
+  ['unknown', 'Not scraped yet'],
+  ['dropped', 'Dropped'],
+];
 
 export const targets: Page = {
   title: 'Targets',
@@ -59,7 +65,12 @@ class TargetsPage {
     const typed = debounce(TYPING_MS, () => this.request({ q: input.input.value }));
     context.filter(input.input);
     this.shows = segments<Show>('Show', SHOWS, this.show, (show) => this.request({ show }));
-    main.append(h('div.toolbar', null, h('div.grow', null, input.el), this.shows.el), this.jobs, this.notes, h('div.two', null, this.list.el, this.detail));
+    main.append(
+      h('div.toolbar', null, h('div.grow', null, input.el), this.shows.el),
+      this.jobs,
+      this.notes,
+      h('div.two', null, this.list.el, this.detail),
+    );
     this.list.showMessage(skeleton([300]));
     fill(this.detail, h('p.dim.pad', null, 'Choose a target.'));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load(0)));
@@ -86,14 +97,24 @@ class TargetsPage {
   private query(offset: number): Query {
     const dropped = this.show === 'dropped';
     const health = this.show === 'all' || dropped ? '' : this.show;
-    return { state: dropped ? 'dropped' : 'active', scrapePool: this.job, health, search: this.q, limit: dropped ? DROPPED_MAX : WINDOW, offset };
+    return {
+      state: dropped ? 'dropped' : 'active',
+      scrapePool: this.job,
+      health,
+      search: this.q,
+      limit: dropped ? DROPPED_MAX : WINDOW,
+      offset,
+    };
   }
 
   private async load(offset: number): Promise<void> {
     const turn = ++this.turn;
     this.pending = offset;
     try {
-      const { data } = await dimmed(this.list.el, getJson<TargetsAnswer>('targets', this.query(offset), this.context.scope.signal));
+      const { data } = await dimmed(
+        this.list.el,
+        getJson<TargetsAnswer>('targets', this.query(offset), this.context.scope.signal),
+      );
       if (turn !== this.turn) return;
       this.pending = -1;
       this.sum(data.jobs);
@@ -103,7 +124,8 @@ class TargetsPage {
       this.list.show(offset, data.activeTargets, data.total);
       this.again(data.activeTargets);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.showMessage(errorNotice(cause, () => void this.load(offset)));
+      if (!this.context.scope.signal.aborted && turn === this.turn)
+        this.list.showMessage(errorNotice(cause, () => void this.load(offset)));
     }
   }
 
@@ -111,7 +133,8 @@ class TargetsPage {
   private again(shown: readonly Target[]): void {
     const open = shown.find((target) => keyOf(target) === this.selected);
     if (open) this.select(open, false);
-    else if (!this.selected && shown[0]) this.select(shown.find((target) => target.health === 'down') ?? shown[0], false);
+    else if (!this.selected && shown[0])
+      this.select(shown.find((target) => target.health === 'down') ?? shown[0], false);
   }
 
   private select(target: Target, byReader = true): void {
@@ -121,7 +144,11 @@ class TargetsPage {
     if (this.opened.key !== this.selected) {
       this.opened.scope.end();
       const { scope, facts } = (this.opened = { key: this.selected, scope: new PageLifecycle(), facts: h('div') });
-      const sections = [h('section.sec', null, inspect({ ...this.context, scope }, target)), labels('Labels of its series', target.labels), labels('Before relabelling', target.discoveredLabels)];
+      const sections = [
+        h('section.sec', null, inspect({ ...this.context, scope }, target)),
+        labels('Labels of its series', target.labels),
+        labels('Before relabelling', target.discoveredLabels),
+      ];
       fill(this.detail, h('div.pad', { 'data-testid': 'target-details' }, facts, sections));
     }
     fill(this.opened.facts, details(target));
@@ -131,13 +158,23 @@ class TargetsPage {
     const of = (key: 'up' | 'down' | 'unknown' | 'dropped') => jobs.reduce((sum, job) => sum + job[key], 0);
     const all = of('up') + of('down') + of('unknown');
     const down = of('down');
-    this.context.summary(jobs.length ? `${format.int(all)} scraped by this node, ${down ? `${format.int(down)} down` : 'none down'}, ${format.int(of('dropped'))} dropped by rules` : 'nothing is scraped');
+    this.context.summary(
+      jobs.length
+        ? `${format.int(all)} scraped by this node, ${down ? `${format.int(down)} down` : 'none down'}, ${format.int(of('dropped'))} dropped by rules`
+        : 'nothing is scraped',
+    );
     const pick = (job: ScrapeJob) => {
       const on = job.id === this.job;
       const state = job.problem || job.down ? (job.up ? 'wait' : 'risk') : job.emptyReason ? 'off' : 'ok';
       return h(
         'button.job',
-        { type: 'button', 'aria-pressed': String(on), 'data-testid': 'scrape-job', title: notesOf(job).join('\n'), onclick: () => this.request({ job: on ? '' : job.id }) },
+        {
+          type: 'button',
+          'aria-pressed': String(on),
+          'data-testid': 'scrape-job',
+          title: notesOf(job).join('\n'),
+          onclick: () => this.request({ job: on ? '' : job.id }),
+        },
         stateMark(state),
         h('b', null, job.id),
         h('span.dim', null, `${format.int(job.up)} up`),
@@ -150,12 +187,17 @@ class TargetsPage {
         job.problem ? h('span.why', null, format.shown(job.problem)) : null,
       );
     };
-    const focused = this.jobs.contains(document.activeElement) ? [...this.jobs.children].indexOf(document.activeElement as Element) : -1;
+    const focused = this.jobs.contains(document.activeElement)
+      ? [...this.jobs.children].indexOf(document.activeElement as Element)
+      : -1;
     fill(this.jobs, [...jobs].sort(worstFirst).map(pick));
     (this.jobs.children[focused] as HTMLElement | undefined)?.focus();
     const notes = jobs.filter((job) => job.id === this.job).flatMap(notesOf);
     this.notes.hidden = !notes.length;
-    fill(this.notes, notes.map((note) => h('p', null, format.shown(note))));
+    fill(
+      this.notes,
+      notes.map((note) => h('p', null, format.shown(note))),
+    );
   }
 
   private noMatch(): Child {
@@ -163,19 +205,39 @@ class TargetsPage {
       this.shows.set('all');
       this.request({ q: '', show: 'all', job: '' });
     };
-    return h('div.empty', null, h('p', null, 'No target matches. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter')));
+    return h(
+      'div.empty',
+      null,
+      h(
+        'p',
+        null,
+        'No target matches. ',
+        h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter'),
+      ),
+    );
   }
 }
 
 /** The messages of a job in full. Its button has room only for the start of one. */
 function notesOf(job: ScrapeJob): string[] {
-  const notes = [['Problem', job.problem], ['No targets', job.emptyReason], ['Notice', job.notice]] as const;
+  const notes = [
+    ['Problem', job.problem],
+    ['No targets', job.emptyReason],
+    ['Notice', job.notice],
+  ] as const;
   return notes.flatMap(([title, text]) => (text ? [`${title}: ${text}`] : []));
 }
 
-const worstFirst = (a: ScrapeJob, b: ScrapeJob) => Number(Boolean(b.problem)) - Number(Boolean(a.problem)) || b.down - a.down || (a.id < b.id ? -1 : 1);
+const worstFirst = (a: ScrapeJob, b: ScrapeJob) =>
+  Number(Boolean(b.problem)) - Number(Boolean(a.problem)) || b.down - a.down || (a.id < b.id ? -1 : 1);
 
-const labels = (title: string, of: Record<string, string>) => h('section.sec', null, head(title), keyValues(Object.entries(of).map(([name, value]) => [name, format.shown(value)] as const)));
+const labels = (title: string, of: Record<string, string>) =>
+  h(
+    'section.sec',
+    null,
+    head(title),
+    keyValues(Object.entries(of).map(([name, value]) => [name, format.shown(value)] as const)),
+  );
 
 function details(t: Target): Child {
   const requested = Date.parse(t.lastScrape);
@@ -184,7 +246,14 @@ function details(t: Target): Child {
     head(addressOf(t)),
     problemOf(t) ? h('p.risk', { 'data-testid': 'target-error' }, format.shown(problemOf(t))) : null,
     keyValues([
-      ['state', t.health === 'unknown' && !t.lastSkipped ? 'not scraped yet' : t.downSinceMs ? `down since ${new Date(t.downSinceMs).toLocaleString('sv')}` : t.health],
+      [
+        'state',
+        t.health === 'unknown' && !t.lastSkipped
+          ? 'not scraped yet'
+          : t.downSinceMs
+            ? `down since ${new Date(t.downSinceMs).toLocaleString('sv')}`
+            : t.health,
+      ],
       ['last scrape', when],
       ['every', `${t.scrapeInterval}, timeout ${t.scrapeTimeout}`],
       ['job', t.scrapePool],
@@ -197,9 +266,25 @@ function dropped(data: TargetsAnswer['data']): Child {
   const all = Object.values(data.droppedTargetCounts).reduce((sum, count) => sum + count, 0);
   if (!all) return h('div.empty', null, h('p', null, 'No rule has dropped a target.'));
   const rows = data.droppedTargets.map((target) =>
-    h('details.lost', { 'data-testid': 'dropped-target' }, h('summary', null, h('span.mono', null, target.discoveredLabels['__address__'] ?? '(no address)'), ' ', h('span.dim', null, target.scrapePool)), keyValues(Object.entries(target.discoveredLabels).map(([name, value]) => [name, format.shown(value)] as const))),
+    h(
+      'details.lost',
+      { 'data-testid': 'dropped-target' },
+      h(
+        'summary',
+        null,
+        h('span.mono', null, target.discoveredLabels['__address__'] ?? '(no address)'),
+        ' ',
+        h('span.dim', null, target.scrapePool),
+      ),
+      keyValues(Object.entries(target.discoveredLabels).map(([name, value]) => [name, format.shown(value)] as const)),
+    ),
   );
-  return h('div.pad', null, h('p.dim', null, `${format.int(all)} dropped by rules; the first of each job are kept to be looked at.`), rows);
+  return h(
+    'div.pad',
+    null,
+    h('p.dim', null, `${format.int(all)} dropped by rules; the first of each job are kept to be looked at.`),
+    rows,
+  );
 }
 
 const nothing = () =>

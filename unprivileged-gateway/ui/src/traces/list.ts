@@ -30,12 +30,18 @@ export class TraceList {
     for (const t of shown) {
       const key = `${t.trace_id} ${t.spans} ${t.errors} ${t.duration_ms} ${t.name}`;
       const el = this.rows.get(key) ?? row(t);
-      el.querySelector<HTMLElement>('.d i')?.style.setProperty('width', `${Math.max(0.5, Math.sqrt(t.duration_ms / longest) * 100)}%`);
+      el.querySelector<HTMLElement>('.d i')?.style.setProperty(
+        'width',
+        `${Math.max(0.5, Math.sqrt(t.duration_ms / longest) * 100)}%`,
+      );
       next.set(key, el);
     }
     this.rows = next;
     this.el.replaceChildren(...next.values());
-    if (!shown.length) this.showMessage(nothingHeld ? empty() : h('p.dim.pad', null, 'No trace matches. Clear the filter, or choose All.'));
+    if (!shown.length)
+      this.showMessage(
+        nothingHeld ? empty() : h('p.dim.pad', null, 'No trace matches. Clear the filter, or choose All.'),
+      );
     this.mark(selected);
     this.el.scrollTop = top;
   }
@@ -57,7 +63,8 @@ export class TraceList {
   }
 
   private key(event: KeyboardEvent): void {
-    const by = event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
+    const by =
+      event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
     if (!by || !this.ids.length) return;
     event.preventDefault();
     const now = this.el.querySelector<HTMLElement>('[aria-selected=true]')?.dataset['id'] ?? '';
@@ -72,7 +79,14 @@ function row(t: TraceRow): HTMLElement {
   const failed = t.errors > 0;
   return h(
     'div.tl',
-    { class: failed ? 'err' : '', role: 'option', id: `trace-${t.trace_id}`, 'aria-selected': 'false', 'data-id': t.trace_id, 'data-testid': 'trace-row' },
+    {
+      class: failed ? 'err' : '',
+      role: 'option',
+      id: `trace-${t.trace_id}`,
+      'aria-selected': 'false',
+      'data-id': t.trace_id,
+      'data-testid': 'trace-row',
+    },
     h('span.mono.dim.ts', null, format.time(t.start_ms)),
     stateMark(failed ? 'risk' : 'ok'),
     h('span', null, failed ? h('span.vh', null, 'failed ') : null, t.name, ' ', h('span.dim', null, t.service)),
@@ -82,4 +96,10 @@ function row(t: TraceRow): HTMLElement {
   );
 }
 
-const empty = () => h('div.empty', null, h('p', null, 'No span has arrived yet. Traces appear here by themselves.'), h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'));
+const empty = () =>
+  h(
+    'div.empty',
+    null,
+    h('p', null, 'No span has arrived yet. Traces appear here by themselves.'),
+    h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'),
+  );

@@ -48,7 +48,10 @@ class TracesPage {
   private readonly list: TraceList;
   private readonly detail = h('div.detail', { role: 'region', 'aria-label': 'Selected trace', tabindex: '0' });
   private readonly dots: { update(): void };
-  private readonly services = h('select', { 'aria-label': 'Service', onchange: () => this.request({ service: this.services.value }) });
+  private readonly services = h('select', {
+    'aria-label': 'Service',
+    onchange: () => this.request({ service: this.services.value }),
+  });
 
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
@@ -65,18 +68,56 @@ class TracesPage {
     const typed = debounce(TYPING_MS, () => this.request({ q: input.input.value }));
     context.filter(input.input);
     const host = h('div.chart', { 'data-testid': 'chart' });
-    const shows = segments<Show>('Show', [['all', 'All'], ['error', 'Failed'], ['slow', `Over ${SLOW_MS} ms`]], this.show, (v) => this.request({ show: v }));
-    const orders = segments<Order>('Order', [['new', 'Newest'], ['slow', 'Slowest']], this.order, (v) => {
-      [this.order, this.selected] = [v, ''];
-      this.request({});
-    });
-    const narrowed = this.range && button(`${this.range.map((ms) => format.time(ms)).join(' to ')} ×`, () => {
-      this.range = null;
-      narrowed?.remove();
-      this.request({});
-    });
-    main.append(h('div.toolbar', null, h('div.grow', null, input.el), h('div.choose', null, this.services), shows.el, orders.el, narrowed, this.news), h('div.hist.tall', null, host), h('div.two', null, this.list.el, this.detail));
-    this.dots = scatter(host, context, () => this.rows, () => this.selected, (id) => this.select(id));
+    const shows = segments<Show>(
+      'Show',
+      [
+        ['all', 'All'],
+        ['error', 'Failed'],
+        ['slow', `Over ${SLOW_MS} ms`],
+      ],
+      this.show,
+      (v) => this.request({ show: v }),
+    );
+    const orders = segments<Order>(
+      'Order',
+      [
+        ['new', 'Newest'],
+        ['slow', 'Slowest'],
+      ],
+      this.order,
+      (v) => {
+        [this.order, this.selected] = [v, ''];
+        this.request({});
+      },
+    );
+    const narrowed =
+      this.range &&
+      button(`${this.range.map((ms) => format.time(ms)).join(' to ')} ×`, () => {
+        this.range = null;
+        narrowed?.remove();
+        this.request({});
+      });
+    main.append(
+      h(
+        'div.toolbar',
+        null,
+        h('div.grow', null, input.el),
+        h('div.choose', null, this.services),
+        shows.el,
+        orders.el,
+        narrowed,
+        this.news,
+      ),
+      h('div.hist.tall', null, host),
+      h('div.two', null, this.list.el, this.detail),
+    );
+    this.dots = scatter(
+      host,
+      context,
+      () => this.rows,
+      () => this.selected,
+      (id) => this.select(id),
+    );
     scope.add(app.time.changed.on(() => void this.load()));
     scope.add(app.stream.traces.on((event) => (this.arrived += event.new)));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load()));
@@ -105,13 +146,33 @@ class TracesPage {
   }
 
   private keep(): void {
-    this.context.keep({ id: this.selected, span: this.span, q: this.q, service: this.service, show: this.show === 'all' ? '' : this.show, order: this.order === 'new' ? '' : this.order, time: rangeToArg(this.range) });
+    this.context.keep({
+      id: this.selected,
+      span: this.span,
+      q: this.q,
+      service: this.service,
+      show: this.show === 'all' ? '' : this.show,
+      order: this.order === 'new' ? '' : this.order,
+      time: rangeToArg(this.range),
+    });
   }
 
   private query(): Query {
     // The gateway's own traces show when they are searched for.
-    const filter = { own: this.service || this.q ? '' : 0, from_ms: this.range?.[0], to_ms: this.range?.[1], q: this.q, service: this.service, status: this.show === 'error' ? 'error' : '' };
-    return { ...filter, min_ms: this.show === 'slow' ? SLOW_MS : undefined, sort: this.order === 'slow' ? 'slowest' : '', limit: TRACES_MAX };
+    const filter = {
+      own: this.service || this.q ? '' : 0,
+      from_ms: this.range?.[0],
+      to_ms: this.range?.[1],
+      q: this.q,
+      service: this.service,
+      status: this.show === 'error' ? 'error' : '',
+    };
+    return {
+      ...filter,
+      min_ms: this.show === 'slow' ? SLOW_MS : undefined,
+      sort: this.order === 'slow' ? 'slowest' : '',
+      limit: TRACES_MAX,
+    };
   }
 
   private async load(): Promise<void> {
@@ -119,17 +180,25 @@ class TracesPage {
     this.arrived = 0;
     this.drawNews();
     try {
-      const answer = await dimmed(this.list.el, getJson<TracesAnswer>('traces', this.query(), this.context.scope.signal));
+      const answer = await dimmed(
+        this.list.el,
+        getJson<TracesAnswer>('traces', this.query(), this.context.scope.signal),
+      );
       if (turn !== this.turn) return;
       this.rows = answer.traces;
       this.drawServices(answer.services);
-      this.context.summary(answer.total ? `${answer.traces.length < TRACES_MAX ? '' : `${this.order === 'slow' ? 'slowest' : 'newest'} ${TRACES_MAX} shown, `}${format.int(answer.total)} held, covers ${format.hourMinute(answer.covers.from_ms)} to now` : 'nothing held yet');
+      this.context.summary(
+        answer.total
+          ? `${answer.traces.length < TRACES_MAX ? '' : `${this.order === 'slow' ? 'slowest' : 'newest'} ${TRACES_MAX} shown, `}${format.int(answer.total)} held, covers ${format.hourMinute(answer.covers.from_ms)} to now`
+          : 'nothing held yet',
+      );
       this.draw(answer.total === 0);
       if (!this.selected) this.selectFirst();
       const row = this.rows.find((t) => t.trace_id === this.selected);
       if (row && row.spans > this.opened) void this.open(); // more of it has arrived
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.showMessage(errorNotice(cause, () => void this.load()));
+      if (!this.context.scope.signal.aborted && turn === this.turn)
+        this.list.showMessage(errorNotice(cause, () => void this.load()));
     }
   }
 
@@ -139,7 +208,9 @@ class TracesPage {
   }
 
   private draw(nothingHeld = false): void {
-    const sorted = [...this.rows].sort(this.order === 'new' ? (a, b) => b.start_ms - a.start_ms : (a, b) => b.duration_ms - a.duration_ms);
+    const sorted = [...this.rows].sort(
+      this.order === 'new' ? (a, b) => b.start_ms - a.start_ms : (a, b) => b.duration_ms - a.duration_ms,
+    );
     this.list.show(sorted, this.selected, nothingHeld);
     this.dots.update();
   }
@@ -157,7 +228,10 @@ class TracesPage {
   private async open(): Promise<void> {
     const id = this.selected;
     try {
-      const answer = await dimmed(this.detail, getJson<TraceAnswer>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal));
+      const answer = await dimmed(
+        this.detail,
+        getJson<TraceAnswer>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal),
+      );
       if (id !== this.selected) return;
       this.opened = answer.spans.length;
       fill(
@@ -169,7 +243,12 @@ class TracesPage {
       );
     } catch (cause) {
       if (this.context.scope.signal.aborted || id !== this.selected) return;
-      fill(this.detail, cause instanceof ApiError && cause.trouble === 'missing' ? notHeld(id) : errorNotice(cause, () => void this.open()));
+      fill(
+        this.detail,
+        cause instanceof ApiError && cause.trouble === 'missing'
+          ? notHeld(id)
+          : errorNotice(cause, () => void this.open()),
+      );
     }
   }
 
@@ -178,7 +257,11 @@ class TracesPage {
     const key = all.join('\n');
     if (this.services.dataset['key'] === key && this.services.options.length) return;
     this.services.dataset['key'] = key;
-    fill(this.services, h('option', { value: '' }, 'Every service'), all.map((name) => h('option', { value: name, selected: name === this.service }, name)));
+    fill(
+      this.services,
+      h('option', { value: '' }, 'Every service'),
+      all.map((name) => h('option', { value: name, selected: name === this.service }, name)),
+    );
   }
 }
 
@@ -186,7 +269,12 @@ function notHeld(id: string): HTMLElement {
   return h(
     'div.empty',
     null,
-    h('p', null, h('b', null, 'This trace is not held here. '), 'The local view keeps the newest traces only; it may have been evicted, or its spans have not arrived.'),
+    h(
+      'p',
+      null,
+      h('b', null, 'This trace is not held here. '),
+      'The local view keeps the newest traces only; it may have been evicted, or its spans have not arrived.',
+    ),
     h('p', null, h('code', null, id)),
     h('p', null, h('a.linklike', { href: `#/logs?trace_id=${encodeURIComponent(id)}` }, 'Logs of this trace')),
   );

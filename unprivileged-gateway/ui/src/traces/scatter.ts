@@ -26,7 +26,13 @@ function scaleOf(rows: readonly TraceRow[]): Scale {
   return { low, decades: Math.max(3, high - low) };
 }
 
-export function scatter(host: HTMLElement, context: PageContext, rows: () => readonly TraceRow[], selected: () => string, select: (id: string) => void): { update(): void } {
+export function scatter(
+  host: HTMLElement,
+  context: PageContext,
+  rows: () => readonly TraceRow[],
+  selected: () => string,
+  select: (id: string) => void,
+): { update(): void } {
   const { time } = context.app;
   const X = (ms: number, w: number) => {
     const [from, to] = time.bounds();
@@ -43,7 +49,8 @@ export function scatter(host: HTMLElement, context: PageContext, rows: () => rea
       const scale = scaleOf(rows());
       drawGrid(g, w, hgt, scale, (ms) => Y(ms, hgt, scale));
       drawTimeAxis(g, w, hgt, LEFT_PX, ...time.bounds());
-      for (const t of rows()) drawTrace(g, X(t.start_ms, w), Y(t.duration_ms, hgt, scale), t, t.trace_id === selected());
+      for (const t of rows())
+        drawTrace(g, X(t.start_ms, w), Y(t.duration_ms, hgt, scale), t, t.trace_id === selected());
     },
     'Duration of each trace over time; failed ones are squares. The list below has the same traces.',
   );
@@ -53,7 +60,9 @@ export function scatter(host: HTMLElement, context: PageContext, rows: () => rea
     let best: TraceRow | undefined;
     let reach = REACH_PX ** 2;
     for (const t of rows()) {
-      const distance = (X(t.start_ms, box.width) - (event.clientX - box.left)) ** 2 + (Y(t.duration_ms, box.height, scale) - (event.clientY - box.top)) ** 2;
+      const distance =
+        (X(t.start_ms, box.width) - (event.clientX - box.left)) ** 2 +
+        (Y(t.duration_ms, box.height, scale) - (event.clientY - box.top)) ** 2;
       if (distance < reach) {
         reach = distance;
         best = t;
@@ -69,7 +78,16 @@ export function scatter(host: HTMLElement, context: PageContext, rows: () => rea
     const t = nearest(e);
     drawing.el.classList.toggle('hit', t !== undefined);
     if (!t) return hideTip();
-    showTip(e.clientX, e.clientY, keyValues([[format.time(t.start_ms), t.name], ['Service', t.service], ['Duration', format.dur(t.duration_ms / 1000)], ['Spans', `${t.spans}, ${t.errors} failed`]]));
+    showTip(
+      e.clientX,
+      e.clientY,
+      keyValues([
+        [format.time(t.start_ms), t.name],
+        ['Service', t.service],
+        ['Duration', format.dur(t.duration_ms / 1000)],
+        ['Spans', `${t.spans}, ${t.errors} failed`],
+      ]),
+    );
   });
   drawing.el.addEventListener('pointerleave', hideTip);
   context.scope.every(1000, () => {

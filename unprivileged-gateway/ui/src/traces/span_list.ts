@@ -7,7 +7,17 @@ const SPARE_ROWS = 10;
 
 export class SpanList {
   private readonly body = h('div');
-  readonly el = h('div.spans', { tabindex: '0', role: 'group', 'aria-label': 'Spans', onscroll: () => this.draw(), onkeydown: (e: KeyboardEvent) => this.key(e) }, this.body);
+  readonly el = h(
+    'div.spans',
+    {
+      tabindex: '0',
+      role: 'group',
+      'aria-label': 'Spans',
+      onscroll: () => this.draw(),
+      onkeydown: (e: KeyboardEvent) => this.key(e),
+    },
+    this.body,
+  );
   private spans: readonly Timed[] = [];
   private drawn = new Map<Timed, HTMLElement>();
   private chosen: Timed | undefined;
@@ -29,7 +39,8 @@ export class SpanList {
   mark(span: Timed): void {
     this.chosen = span;
     const top = this.spans.indexOf(span) * ROW_PX;
-    if (top < this.el.scrollTop || top + ROW_PX > this.el.scrollTop + this.el.clientHeight) this.el.scrollTop = top - this.el.clientHeight / 2;
+    if (top < this.el.scrollTop || top + ROW_PX > this.el.scrollTop + this.el.clientHeight)
+      this.el.scrollTop = top - this.el.clientHeight / 2;
     this.draw();
   }
 
@@ -57,7 +68,12 @@ export class SpanList {
   }
 
   private key(event: KeyboardEvent): void {
-    const next = this.spans[{ ArrowDown: this.position() + 1, ArrowUp: this.position() - 1, Home: 0, End: this.spans.length - 1 }[event.key] ?? -1];
+    const next =
+      this.spans[
+        { ArrowDown: this.position() + 1, ArrowUp: this.position() - 1, Home: 0, End: this.spans.length - 1 }[
+          event.key
+        ] ?? -1
+      ];
     if (!next) return;
     event.preventDefault();
     this.choose(next);

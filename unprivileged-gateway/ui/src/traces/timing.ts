@@ -14,7 +14,13 @@ export interface Timed extends Placed {
 
 /** `placed`: depth first, siblings by their start. */
 export function timeSpans(placed: readonly Placed[], start_ns: string): Timed[] {
-  const spans = placed.map((p): Timed => ({ ...p, start: nanosBetween(start_ns, p.span.start_ns), end: nanosBetween(start_ns, p.span.end_ns), self: 0, critical: p.depth === 0 }));
+  const spans = placed.map((p): Timed => ({
+    ...p,
+    start: nanosBetween(start_ns, p.span.start_ns),
+    end: nanosBetween(start_ns, p.span.end_ns),
+    self: 0,
+    critical: p.depth === 0,
+  }));
   const children = new Map<Timed | undefined, Timed[]>(spans.map((span) => [span, []]));
   const ancestors: Timed[] = [];
   for (const span of spans) {

@@ -26,27 +26,70 @@ export function waterfall(answer: TraceAnswer, wanted: string, chosen: (span: st
   const hue = hues(spans);
   const failed = spans.filter(hasFailed).length;
   const services = selfTimeByService(spans);
-  const details = h('div.spand', { 'data-testid': 'span-details', tabindex: '0', role: 'region', 'aria-label': 'Selected span' });
+  const details = h('div.spand', {
+    'data-testid': 'span-details',
+    tabindex: '0',
+    role: 'region',
+    'aria-label': 'Selected span',
+  });
   const open = (p: Timed) => {
     fill(details, spanDetails(p, axis));
     list.mark(p);
   };
-  const list = new SpanList((p) => spanRow(p, axis, hue(p.span.service)), (p) => {
-    open(p);
-    chosen(p.span.span_id);
-  });
+  const list = new SpanList(
+    (p) => spanRow(p, axis, hue(p.span.service)),
+    (p) => {
+      open(p);
+      chosen(p.span.span_id);
+    },
+  );
   list.show(spans);
   const first = spans.find((p) => p.span.span_id === wanted) ?? spans.findLast(hasFailed) ?? spans[0];
   // It can be scrolled once the caller has put it into the document.
   if (first) queueMicrotask(() => open(first));
-  const logs = h('a.btn', { href: routeOf('logs', { trace_id: answer.trace_id }) }, answer.logs ? `Logs of this trace, ${format.int(answer.logs)}` : 'Logs of this trace');
+  const logs = h(
+    'a.btn',
+    { href: routeOf('logs', { trace_id: answer.trace_id }) },
+    answer.logs ? `Logs of this trace, ${format.int(answer.logs)}` : 'Logs of this trace',
+  );
   return h(
     'div.pad.trace',
     null,
-    h('div.head', null, h('h2', null, spans[0]?.span.name ?? 'No span'), h('span.note', null, `${format.dur(axis.length_s)}, ${count(spans.length, 'span')}, ${count(services.length, 'service')}`), failed ? h('span.risk', null, `${failed} failed`) : null),
-    h('div.row.id', null, h('code.dim', null, answer.trace_id), button('Copy', () => copy(answer.trace_id), 'ghost'), logs, button('Save OTLP', () => save(`trace-${answer.trace_id}.json`, asOtlp(answer)))),
+    h(
+      'div.head',
+      null,
+      h('h2', null, spans[0]?.span.name ?? 'No span'),
+      h(
+        'span.note',
+        null,
+        `${format.dur(axis.length_s)}, ${count(spans.length, 'span')}, ${count(services.length, 'service')}`,
+      ),
+      failed ? h('span.risk', null, `${failed} failed`) : null,
+    ),
+    h(
+      'div.row.id',
+      null,
+      h('code.dim', null, answer.trace_id),
+      button('Copy', () => copy(answer.trace_id), 'ghost'),
+      logs,
+      button('Save OTLP', () => save(`trace-${answer.trace_id}.json`, asOtlp(answer))),
+    ),
     tools(spans, list),
-    h('div.legend', { 'data-testid': 'time-by-service' }, h('span.dim', null, 'Self time'), services.slice(0, HUES).map(([name, s]) => h('span', null, h('span.sw.cat', { style: { '--cat': hue(name) } }), `${format.shown(name)} ${format.dur(s)}`))),
+    h(
+      'div.legend',
+      { 'data-testid': 'time-by-service' },
+      h('span.dim', null, 'Self time'),
+      services
+        .slice(0, HUES)
+        .map(([name, s]) =>
+          h(
+            'span',
+            null,
+            h('span.sw.cat', { style: { '--cat': hue(name) } }),
+            `${format.shown(name)} ${format.dur(s)}`,
+          ),
+        ),
+    ),
     h('div.waterfall', { 'data-testid': 'waterfall' }, header(axis), list.el),
     details,
   );
@@ -59,9 +102,21 @@ function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
   let texts: string[] | undefined;
   const found = h('span.dim', { role: 'status' });
   const narrow = () => {
-    texts ??= spans.map(({ span }) => [span.name, span.service, span.span_id, span.status_message, ...Object.entries(span.attributes).map(([k, v]) => `${k}=${show(v)}`)].join(' ').toLowerCase());
+    texts ??= spans.map(({ span }) =>
+      [
+        span.name,
+        span.service,
+        span.span_id,
+        span.status_message,
+        ...Object.entries(span.attributes).map(([k, v]) => `${k}=${show(v)}`),
+      ]
+        .join(' ')
+        .toLowerCase(),
+    );
     const words = search.input.value.toLowerCase().split(/\s+/);
-    const kept = spans.filter((p, i) => (p.critical || !isCritical) && words.every((word) => texts?.[i]?.includes(word)));
+    const kept = spans.filter(
+      (p, i) => (p.critical || !isCritical) && words.every((word) => texts?.[i]?.includes(word)),
+    );
     list.show(kept);
     fill(found, kept.length < spans.length && count(kept.length, 'span'));
   };
@@ -70,14 +125,31 @@ function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
     critical.setAttribute('aria-pressed', String((isCritical = !isCritical)));
     narrow();
   });
-  return h('div.row', null, search.el, spans.some(hasFailed) && button('Next error', () => list.next(hasFailed)), critical, found);
+  return h(
+    'div.row',
+    null,
+    search.el,
+    spans.some(hasFailed) && button('Next error', () => list.next(hasFailed)),
+    critical,
+    found,
+  );
 }
 
 /** To the profile windows of its process or pod that overlap the span. */
 function stacksLink({ instance, service, start_ns, end_ns }: Span): Child {
   if (!instance) return null;
   const who = 'pid' in instance ? { pid: String(instance.pid) } : { pod: `${instance.namespace}/${instance.pod}` };
-  return h('a.btn', { href: routeOf('profiles', { service, ...who, time: rangeToArg([format.nanosToMs(start_ns), format.nanosToMs(end_ns) + 1]) }) }, 'Stacks at this time');
+  return h(
+    'a.btn',
+    {
+      href: routeOf('profiles', {
+        service,
+        ...who,
+        time: rangeToArg([format.nanosToMs(start_ns), format.nanosToMs(end_ns) + 1]),
+      }),
+    },
+    'Stacks at this time',
+  );
 }
 
 const count = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? '' : 's'}`;
@@ -113,8 +185,20 @@ function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
   const words = `${format.dur(length_s)}${failed && span.status_message ? `  ${span.status_message}` : ''}`;
   return h(
     'button.wf',
-    { type: 'button', tabindex: '-1', class: failed ? 'err' : '', 'aria-pressed': 'false', style: { '--cat': color }, 'data-span': span.span_id },
-    h('span.nm', { style: { 'padding-left': `${Math.min(p.depth, DEPTH_SHOWN) * INDENT_PX}px` } }, h('span.sw.cat'), h('span', null, failed ? h('span.vh', null, 'failed ') : null, span.name, ' ', h('span.dim', null, span.service))),
+    {
+      type: 'button',
+      tabindex: '-1',
+      class: failed ? 'err' : '',
+      'aria-pressed': 'false',
+      style: { '--cat': color },
+      'data-span': span.span_id,
+    },
+    h(
+      'span.nm',
+      { style: { 'padding-left': `${Math.min(p.depth, DEPTH_SHOWN) * INDENT_PX}px` } },
+      h('span.sw.cat'),
+      h('span', null, failed ? h('span.vh', null, 'failed ') : null, span.name, ' ', h('span.dim', null, span.service)),
+    ),
     h('span.ax', null, h('i', { style: { left: `${left}%`, width: `${wide}%` } }), barLabel(words, left, wide, failed)),
   );
 }
@@ -125,8 +209,10 @@ const share = (seconds: number, axis: Axis) => Math.max(0, Math.min(100, (second
 function barLabel(words: string, left: number, wide: number, failed: boolean): HTMLElement {
   const need = Math.min(60, 8 + words.length * 1.6);
   const end = left + wide;
-  if (100 - end > need) return h('b', { class: failed ? 'risk' : '', style: { left: `${end}%`, 'max-width': `${100 - end}%` } }, words);
-  if (left > need) return h('b', { class: failed ? 'risk' : '', style: { right: `${100 - left}%`, 'max-width': `${left}%` } }, words);
+  if (100 - end > need)
+    return h('b', { class: failed ? 'risk' : '', style: { left: `${end}%`, 'max-width': `${100 - end}%` } }, words);
+  if (left > need)
+    return h('b', { class: failed ? 'risk' : '', style: { right: `${100 - left}%`, 'max-width': `${left}%` } }, words);
   return h('b.in', { style: { right: `${100 - end}%`, 'max-width': `${wide}%` } }, words);
 }
 
@@ -145,14 +231,39 @@ function spanDetails(p: Timed, axis: Axis): Child {
     ['parent', span.parent_id ? [h('code', null, span.parent_id), p.orphan ? ' (not received)' : ''] : 'none, root'],
   ];
   return [
-    h('div.head', null, h('h2', null, span.name), h('span.note', null, span.service), failed && span.status_message ? h('span.risk', null, span.status_message) : null, h('a.btn.push', { href: `#/logs?q=${encodeURIComponent(span.span_id)}` }, 'Logs of this span'), stacksLink(span)),
-    h('div.cols', null, h('div.c6', null, keyValues(facts)), h('div.c6', null, attributes('Attributes', span.attributes), attributes('Resource', span.resource))),
-    span.events.length ? [h('h3.fh', null, `Events, ${span.events.length}`), span.events.slice(0, 50).map((e) => event(e, axis))] : null,
+    h(
+      'div.head',
+      null,
+      h('h2', null, span.name),
+      h('span.note', null, span.service),
+      failed && span.status_message ? h('span.risk', null, span.status_message) : null,
+      h('a.btn.push', { href: `#/logs?q=${encodeURIComponent(span.span_id)}` }, 'Logs of this span'),
+      stacksLink(span),
+    ),
+    h(
+      'div.cols',
+      null,
+      h('div.c6', null, keyValues(facts)),
+      h('div.c6', null, attributes('Attributes', span.attributes), attributes('Resource', span.resource)),
+    ),
+    span.events.length
+      ? [h('h3.fh', null, `Events, ${span.events.length}`), span.events.slice(0, 50).map((e) => event(e, axis))]
+      : null,
   ];
 }
 
 function event(e: Span['events'][number], axis: Axis): HTMLElement {
-  return h('div.ev', null, h('time', null, `+${format.dur(format.nanosBetween(axis.start_ns, e.ts_ns))}`), h('div', null, h('b', null, e.name), keyValues(Object.entries(e.attributes).map(([k, v]) => [k, show(v)] as const))));
+  return h(
+    'div.ev',
+    null,
+    h('time', null, `+${format.dur(format.nanosBetween(axis.start_ns, e.ts_ns))}`),
+    h(
+      'div',
+      null,
+      h('b', null, e.name),
+      keyValues(Object.entries(e.attributes).map(([k, v]) => [k, show(v)] as const)),
+    ),
+  );
 }
 
 function attributes(title: string, values: Record<string, unknown>): Child {

@@ -10,7 +10,11 @@ import { errorNotice } from '../placeholders';
 
 const AGAIN_MS = 5_000;
 const ROWS_MAX = 200;
-const DIMENSIONS = [['service', 'Service'], ['namespace', 'Namespace'], ['app', 'Application']] as const;
+const DIMENSIONS = [
+  ['service', 'Service'],
+  ['namespace', 'Namespace'],
+  ['app', 'Application'],
+] as const;
 
 export const usage: Page = {
   title: 'Usage',
@@ -39,7 +43,11 @@ function senders({ rows }: UsageAnswer): Child {
   if (!rows.length) return h('div.empty', null, h('p', null, 'Nothing has arrived yet.'));
   const all = rows.reduce((sum, row) => sum + row.bytes_per_s, 0) || 1;
   const columns: Column<UsageAnswer['rows'][number]>[] = [
-    ['Sender', (r) => (r.name ? h('b', null, h('bdi', null, format.shown(r.name))) : h('span.dim', null, '(none)')), 'lead'],
+    [
+      'Sender',
+      (r) => (r.name ? h('b', null, h('bdi', null, format.shown(r.name))) : h('span.dim', null, '(none)')),
+      'lead',
+    ],
     ['Signal', (r) => [h('span.sw', { class: r.signal }), r.signal]],
     ['Share', (r) => format.percent(r.bytes_per_s / all), 'r'],
     ['Rate', (r) => `${format.bytes(r.bytes_per_s)}/s`, 'r'],
@@ -51,7 +59,9 @@ function senders({ rows }: UsageAnswer): Child {
   ];
   return [
     table('Senders', columns, rows.slice(0, ROWS_MAX)),
-    rows.length > ROWS_MAX && h('p.dim.gap', null, `And ${format.int(rows.length - ROWS_MAX)} smaller ones; gateway top --by lists all.`),
-    rows[0]?.cost_per_month === null && h('p.dim.gap', null, 'For costs, set ', h('code', null, 'usage.price_per_gb'), '.'),
+    rows.length > ROWS_MAX &&
+      h('p.dim.gap', null, `And ${format.int(rows.length - ROWS_MAX)} smaller ones; gateway top --by lists all.`),
+    rows[0]?.cost_per_month === null &&
+      h('p.dim.gap', null, 'For costs, set ', h('code', null, 'usage.price_per_gb'), '.'),
   ];
 }
