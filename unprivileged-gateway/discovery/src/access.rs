@@ -1,4 +1,4 @@
-//! Credentials for a job's targets, and how they are reached.
+//! The credentials and connection settings of a job's targets.
 
 use config::{ProxyChoice, SecretSource, TargetAccess, TargetAuth};
 use net::connect::ConnectSettings;
@@ -11,7 +11,7 @@ pub struct Access {
     pub connection: ConnectSettings,
 }
 
-/// What goes into the header `Authorization`.
+/// The credential that is sent in the `Authorization` header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Credential {
     #[default]
@@ -20,7 +20,7 @@ pub enum Credential {
         user: String,
         password: SecretSource,
     },
-    /// `SCHEME TOKEN`; the scheme is usually `Bearer`.
+    /// Sent as `SCHEME TOKEN`. The scheme is usually `Bearer`.
     Token {
         scheme: String,
         token: SecretSource,

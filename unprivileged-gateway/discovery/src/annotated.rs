@@ -1,20 +1,21 @@
-//! Scrape targets from the pod annotations `prometheus.io/...`.
+//! Discovers scrape targets from the `prometheus.io/...` annotations of pods.
 //!
-//! Any pod's author can set annotations, so only the pod's own address is dialled, without credentials, certificate or redirects.
+//! Any pod's author can set annotations, so only the pod's own address is scraped, without credentials, client
+//! certificate or redirects.
 //!
 //! | annotation | effect |
 //! |---|---|
-//! | `prometheus.io/scrape` | `"true"`: scraped |
-//! | `prometheus.io/port` | this port alone; otherwise every TCP port that the containers declare, or else 80 (443) |
-//! | `prometheus.io/scheme`, `path`, `param_NAME` | `http` or `https`; the path; a parameter of the query |
+//! | `prometheus.io/scrape` | `"true"` enables scraping |
+//! | `prometheus.io/port` | the only port to scrape; by default every declared TCP port, or else 80 (443 for https) |
+//! | `prometheus.io/scheme`, `path`, `param_NAME` | `http` or `https`; the path; a query parameter |
 //!
-//! One address is one target, whatever the number of containers: the label `container` names the one that declares the port, and is missing where
-//! none does. Pods that have ended are not scraped.
+//! Each address is one target, whatever the number of containers. The `container` label names the container that
+//! declares the port, and is omitted if none does. Terminated pods are not scraped.
 
 use crate::monitor::ObjectCache;
 use crate::relabel::Source;
 use crate::relabel_cache::{Identified, Identity, RelabelCache};
-use crate::role::labels::{Attached, dialled, sanitised};
+use crate::role::labels::{Attached, sanitised, write_address};
 use crate::role::pod::PodPort;
 use crate::{Access, Job, Settings, TargetDefaults};
 use model::labels::LabelsBuilder;
@@ -22,38 +23,38 @@ use model::relabel::{Rule, Rules};
 use pods::object::Pod;
 use std::sync::Arc;
 
-/// Label `job` of these targets: what Alloy gives them where its component bears this name.
+/// The `job` label of these targets. Alloy sets the same value if its component has this name.
 pub const JOB: &str = "prometheus.scrape.annotated_pods";
 
 /// Targets of annotated pods, cached from one round to the next.
 #[derive(Debug)]
 pub struct AnnotatedPods {
     settings: Arc<Settings>,
-    preset: Arc<TargetDefaults>,
+    defaults: Arc<TargetDefaults>,
     exclude_apps: Vec<String>,
     rules: Rules,
-    memory: RelabelCache,
+    cache: RelabelCache,
     job: Option<Arc<Job>>,
 }
 
 impl AnnotatedPods {
-    /// `exclude_apps`: pods whose label `app.kubernetes.io/name` or `app` is one of these are left out.
+    /// Pods are skipped if their label `app.kubernetes.io/name` or `app` is in `exclude_apps`.
     pub fn new(settings: Settings, exclude_apps: Vec<String>) -> AnnotatedPods {
         let settings = restricted_settings(settings);
         AnnotatedPods {
-            preset: TargetDefaults::new(JOB, &settings).into(),
+            defaults: TargetDefaults::new(JOB, &settings).into(),
             settings: settings.into(),
             exclude_apps,
             rules: copies(&["namespace", "pod_name", "pod_container_name"], &["namespace", "pod", "container"]),
-            memory: RelabelCache::default(),
+            cache: RelabelCache::default(),
             job: None,
         }
     }
 
-    /// The job `annotated_pods`; the one of the last round if nothing changed.
+    /// Returns the job `annotated_pods`, which is the same `Arc` as in the last round if nothing changed.
     pub fn job(&mut self, pods: &ObjectCache<Pod>) -> Arc<Job> {
         let found = pods.iter().filter(|pod| !is_one_of(pod, &self.exclude_apps)).flat_map(annotated_ports);
-        let collector = self.memory.round(found, &self.preset, &self.rules, self.settings.keep_dropped);
+        let collector = self.cache.round(found, &self.defaults, &self.rules, self.settings.keep_dropped);
         collector.into_job("annotated_pods".into(), self.settings.clone()).or_unchanged(&mut self.job)
     }
 }
@@ -63,12 +64,12 @@ fn is_one_of(pod: &Pod, apps: &[String]) -> bool {
     names.into_iter().flatten().any(|name| apps.contains(name))
 }
 
-/// Settings for targets that come from annotations.
+/// Restricts the settings, because annotations are not trusted.
 pub(super) fn restricted_settings(settings: Settings) -> Settings {
     Settings { access: Arc::new(Access::default()), follow_redirects: false, only_addresses: true, ..settings }
 }
 
-/// Rules that copy meta labels to labels.
+/// Returns rules that copy meta labels to labels.
 pub(super) fn copies(from: &[&str], to: &[&str]) -> Rules {
     let copy = |(from, to): (&&str, &&str)| Rule {
         source_labels: vec![format!("__meta_kubernetes_{from}")],
@@ -79,7 +80,7 @@ pub(super) fn copies(from: &[&str], to: &[&str]) -> Rules {
     Rules::new(&from.iter().zip(to).map(copy).collect::<Vec<_>>()).unwrap_or_default()
 }
 
-/// An annotation by the name that it has as a meta label: `prometheus.io/scrape` is `prometheus_io_scrape`.
+/// Looks up an annotation by its sanitised name, such as `prometheus_io_scrape` for `prometheus.io/scrape`.
 pub(super) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     let found = pod.meta.annotations.iter().find(|(key, _)| key.len() == name.len() && sanitised(key) == name);
     found.map(|(_, value)| value.as_str())
@@ -89,7 +90,7 @@ pub(super) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
 #[derive(Debug)]
 struct AnnotatedPort {
     at: PodPort,
-    /// None: the scheme's own.
+    /// `None` means the scheme's default port.
     port: Option<u16>,
 }
 
@@ -105,7 +106,7 @@ impl Source for AnnotatedPort {
         let pod = &self.at.pod;
         if let Some(ip) = pod.ips.first() {
             let mut address = String::new();
-            dialled(*ip, self.port, &mut address);
+            write_address(*ip, self.port, &mut address);
             labels.set("__address__", &address);
         }
         if let Some(scheme @ ("http" | "https")) = annotation(pod, "prometheus_io_scheme") {
@@ -122,10 +123,10 @@ impl Source for AnnotatedPort {
     }
 }
 
-/// The endpoints of one pod: none unless it is annotated.
+/// Returns the ports of a pod that its annotations select.
 fn annotated_ports(pod: &Arc<Pod>) -> Vec<AnnotatedPort> {
-    let ended = matches!(pod.phase.as_str(), "Succeeded" | "Failed");
-    if ended || pod.ips.is_empty() || annotation(pod, "prometheus_io_scrape") != Some("true") {
+    let is_terminated = matches!(pod.phase.as_str(), "Succeeded" | "Failed");
+    if is_terminated || pod.ips.is_empty() || annotation(pod, "prometheus_io_scrape") != Some("true") {
         return Vec::new();
     }
     if let Some(port) = annotation(pod, "prometheus_io_port").and_then(|port| port.parse().ok()) {
@@ -154,7 +155,7 @@ mod tests {
 
     const ON: (&str, &str) = ("prometheus.io/scrape", "true");
 
-    /// The targets of one pod with these annotations.
+    /// Returns the targets of one pod with these annotations.
     fn targets(annotations: &[(&str, &str)], change: impl Fn(&mut Pod)) -> Vec<String> {
         let mut pod = pod("shop", "web-1", "10.0.0.1", &[("app", "web")]);
         pod.meta.annotations = map(annotations);
@@ -173,11 +174,11 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_named_is_one_target_in_the_container_that_declares_it() {
+    fn annotated_port_is_one_target_in_the_container_that_declares_it() {
         let port = |port| [ON, ("prometheus.io/port", port)];
         assert_eq!(targets(&port("15000"), |_| {}), ["http://10.0.0.1:15000/metrics shop web-1 sidecar"]);
         assert_eq!(targets(&port("9090"), |_| {}), ["http://10.0.0.1:9090/metrics shop web-1 app"]);
-        // No container declares it: no container rather than a wrong one, unless there is only one.
+        // If no container declares the port, the label is omitted, unless the pod has only one container.
         assert_eq!(targets(&port("1234"), |_| {}), ["http://10.0.0.1:1234/metrics shop web-1 "]);
         assert_eq!(
             targets(&port("1234"), |pod| pod.containers.truncate(1)),
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_port_every_declared_one_is_a_target() {
+    fn without_a_port_every_declared_port_is_a_target() {
         let all = targets(&[ON], |pod| pod.containers.push(container("twin", &[("web", 8080)])));
         let wanted = [("8080", "app"), ("9090", "app"), ("15000", "sidecar")];
         assert_eq!(all, wanted.map(|(port, name)| format!("http://10.0.0.1:{port}/metrics shop web-1 {name}")));
@@ -198,7 +199,7 @@ mod tests {
 
     #[test]
     fn annotations_set_path_and_parameters_and_never_the_host() {
-        let reported = [
+        let hostile = [
             ON,
             ("prometheus.io/port", "9090"),
             ("prometheus.io/path", "//evil.example/x?y"),
@@ -206,14 +207,11 @@ mod tests {
             ("prometheus.io/param_format", "a&b"),
             ("prometheus.io/address", "evil.example"),
         ];
-        assert_eq!(
-            targets(&reported, |_| {}),
-            ["http://10.0.0.1:9090//evil.example/x%3Fy?format=a%26b shop web-1 app"]
-        );
+        assert_eq!(targets(&hostile, |_| {}), ["http://10.0.0.1:9090//evil.example/x%3Fy?format=a%26b shop web-1 app"]);
         let port = [ON, ("prometheus.io/port", "80@evil.example")];
         assert!(targets(&port, |_| {}).iter().all(|url| url.starts_with("http://10.0.0.1:")));
-        let six = |pod: &mut Pod| pod.ips = vec!["fd00::1".parse().expect("an address")];
-        assert_eq!(targets(&reported[..2], six), ["http://[fd00::1]:9090/metrics shop web-1 app"]);
+        let ipv6 = |pod: &mut Pod| pod.ips = vec!["fd00::1".parse().expect("the address is valid")];
+        assert_eq!(targets(&hostile[..2], ipv6), ["http://[fd00::1]:9090/metrics shop web-1 app"]);
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Pods that offer profiles: annotations `profiles.grafana.com/...`.
+//! Discovers pods that serve profiles from their `profiles.grafana.com/...` annotations.
 //!
-//! Like [`annotated`](super::annotated), with annotations for each profile type: `TYPE.scrape`, `TYPE.port`, `TYPE.port_name`,
-//! `TYPE.scheme` and `TYPE.path`, where `TYPE` is `cpu`, `memory` and so on, and `TYPE_scrape` means the same. Those of `cpu` apply to every
-//! configured type that has none of its own: one annotation turns on all.
+//! This works like [`annotated`](super::annotated), with annotations for each profile type: `TYPE.scrape` (or
+//! `TYPE_scrape`), `TYPE.port`, `TYPE.port_name`, `TYPE.scheme` and `TYPE.path`. `TYPE` is `cpu`, `cache` and so on.
+//! The `cpu` annotations apply to every configured type that has none of its own, so one annotation enables all.
 //!
 //! Each type is a job, because each has its own path. This module only finds targets.
 
@@ -10,7 +10,7 @@ use crate::annotated::{annotation, copies, restricted_settings};
 use crate::monitor::ObjectCache;
 use crate::relabel::Source;
 use crate::relabel_cache::{Identified, Identity, RelabelCache};
-use crate::role::labels::{Attached, dialled};
+use crate::role::labels::{Attached, write_address};
 use crate::role::pod::PodPort;
 use crate::{Job, Jobs, Settings, TargetDefaults};
 use config::Pull;
@@ -34,7 +34,7 @@ impl Profile {
     pub const ALL: [Profile; 6] =
         [Profile::Cpu, Profile::Memory, Profile::Mutex, Profile::Block, Profile::Goroutine, Profile::Fgprof];
 
-    /// As in annotations and in the configuration.
+    /// Returns the type's name in annotations and in the configuration.
     pub const fn word(self) -> &'static str {
         match self {
             Profile::Cpu => "cpu",
@@ -46,7 +46,7 @@ impl Profile {
         }
     }
 
-    /// The label `__name__` under which Pyroscope stores it.
+    /// Returns the `__name__` label under which Pyroscope stores this type.
     pub const fn name(self) -> &'static str {
         match self {
             Profile::Cpu => "process_cpu",
@@ -54,7 +54,7 @@ impl Profile {
         }
     }
 
-    /// Where Go's `net/http/pprof` serves it.
+    /// Returns the path at which Go's `net/http/pprof` serves this type.
     pub const fn path(self) -> &'static str {
         match self {
             Profile::Cpu => "/debug/pprof/profile",
@@ -72,34 +72,34 @@ impl Profile {
     }
 }
 
-/// Targets of pods that offer profiles, cached from one round to the next.
+/// Targets of pods that serve profiles, cached from one round to the next.
 #[derive(Debug)]
 pub struct ProfiledPods {
     settings: Arc<Settings>,
     rules: Rules,
-    types: Vec<Type>,
+    types: Vec<ProfileJob>,
 }
 
 #[derive(Debug)]
-struct Type {
+struct ProfileJob {
     profile: Profile,
-    preset: Arc<TargetDefaults>,
-    memory: RelabelCache,
+    defaults: Arc<TargetDefaults>,
+    cache: RelabelCache,
     job: Option<Arc<Job>>,
 }
 
 impl ProfiledPods {
-    /// A timed type measures for a second less than the interval; its response takes that much longer than `settings.timeout`.
+    /// A timed type is measured for the interval minus one second, and that time is added to `settings.timeout`.
     pub fn new(settings: Settings, types: &[Profile]) -> ProfiledPods {
         let settings = restricted_settings(settings);
         let one = |profile: &Profile| {
-            let mut preset = TargetDefaults::new(&format!("pyroscope.scrape.{}", profile.word()), &settings);
-            preset.path = profile.path().to_owned();
+            let mut defaults = TargetDefaults::new(&format!("pyroscope.scrape.{}", profile.word()), &settings);
+            defaults.path = profile.path().to_owned();
             if profile.is_timed() {
                 let seconds = settings.interval.as_secs().saturating_sub(1).max(1);
-                preset.params.insert("seconds".to_owned(), vec![seconds.to_string()]);
+                defaults.params.insert("seconds".to_owned(), vec![seconds.to_string()]);
             }
-            Type { profile: *profile, preset: preset.into(), memory: RelabelCache::default(), job: None }
+            ProfileJob { profile: *profile, defaults: defaults.into(), cache: RelabelCache::default(), job: None }
         };
         ProfiledPods {
             types: types.iter().map(one).collect(),
@@ -108,14 +108,14 @@ impl ProfiledPods {
         }
     }
 
-    /// The jobs `profiles/TYPE`; each the one of the last round if nothing changed in it.
+    /// Returns the jobs `profiles/TYPE`. An unchanged job is the same `Arc` as in the last round.
     pub fn jobs(&mut self, pods: &ObjectCache<Pod>) -> Jobs {
         let (rules, settings) = (&self.rules, &self.settings);
         let mut jobs = Jobs::new();
-        for Type { profile, preset, memory, job } in &mut self.types {
+        for ProfileJob { profile, defaults, cache, job } in &mut self.types {
             let found = pods.iter().flat_map(|pod| profile_ports(pod, *profile));
             let id: Arc<str> = format!("profiles/{}", profile.word()).into();
-            let new = memory.round(found, preset, rules, settings.keep_dropped).into_job(id.clone(), settings.clone());
+            let new = cache.round(found, defaults, rules, settings.keep_dropped).into_job(id.clone(), settings.clone());
             let new = job.take().filter(|before| before.is(&new)).unwrap_or_else(|| Arc::new(new));
             *job = Some(new.clone());
             jobs.insert(id, new);
@@ -138,16 +138,17 @@ impl Identified for ProfilePort {
     }
 }
 
-/// `profiles.grafana.com/TYPE.FIELD`, or else that of `cpu`.
+/// Returns the annotation `profiles.grafana.com/TYPE.FIELD`, falling back to that of `cpu`.
 fn annotation_value<'a>(pod: &'a Pod, profile: Profile, field: &str) -> Option<&'a str> {
     let of = |profile: Profile| annotation(pod, &format!("profiles_grafana_com_{}_{field}", profile.word()));
     of(profile).or_else(|| of(Profile::Cpu))
 }
 
-/// None unless the pod offers this type, runs, and names the port or has only one.
+/// Returns the port to scrape if the pod is running, enables this type, and names a port or has only one.
 fn profile_ports(pod: &Arc<Pod>, profile: Profile) -> Option<ProfilePort> {
-    let absent = matches!(pod.phase.as_str(), "Pending" | "Succeeded" | "Failed" | "Completed") || pod.ips.is_empty();
-    if absent || annotation_value(pod, profile, "scrape") != Some("true") {
+    let is_not_running =
+        matches!(pod.phase.as_str(), "Pending" | "Succeeded" | "Failed" | "Completed") || pod.ips.is_empty();
+    if is_not_running || annotation_value(pod, profile, "scrape") != Some("true") {
         return None;
     }
     let mut declared =
@@ -170,13 +171,13 @@ impl Source for ProfilePort {
         let pod = &self.at.pod;
         if let Some(ip) = pod.ips.first() {
             let mut address = String::new();
-            dialled(*ip, Some(self.port), &mut address);
+            write_address(*ip, Some(self.port), &mut address);
             labels.set("__address__", &address);
         }
         if let Some(scheme @ ("http" | "https")) = annotation_value(pod, self.profile, "scheme") {
             labels.set("__scheme__", scheme);
         }
-        // A path is for one type only.
+        // The path does not fall back to that of `cpu`, because each type has its own.
         if let Some(path) = annotation(pod, &format!("profiles_grafana_com_{}_path", self.profile.word())) {
             labels.set("__metrics_path__", path);
         }
@@ -184,13 +185,14 @@ impl Source for ProfilePort {
             labels.set(&crate::role::labels::sanitised(key), value);
         }
         let container = pod.containers.get(self.at.container).map(|container| container.name.as_str());
-        let usual = container.map_or("unspecified".to_owned(), |name| format!("{}/{name}", pod.meta.key.namespace));
+        let default_name =
+            container.map_or("unspecified".to_owned(), |name| format!("{}/{name}", pod.meta.key.namespace));
         let named = [
             "profiles_grafana_com_service_name",
             "resource_opentelemetry_io_service_name",
             "pyroscope_io_service_name",
         ];
-        let service = named.iter().find_map(|name| annotation(pod, name)).unwrap_or(&usual);
+        let service = named.iter().find_map(|name| annotation(pod, name)).unwrap_or(&default_name);
         labels.set("service_name", service);
         for name in ["service_repository", "service_git_ref", "service_root_path"] {
             if let Some(value) = annotation(pod, &format!("profiles_grafana_com_{name}")) {
@@ -200,10 +202,10 @@ impl Source for ProfilePort {
     }
 }
 
-/// The largest profile that is accepted, as sent over the wire. Unit: bytes.
+/// The maximum size of a profile as it is sent over the wire.
 pub const BODY_BYTES_MAX: u64 = 32 << 20;
 
-/// How profiles are requested.
+/// Returns the settings with which profiles are requested.
 pub fn settings(config: &Pull) -> Settings {
     let mut settings = Settings { interval: config.interval, clustered: config.clustered, ..Settings::default() };
     settings.timeout = settings.timeout.min(config.interval);
@@ -211,7 +213,7 @@ pub fn settings(config: &Pull) -> Settings {
     settings
 }
 
-/// Types by the names that the configuration gives them; `gateway check` refuses others.
+/// Returns the configured profile types. `gateway check` rejects unknown names.
 pub fn types(config: &Pull) -> Vec<Profile> {
     Profile::ALL.into_iter().filter(|profile| config.types.iter().any(|name| name == profile.word())).collect()
 }
@@ -256,15 +258,15 @@ mod tests {
             ("profiles.grafana.com/goroutine.scrape", "false"),
         ]);
         assert_eq!(found, ["http://10.0.0.1:9090/debug/pprof/profile?seconds=14", "https://10.0.0.1:15000/heap"]);
-        // Two containers with three ports, and none is named.
+        // The pod has three ports, and no annotation selects one.
         assert!(urls(&[("profiles.grafana.com/cpu.scrape", "true")]).is_empty());
     }
 
     #[test]
     fn a_profile_carries_the_labels_of_its_pod_and_a_service_name() {
-        let usual = [("profiles.grafana.com/cpu.scrape", "true"), ("profiles.grafana.com/cpu.port", "9090")];
-        let named = [&usual[..], &[("profiles.grafana.com/service_name", "front")]].concat();
-        for (annotations, service) in [(&usual[..], "shop/app"), (&named, "front")] {
+        let unnamed = [("profiles.grafana.com/cpu.scrape", "true"), ("profiles.grafana.com/cpu.port", "9090")];
+        let named = [&unnamed[..], &[("profiles.grafana.com/service_name", "front")]].concat();
+        for (annotations, service) in [(&unnamed[..], "shop/app"), (&named, "front")] {
             let jobs = jobs(annotations);
             let labels = &jobs["profiles/cpu"].targets[0].labels;
             let found = ["service_name", "namespace", "pod", "container", "app", "team_io_name", "instance"];

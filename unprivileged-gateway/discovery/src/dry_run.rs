@@ -1,7 +1,7 @@
 //! Computes the targets of a configuration from the labels that another collector discovered.
 //!
-//! It runs the real providers and rules, without DNS, files or requests. Objects of the Prometheus operator take part
-//! only if the cluster's objects are supplied.
+//! It runs the real providers and rules, without DNS, files or requests. Objects of the Prometheus operator are
+//! considered only if the cluster's objects are supplied.
 
 use crate::job_template::JobTemplate;
 use crate::monitor::{Cluster, Secrets};
@@ -28,34 +28,34 @@ impl Secrets for AnySecret {
     }
 }
 
-/// The jobs of `scrape` with the targets that they would have. `found`: labels from before relabelling, `__address__` and `__meta_...` among them.
-/// `cluster`: a snapshot of its objects, or an empty one.
+/// Returns the jobs of `scrape` with the targets that they would have, or an error if a relabelling rule is invalid.
 ///
-/// Errors: a rule that `gateway check` refuses too.
+/// `found` holds each target's labels before relabelling, including `__address__` and `__meta_...`. `cluster` is a
+/// snapshot of the cluster's objects, and may be empty.
 pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs, RuleError> {
     let mut jobs = Jobs::new();
     for (name, listed) in &scrape.listed {
-        let mut order = JobTemplate::new("static", name, &listed.requested)?;
+        let mut template = JobTemplate::new("static", name, &listed.requested)?;
         let targets = listed.targets.iter().flat_map(|target| static_targets::known(target, found)).collect();
-        jobs.insert(order.id(), order.build_job(targets, None));
+        jobs.insert(template.id(), template.build_job(targets, None));
     }
     for (name, listed) in &scrape.files {
-        let mut order = JobTemplate::new("files", name, &listed.requested)?;
+        let mut template = JobTemplate::new("files", name, &listed.requested)?;
         let named = |labels: &&Labels| {
             let file = labels.get("__meta_filepath");
             !file.is_empty() && listed.paths.iter().any(|path| file_sd::is_named(path, file.as_ref()))
         };
-        jobs.insert(order.id(), order.build_job(found.iter().filter(named).cloned().collect(), None));
+        jobs.insert(template.id(), template.build_job(found.iter().filter(named).cloned().collect(), None));
     }
     for (name, listed) in &scrape.http {
-        let mut order = JobTemplate::new(http_sd::PROVIDER, name, &listed.requested)?;
+        let mut template = JobTemplate::new(http_sd::PROVIDER, name, &listed.requested)?;
         let targets = found.iter().filter(|labels| labels.get(http_sd::URL_LABEL) == listed.url);
-        jobs.insert(order.id(), order.build_job(targets.cloned().collect(), None));
+        jobs.insert(template.id(), template.build_job(targets.cloned().collect(), None));
     }
     for (name, job) in &scrape.kubernetes {
-        let (mut order, query) = (JobTemplate::new("kubernetes", name, &job.requested)?, RoleQuery::of_job(job));
+        let (mut template, query) = (JobTemplate::new("kubernetes", name, &job.requested)?, RoleQuery::of_job(job));
         let targets = found.iter().filter(|labels| query.as_ref().is_ok_and(|query| query.would_find(labels)));
-        jobs.insert(order.id(), order.build_job(targets.map(without_defaults).collect(), query.err()));
+        jobs.insert(template.id(), template.build_job(targets.map(without_defaults).collect(), query.err()));
     }
     let mut cluster = cluster.clone();
     if scrape.annotated_pods.is_some() && cluster.pods.iter().next().is_none() {
@@ -71,20 +71,19 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
 
 /// Returns a Kubernetes target without the labels that its earlier job added, so that the new job's settings apply.
 fn without_defaults(target: &Labels) -> Labels {
-    // Of all roles only `node` sets `instance`, and its targets are in no namespace.
+    // Only the `node` role sets `instance`, and its targets have no namespace.
     let is_node = target.get("__meta_kubernetes_namespace").is_empty();
     let is_own = |name: &str| name == "__address__" || name.starts_with("__meta_") || (is_node && name == "instance");
     Labels::new(target.iter().filter(|(name, _)| is_own(name)))
 }
 
-/// A job of the configuration, such as `static/NAME`, with one target, given by its labels from before relabelling.
-/// None: there is no such job.
+/// Builds the configured job `id`, such as `static/NAME`, with one target, given by its labels before relabelling.
 ///
-/// Errors: a rule that `gateway check` refuses too.
+/// Returns `None` if there is no such job, and an error if a relabelling rule is invalid.
 pub fn job_of(scrape: &Scrape, id: &str, target: Labels) -> Option<Result<Arc<Job>, RuleError>> {
     let wanted = id.split_once('/')?;
     let (kind, name, requested) = scrape.jobs().find(|(kind, name, _)| (*kind, name.as_str()) == wanted)?;
-    Some(JobTemplate::new(kind, name, requested).map(|mut order| order.build_job(vec![target], None)))
+    Some(JobTemplate::new(kind, name, requested).map(|mut template| template.build_job(vec![target], None)))
 }
 
 #[cfg(test)]
@@ -94,7 +93,8 @@ mod tests {
 
     #[test]
     fn each_provider_selects_the_targets_it_would_have_discovered() {
-        let text = "scrape:\n  static:\n    a:\n      targets: [ 'a:1', 'dns+db:5432', 'dnssrv+_web' ]\n      relabel: [ { source_labels: [ __address__ ], regex: 'a:.*', target_label: own, replacement: x } ]\n\
+        let text = "scrape:\n  static:\n    a:\n      targets: [ 'a:1', 'dns+db:5432', 'dnssrv+_web' ]\n      \
+            relabel: [ { source_labels: [ __address__ ], regex: 'a:.*', target_label: own, replacement: x } ]\n\
             \x20 files: { f: { paths: [ '/t/*.yaml' ] } }\n  annotated_pods: {}\n";
         let scrape =
             read_section::<Scrape>("gateway.yaml", text, &["scrape"], &|_| None).unwrap_or_else(|e| panic!("{e}"));
@@ -120,14 +120,17 @@ mod tests {
             pod("8080"),
             pod("9090"),
         ];
-        let jobs = jobs(&scrape, &found, &Cluster::default()).expect("the rules are sound");
+        let jobs = jobs(&scrape, &found, &Cluster::default()).expect("the rules are valid");
         let shown: Vec<String> = jobs
             .values()
             .flat_map(|job| &job.targets)
             .map(|target| format!("{} {}", target.url(), target.labels))
             .collect();
         let wanted = [
-            r#"http://10.0.0.1:9090/metrics?format=x {container="app", instance="10.0.0.1:9090", job="prometheus.scrape.annotated_pods", namespace="shop", pod="web"}"#,
+            concat!(
+                r#"http://10.0.0.1:9090/metrics?format=x {container="app", instance="10.0.0.1:9090", "#,
+                r#"job="prometheus.scrape.annotated_pods", namespace="shop", pod="web"}"#,
+            ),
             r#"http://f:1/metrics {instance="f:1", job="f"}"#,
             r#"http://10.0.0.7:5432/metrics {instance="10.0.0.7:5432", job="a"}"#,
             r#"http://a:1/metrics {instance="a:1", job="a", own="x"}"#,
@@ -149,7 +152,7 @@ mod tests {
             Labels::new([("__address__", "a:1"), ("__meta_url", "http://lists/a"), ("zone", "z")]),
             Labels::new([("__address__", "b:1"), ("__meta_url", "http://lists/b")]),
         ];
-        let jobs = jobs(&scrape, &found, &Cluster::default()).expect("no rules");
+        let jobs = jobs(&scrape, &found, &Cluster::default()).expect("the rules are valid");
         let targets = jobs.values().flat_map(|job| &job.targets);
         let shown: Vec<String> = targets.map(|target| format!("{} {}", target.url(), target.labels)).collect();
         let wanted =

@@ -1,10 +1,10 @@
-//! Durations as Prometheus writes them: `30s`, `1m30s`, `1d`.
+//! Parses and formats durations in Prometheus' syntax, such as `30s`, `1m30s` or `1d`.
 //!
 //! Unlike the configuration's durations they have weeks and years, and no micro- or nanoseconds.
 
 use std::time::Duration;
 
-/// Units in milliseconds, largest first; a year is 365 days.
+/// The units in milliseconds, largest first. A year is 365 days.
 const UNITS: [(&str, u64); 7] = [
     ("y", 31_536_000_000),
     ("w", 604_800_000),
@@ -15,7 +15,7 @@ const UNITS: [(&str, u64); 7] = [
     ("ms", 1),
 ];
 
-/// Reads `1h30m`: each unit at most once, from large to small. `0` needs no unit.
+/// Parses a duration such as `1h30m`. Each unit may occur once, from largest to smallest. `0` needs no unit.
 pub(super) fn parse(text: &str) -> Option<Duration> {
     match text {
         "" => return None,
@@ -36,7 +36,7 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
     Some(Duration::from_millis(total))
 }
 
-/// Writes `1m30s`; weeks and years only where nothing smaller remains. Fractions of a millisecond are cut.
+/// Formats a duration such as `1m30s`, truncated to milliseconds. Weeks and years are used only if they divide it.
 pub(super) fn print(duration: Duration) -> String {
     let mut left = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if left == 0 {

@@ -1,7 +1,7 @@
-//! Targets that are listed in files, in the form of Prometheus' `file_sd_configs`.
+//! Discovers targets from files in the format of Prometheus' `file_sd_configs`.
 //!
-//! Files are polled every [`LOOK_EVERY`], which also works on network file systems. An unreadable file keeps its last good targets, and
-//! the error is reported.
+//! Files are polled every [`POLL_INTERVAL`], which also works on network file systems. If a file cannot be read, its
+//! previous targets are kept and the error is reported.
 
 use crate::job_template::JobTemplate;
 use crate::target_groups::{self, Syntax};
@@ -16,42 +16,40 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// How often the files are polled.
-pub const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Largest file that is read; ten thousand targets need about 1 MiB. Unit: bytes.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The maximum size of a file. Ten thousand targets need about 1 MiB.
 const FILE_BYTES_MAX: u64 = 32 << 20;
-/// Most files that one pattern may name.
+/// The maximum number of files that one pattern may match.
 const FILES_MAX: usize = 100_000;
 
-/// The provider `files`.
+/// The provider of the jobs below `scrape.files`.
 pub struct FileSdProvider(Vec<PolledJob>);
 
 struct PolledJob {
-    order: JobTemplate,
+    template: JobTemplate,
     files: TargetFiles,
 }
 
-/// The files that some paths name, as they were read last.
+/// The files that match some paths, with their last content.
 pub(super) struct TargetFiles {
     paths: Vec<PathBuf>,
     target_files: BTreeMap<PathBuf, TargetFile>,
 }
 
-/// A file as it was read last.
 #[derive(Default)]
 struct TargetFile {
-    stamp: Option<FileVersion>,
-    /// Of the last good content.
+    version: Option<FileVersion>,
+    /// The targets of the last valid content.
     found: Vec<Labels>,
     problem: Option<String>,
 }
 
 impl FileSdProvider {
-    /// Errors: a rule that `gateway check` refuses too.
+    /// Fails if a relabelling rule is invalid.
     pub fn new(jobs: &BTreeMap<String, FileSdJob>) -> Result<FileSdProvider, RuleError> {
         let polled = |(name, job): (&String, &FileSdJob)| {
-            let order = JobTemplate::new("files", name, &job.requested)?;
-            Ok(PolledJob { order, files: TargetFiles::new(job.paths.clone()) })
+            let template = JobTemplate::new("files", name, &job.requested)?;
+            Ok(PolledJob { template, files: TargetFiles::new(job.paths.clone()) })
         };
         jobs.iter().map(polled).collect::<Result<_, _>>().map(FileSdProvider)
     }
@@ -61,12 +59,12 @@ impl FileSdProvider {
         let mut before = Jobs::new();
         loop {
             // Reading may block on an unresponsive disk.
-            let looked = tokio::task::spawn_blocking(move || {
-                let jobs = self.look();
+            let polled = tokio::task::spawn_blocking(move || {
+                let jobs = self.poll();
                 (self, jobs)
             });
-            let Ok((files, jobs)) = looked.await else {
-                tracing::error!("the files of targets are no longer read, by a bug; the last targets stay");
+            let Ok((files, jobs)) = polled.await else {
+                tracing::error!("reading target files panicked; keeping the previous targets without further updates");
                 return;
             };
             self = files;
@@ -77,20 +75,20 @@ impl FileSdProvider {
             }
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => return,
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn look(&mut self) -> Jobs {
-        self.0.iter_mut().map(|polled| (polled.order.id(), polled.look())).collect()
+    fn poll(&mut self) -> Jobs {
+        self.0.iter_mut().map(|polled| (polled.template.id(), polled.poll())).collect()
     }
 }
 
 impl PolledJob {
-    fn look(&mut self) -> std::sync::Arc<crate::Job> {
-        let (found, problem) = self.files.look();
-        self.order.build_job(found, problem)
+    fn poll(&mut self) -> std::sync::Arc<crate::Job> {
+        let (found, problem) = self.files.poll();
+        self.template.build_job(found, problem)
     }
 }
 
@@ -99,8 +97,8 @@ impl TargetFiles {
         TargetFiles { paths, target_files: BTreeMap::new() }
     }
 
-    /// Reads the files that have changed. Returns the targets of all, and the problems of those that cannot be read.
-    pub(super) fn look(&mut self) -> (Vec<Labels>, Option<String>) {
+    /// Reads the files that have changed. Returns the targets of all files, and the errors of the unreadable ones.
+    pub(super) fn poll(&mut self) -> (Vec<Labels>, Option<String>) {
         let mut problems = Vec::new();
         let mut named = BTreeSet::new();
         for path in &self.paths {
@@ -109,12 +107,12 @@ impl TargetFiles {
                 Err(why) => problems.push(why),
             }
         }
-        // A file that is gone has no targets any more. A folder that cannot be read proves nothing about its files.
+        // A deleted file loses its targets. If a directory cannot be read, its files may still exist, so they are kept.
         if problems.is_empty() {
             self.target_files.retain(|path, _| named.contains(path));
         }
         for path in named {
-            self.target_files.entry(path.clone()).or_default().look(&path);
+            self.target_files.entry(path.clone()).or_default().poll(&path);
         }
         let found = self.target_files.values().flat_map(|target_file| &target_file.found).cloned().collect();
         problems.extend(self.target_files.values().filter_map(|target_file| target_file.problem.clone()));
@@ -123,16 +121,16 @@ impl TargetFiles {
 }
 
 impl TargetFile {
-    fn look(&mut self, path: &Path) {
-        let stamp = FileVersion::of(path);
-        if stamp.is_some() && stamp == self.stamp {
+    fn poll(&mut self, path: &Path) {
+        let version = FileVersion::of(path);
+        if version.is_some() && version == self.version {
             return;
         }
-        self.stamp = stamp;
+        self.version = version;
         match read(path) {
             Ok(found) => (self.found, self.problem) = (found, None),
             Err(why) => {
-                let text = format!("{}: {why}; its last good content stays valid", path.display());
+                let text = format!("{}: {why}; keeping its previous targets", path.display());
                 if self.problem.as_ref() != Some(&text) {
                     tracing::warn!("{text}");
                 }
@@ -142,31 +140,33 @@ impl TargetFile {
     }
 }
 
-/// The files that a path names: itself, or all that match the `*` in its last part.
+/// Returns the path itself, or all matching files if its last component has a `*`.
 fn matching(path: &Path) -> Result<Vec<PathBuf>, String> {
     if !path.file_name().is_some_and(|name| name.to_string_lossy().contains('*')) {
         return Ok(vec![path.to_owned()]);
     }
-    let folder = path.parent().unwrap_or(Path::new("."));
+    let directory = path.parent().unwrap_or(Path::new("."));
     let listed =
-        std::fs::read_dir(folder).map_err(|e| format!("the folder {} cannot be read: {e}", folder.display()))?;
+        std::fs::read_dir(directory).map_err(|e| format!("cannot read the directory {}: {e}", directory.display()))?;
     let files = listed.filter_map(Result::ok).map(|entry| entry.path()).filter(|file| is_named(path, file));
     let files: Vec<PathBuf> = files.take(FILES_MAX + 1).collect();
     match files.len() > FILES_MAX {
-        true => Err(format!("{} matches more than {FILES_MAX} files; join them, or use more patterns", path.display())),
+        true => {
+            Err(format!("{} matches more than {FILES_MAX} files; merge them, or use more patterns", path.display()))
+        }
         false => Ok(files),
     }
 }
 
-/// Whether a path, perhaps with a `*` in its last part, names this file.
+/// Whether `file` matches `path`, which may have a `*` in its last component.
 pub(super) fn is_named(path: &Path, file: &Path) -> bool {
     let last = |path: &'_ Path| path.file_name().and_then(|name| name.to_str()).map(str::to_owned).unwrap_or_default();
     let (pattern, name) = (last(path), last(file));
-    let fits = match pattern.split_once('*') {
+    let name_matches = match pattern.split_once('*') {
         Some((start, end)) => name.len() >= start.len() + end.len() && name.starts_with(start) && name.ends_with(end),
         None => name == pattern,
     };
-    fits && path.parent() == file.parent()
+    name_matches && path.parent() == file.parent()
 }
 
 fn read(path: &Path) -> Result<Vec<Labels>, String> {
@@ -176,7 +176,7 @@ fn read(path: &Path) -> Result<Vec<Labels>, String> {
     let listed =
         target_groups::read(&text, if is_json { Syntax::Json } else { Syntax::Yaml }, ("__meta_filepath", &from))?;
     if let Some(unknown) = listed.unknown_key {
-        tracing::warn!("{from}: {unknown}; it is ignored");
+        tracing::warn!("{from}: {unknown}; ignoring the key");
     }
     Ok(listed.targets)
 }
@@ -187,16 +187,18 @@ mod tests {
     use config::{FakeEnvironment, Request, load};
 
     fn files(pattern: &Path) -> FileSdProvider {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let config = folder.path().join("gateway.yaml");
+        let directory = tempfile::tempdir().expect("failed to create a temporary directory");
+        let config = directory.path().join("gateway.yaml");
         let text = format!(
-            "storage: {{ path: /nowhere }}\nlocal_view: {{}}\nscrape: {{ files: {{ fleet: {{ paths: [ '{}' ] }} }} }}\n",
+            "storage: {{ path: /nowhere }}\nlocal_view: {{}}\n\
+             scrape: {{ files: {{ fleet: {{ paths: [ '{}' ] }} }} }}\n",
             pattern.display()
         );
-        std::fs::write(&config, text).expect("a file");
+        std::fs::write(&config, text).expect("failed to write the file");
         let loaded = load(&Request { files: vec![config], ..Request::default() }, &FakeEnvironment::default());
         let loaded = loaded.unwrap_or_else(|e| panic!("{e}"));
-        FileSdProvider::new(&loaded.config.scrape.expect("a section").files).expect("no rules")
+        FileSdProvider::new(&loaded.config.scrape.expect("the `scrape` section exists").files)
+            .expect("the rules are valid")
     }
 
     fn instances(job: &crate::Job) -> Vec<String> {
@@ -208,27 +210,31 @@ mod tests {
 
     #[test]
     fn broken_file_is_reported_and_keeps_its_targets_and_deleted_file_has_none() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("a file");
+        let directory = tempfile::tempdir().expect("failed to create a temporary directory");
+        let write = |name: &str, text: &str| {
+            std::fs::write(directory.path().join(name), text).expect("failed to write the file")
+        };
         write("a.yaml", "- targets: [ 'a:1' ]\n  labels: { job: own, __meta_x: y }\n");
         write("b.json", r#"[{ "targets": ["b:1", "b:2"] }]"#);
         write("c.txt", "not ours");
-        let mut files = files(&folder.path().join("*"));
-        std::fs::remove_file(folder.path().join("c.txt")).expect("it was there");
-        let job = files.0[0].look();
+        let mut files = files(&directory.path().join("*"));
+        std::fs::remove_file(directory.path().join("c.txt")).expect("failed to remove the file");
+        let job = files.0[0].poll();
         assert_eq!(instances(&job), ["own/a:1", "fleet/b:1", "fleet/b:2"]);
         assert_eq!(
             job.targets[0].discovered.labels().get("__meta_filepath"),
-            folder.path().join("a.yaml").display().to_string()
+            directory.path().join("a.yaml").display().to_string()
         );
-        assert!(std::sync::Arc::ptr_eq(&job, &files.0[0].look()), "nothing changed, nothing reads it again");
+        assert!(std::sync::Arc::ptr_eq(&job, &files.0[0].poll()), "an unchanged job must be reused");
 
         write("b.json", r#"[{ "targets": ["b:1", "#);
-        let broken = files.0[0].look();
+        let broken = files.0[0].poll();
         assert_eq!(instances(&broken), instances(&job));
-        assert!(broken.problem.as_deref().is_some_and(|why| why.contains("b.json") && why.contains("last good")));
-        std::fs::remove_file(folder.path().join("b.json")).expect("it was there");
-        let gone = files.0[0].look();
-        assert_eq!((instances(&gone), &gone.problem), (vec!["own/a:1".to_owned()], &None));
+        assert!(
+            broken.problem.as_deref().is_some_and(|why| why.contains("b.json") && why.contains("previous targets"))
+        );
+        std::fs::remove_file(directory.path().join("b.json")).expect("failed to remove the file");
+        let deleted = files.0[0].poll();
+        assert_eq!((instances(&deleted), &deleted.problem), (vec!["own/a:1".to_owned()], &None));
     }
 }

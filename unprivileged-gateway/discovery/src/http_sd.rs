@@ -1,7 +1,7 @@
-//! Targets that an HTTP server lists, in the form of Prometheus' `http_sd_configs`.
+//! Discovers targets from an HTTP server, in the format of Prometheus' `http_sd_configs`.
 //!
-//! The request goes through the scrape client, which bounds the body and handles credentials, TLS and proxies. After an
-//! error the last good list stays in use, also across a reload. The list is not stored on disk.
+//! The request goes through the scrape client, which limits the body and handles credentials, TLS and proxies. After an
+//! error the previous list stays in use, also across a reload. The list is not stored on disk.
 
 use crate::job_template::JobTemplate;
 use crate::lookup::{ListSource, Lookup, LookupClients, LookupResult, TargetList};
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of strings in a list. A short string takes many times its length once it is parsed.
 const STRINGS_MAX: usize = 1_000_000;
 
-/// A response's body. It may hold a reservation of memory.
+/// The body of a response. It may hold a memory reservation.
 pub type ListBody = Box<dyn AsRef<[u8]> + Send>;
 
 /// Requests lists of targets. The scrape client implements it.
@@ -59,13 +59,13 @@ impl HttpList {
         let fetch = async {
             let (body, url) = (client.get_list(&self.server(&settings, refresh)?, &settings).await?, self.url.clone());
             let parsed = tokio::task::spawn_blocking(move || parse((*body).as_ref(), &url)).await;
-            parsed.unwrap_or_else(|_| Err("parsing it panicked".to_owned()))
+            parsed.unwrap_or_else(|_| Err("parsing the response panicked".to_owned()))
         };
         let url = config::mask_url(&self.url);
-        fetch.await.map_err(|why| format!("no list of targets from {url}: {why}; the last good list stays in use"))
+        fetch.await.map_err(|why| format!("failed to fetch targets from {url}: {why}; keeping the previous targets"))
     }
 
-    /// Describes the server as a target, which is what the client can request.
+    /// Describes the server as a target, because the scrape client can only request targets.
     fn server(&self, settings: &Settings, refresh: Duration) -> Result<Target, String> {
         let invalid = || "the URL is invalid; write http://HOST:PORT/PATH, without a user or a password".to_owned();
         let url: http::Uri = self.url.parse().map_err(|_| invalid())?;
@@ -77,10 +77,10 @@ impl HttpList {
         let authority = url.authority().filter(|authority| !authority.as_str().contains('@')).ok_or_else(invalid)?;
         let port = authority.port_u16().unwrap_or(if https { 443 } else { 80 });
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let preset = TargetDefaults::new(PROVIDER, settings).into();
+        let defaults = TargetDefaults::new(PROVIDER, settings).into();
         Ok(Target {
             labels: Labels::default(),
-            discovered: DiscoveredTarget { preset, source: Arc::new(Labels::default()) },
+            discovered: DiscoveredTarget { defaults, source: Arc::new(Labels::default()) },
             rules: Rules::default(),
             https,
             address: format!("{}:{port}", authority.host()).into(),
@@ -95,7 +95,7 @@ impl HttpList {
 
 fn parse(body: &[u8], url: &str) -> Result<Vec<Labels>, String> {
     if body.iter().filter(|byte| b"\"{".contains(byte)).count() > 2 * STRINGS_MAX {
-        return Err(format!("it holds more than {STRINGS_MAX} strings; split it into several jobs"));
+        return Err(format!("the list has more than {STRINGS_MAX} strings; split it into several jobs"));
     }
     target_groups::read(&String::from_utf8_lossy(body), Syntax::Json, (URL_LABEL, url)).map(|listed| listed.targets)
 }
@@ -108,11 +108,11 @@ struct ListedJob {
     url: String,
     lookup: Lookup,
     list: TargetList,
-    memory: RelabelCache,
+    cache: RelabelCache,
 }
 
 impl HttpSdProvider {
-    /// Errors: a rule that `gateway check` refuses too.
+    /// Fails if a relabelling rule is invalid.
     pub fn new(jobs: &BTreeMap<String, HttpSdJob>) -> Result<HttpSdProvider, RuleError> {
         let listed = |(name, job): (&String, &HttpSdJob)| {
             let source = ListSource::Http(HttpList {
@@ -126,7 +126,7 @@ impl HttpSdProvider {
                 url: job.url.clone(),
                 lookup: Lookup { source, refresh: job.refresh },
                 list: TargetList::default(),
-                memory: RelabelCache::default(),
+                cache: RelabelCache::default(),
             })
         };
         jobs.iter().map(listed).collect::<Result<_, _>>().map(HttpSdProvider)
@@ -155,7 +155,7 @@ impl HttpSdProvider {
             let job = &mut self.0[at];
             match (&job.list.problem, &result.problem) {
                 (None, Some(problem)) => tracing::warn!("{}: {problem}", job.template.id()),
-                (Some(_), None) => tracing::info!("{}: the list of targets arrives again", job.template.id()),
+                (Some(_), None) => tracing::info!("{}: fetching targets succeeded again", job.template.id()),
                 _ => {}
             }
             let is_first = !std::mem::replace(&mut has_result[at], true);
@@ -170,8 +170,9 @@ impl HttpSdProvider {
 impl ListedJob {
     fn build(&mut self, has_result: bool) -> Arc<Job> {
         let found = self.list.targets.iter().cloned().map(Found::Listed);
-        let job = self.template.relabel(found, &mut self.memory).with_problem(self.list.problem.clone());
-        let reason = if has_result { "the server's list is empty" } else { "the first list has not arrived yet" };
+        let job = self.template.relabel(found, &mut self.cache).with_problem(self.list.problem.clone());
+        let reason =
+            if has_result { "the server returned no targets" } else { "waiting for the server's first response" };
         Arc::new(job.explained(|| reason.to_owned()))
     }
 }
@@ -194,7 +195,8 @@ mod tests {
     #[test]
     fn a_list_gives_each_target_the_labels_of_its_group() {
         let body = br#"[{"targets": ["a:1", "b:1"], "labels": {"zone": "z1"}}, {"targets": null}, {"targets": ["c"]}]"#;
-        let found: Vec<String> = parse(body, "http://x").expect("a list").iter().map(Labels::to_string).collect();
+        let found: Vec<String> =
+            parse(body, "http://x").expect("the list is valid").iter().map(Labels::to_string).collect();
         let wanted = [
             r#"{__address__="a:1", __meta_url="http://x", zone="z1"}"#,
             r#"{__address__="b:1", __meta_url="http://x", zone="z1"}"#,
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_list_is_refused_without_quoting_it() {
+    fn an_invalid_list_is_rejected_without_quoting_it() {
         for body in ["", "<html>hunter2", r#""hunter2""#, r#"[{"targets": "hunter2"}]"#, "[null]", r#"[{"targets": ["#]
         {
             let why = parse(body.as_bytes(), "http://x").expect_err(body);

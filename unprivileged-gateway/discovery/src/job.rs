@@ -1,4 +1,4 @@
-//! A scrape job and its targets, as providers hand them over and scrapers take them.
+//! Scrape jobs and their targets, which providers publish and scrape loops consume.
 //!
 //! A job holds its targets and settings by value, so it can be compared and outlives its provider.
 
@@ -17,17 +17,17 @@ pub struct Job {
     /// `podMonitor/...`, `probe/NAMESPACE/NAME`, `scrapeConfig/...`, `annotated_pods` or `profiles/...`.
     pub id: Arc<str>,
     pub settings: Arc<Settings>,
-    /// After relabelling; no two have the same key.
+    /// The targets after relabelling. Their keys are unique.
     pub targets: Vec<Arc<Target>>,
-    /// Targets that a rule dropped, for the web UI; at most [`Settings::keep_dropped`] of them.
+    /// Up to [`Settings::keep_dropped`] of the targets that a rule dropped, for the web UI.
     pub dropped: Vec<Dropped>,
-    /// How many were dropped in all.
+    /// The number of all dropped targets.
     pub dropped_total: usize,
-    /// Why the job, or a part of it, is not served; for users.
+    /// Tells users why the job, or a part of it, is not scraped.
     pub problem: Option<String>,
-    /// What is served, but not as it was written, such as a timeout longer than the interval; for users.
+    /// Warns users of settings that are not applied as written, such as a timeout longer than the interval.
     pub notice: Option<String>,
-    /// Where the search ended, if the job has no target and no problem; for users.
+    /// Tells users why the job has no targets. It is only set if there is no `problem`.
     pub empty_reason: Option<String>,
 }
 
@@ -45,12 +45,12 @@ impl Job {
         }
     }
 
-    /// Puts a problem of the provider before the job's own.
+    /// Prepends a problem of the provider to the job's own.
     pub(crate) fn with_problem(self, problem: Option<String>) -> Job {
         Job { problem: joined(problem.into_iter().chain(self.problem)), ..self }
     }
 
-    /// Gives a job without targets its reason. `search` is called only if nothing at all was found.
+    /// Sets `empty_reason` if the job has no targets. `search` is called only if no target was dropped either.
     pub(crate) fn explained(self, search: impl FnOnce() -> String) -> Job {
         let empty_reason = (self.targets.is_empty() && self.problem.is_none()).then(|| match self.dropped_total {
             0 => search(),
@@ -66,13 +66,14 @@ impl Job {
         last.insert(job).clone()
     }
 
-    /// True if nothing in this job is new: the same settings, targets and messages.
+    /// Whether both jobs have the same settings, targets and messages.
     pub fn is(&self, other: &Job) -> bool {
         let same_settings =
             Arc::ptr_eq(&self.settings, &other.settings) || self.problem.is_some() && self.targets.is_empty();
-        let words = |job: &Job| (job.problem.clone(), job.notice.clone(), job.empty_reason.clone(), job.dropped_total);
+        let messages =
+            |job: &Job| (job.problem.clone(), job.notice.clone(), job.empty_reason.clone(), job.dropped_total);
         same_settings
-            && words(self) == words(other)
+            && messages(self) == messages(other)
             && self.targets.len() == other.targets.len()
             && self.targets.iter().zip(&other.targets).all(|(one, other)| Arc::ptr_eq(one, other))
             && self.dropped.iter().zip(&other.dropped).all(|(one, other)| one.discovered.is(&other.discovered))
@@ -84,36 +85,36 @@ pub(crate) fn joined(messages: impl IntoIterator<Item = String>) -> Option<Strin
     messages.into_iter().reduce(|all, next| format!("{all}; {next}"))
 }
 
-/// A scrape target. [`crate::relabel`] makes them.
+/// A scrape target, created by [`crate::relabel`].
 ///
-/// A new `Arc` may still hold an equal target: something changed that only [`Target::discovered`] shows.
+/// A new `Arc` may hold an equal target, if only [`Target::discovered`] has changed.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// What every series of it carries; no name begins with `__`.
+    /// The labels that are added to each of its series. No name begins with `__`.
     pub labels: Labels,
-    /// Before relabelling; takes no part in comparisons.
+    /// The target before relabelling. Comparisons ignore it.
     pub discovered: DiscoveredTarget,
     /// The rules that turned `discovered` into `labels`.
     pub rules: Rules,
     pub https: bool,
-    /// `host:port`; the port is always there.
+    /// The address as `host:port`. It always has a port.
     pub address: Arc<str>,
-    /// Path and query, beginning with `/`.
+    /// The path and query, beginning with `/`.
     pub path: Arc<str>,
-    /// The job's, unless a rule wrote `__scrape_interval__`.
+    /// The job's interval, unless a rule set `__scrape_interval__`.
     pub interval: Duration,
-    /// The job's, unless a rule wrote `__scrape_timeout__`; never longer than the interval.
+    /// The job's timeout, unless a rule set `__scrape_timeout__`. It never exceeds the interval.
     pub timeout: Duration,
-    /// xxHash64 over the final label set with `__address__`, `__scheme__`, `__metrics_path__` and `__param_*`: which node owns the target, and when
-    /// in the interval it is scraped.
+    /// The xxHash64 of the final labels, including `__address__`, `__scheme__`, `__metrics_path__` and `__param_*`. It
+    /// determines which node owns the target, and when in the interval it is scraped.
     pub key: u64,
     pub options: TargetOptions,
 }
 
-/// What few targets set.
+/// The rarely used settings of a target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TargetOptions {
-    /// The address was written without a port, so the header `Host` has none.
+    /// The address was written without a port, so the `Host` header has none.
     pub is_port_implied: bool,
     /// Overrides [`Settings::native_histograms`].
     pub native_histograms: Option<bool>,
@@ -152,7 +153,7 @@ pub struct Dropped {
     pub discovered: DiscoveredTarget,
 }
 
-/// The first form of exposition that is tried where a target does not declare what it sends.
+/// An exposition format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     Protobuf,
@@ -166,37 +167,37 @@ pub enum Protocol {
 /// How the targets of a job are scraped, and how the response is processed.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Of targets that have none of their own: see [`Target::interval`].
+    /// The default for [`Target::interval`].
     pub interval: Duration,
-    /// Never longer than the interval.
+    /// The default for [`Target::timeout`]. It never exceeds the interval.
     pub timeout: Duration,
-    /// In order of preference; empty: all that we know, protobuf first if `native_histograms`.
+    /// The formats to request, in order of preference. An empty list means all, with protobuf first if
+    /// `native_histograms` is set.
     pub protocols: Vec<Protocol>,
-    /// What a body without a usable content type is read as; none: such a scrape fails.
+    /// The format of a response without a usable content type. With `None`, such a scrape fails.
     pub fallback: Option<Protocol>,
     pub native_histograms: bool,
-    /// Keep the classic buckets of a histogram that has native ones too.
+    /// Whether to keep the classic buckets of a histogram that also has native ones.
     pub classic_histograms: bool,
     pub names: Names,
     pub honor_labels: bool,
     pub honor_timestamps: bool,
     pub track_timestamps_staleness: bool,
     pub follow_redirects: bool,
-    /// Names are not resolved: for targets from pod annotations, where only the pod's own address may be dialled.
+    /// Disables name resolution. Targets from pod annotations may only connect to the pod's own address.
     pub only_addresses: bool,
     pub limits: Limits,
     pub metric_relabel: Arc<Rules>,
-    /// Credentials and TLS settings. Always empty for targets from annotations.
+    /// The credentials and TLS settings. Targets from annotations have none.
     pub access: Arc<Access>,
-    /// Shared out over the cluster; otherwise every node scrapes every target.
+    /// Whether the targets are distributed over the cluster. Otherwise every node scrapes every target.
     pub clustered: bool,
-    /// Dropped targets to remember.
+    /// The maximum number of dropped targets that are kept for display.
     pub keep_dropped: usize,
 }
 
 impl Settings {
-    /// Returns the defaults with this interval. The timeout is Prometheus' usual one, or the interval if that is
-    /// shorter.
+    /// Returns the defaults with this interval. The timeout is Prometheus' default, capped at the interval.
     pub(crate) fn every(interval: Duration, clustered: bool) -> Settings {
         Settings { interval, clustered, timeout: config::SCRAPE_TIMEOUT.min(interval), ..Settings::default() }
     }
@@ -231,30 +232,31 @@ impl Default for Settings {
     }
 }
 
-/// Beyond these a whole scrape fails; 0: no limit.
+/// The limits above which a whole scrape fails. 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Samples after metric relabelling.
+    /// The maximum number of samples after metric relabelling.
     pub samples: u64,
-    /// Targets of the job; more: all of them fail.
+    /// The maximum number of targets in the job. If there are more, all of them fail.
     pub targets: u64,
     pub labels: u64,
-    /// Unit: bytes.
+    /// The maximum length of a label name in bytes.
     pub label_name: u64,
-    /// Unit: bytes.
+    /// The maximum length of a label value in bytes.
     pub label_value: u64,
-    /// Uncompressed. Unit: bytes.
+    /// The maximum size of the uncompressed body in bytes.
     pub body: u64,
-    /// Buckets of a native histogram; a finer one is made coarser until it fits.
+    /// The maximum number of buckets of a native histogram. Its resolution is reduced until it fits.
     pub buckets: u64,
 }
 
-/// Decides which node scrapes a target; implemented by the cluster. Alone, a node owns everything.
+/// Decides which node scrapes a target. The cluster implements it; a standalone node owns every target.
 pub trait TargetOwnership: Send + Sync + 'static {
-    /// Whether this node owns the target now. `key`: [`Target::key`].
+    /// Whether this node currently owns the target with this [`Target::key`].
     fn owns(&self, key: u64) -> bool;
 
-    /// Rises whenever a result of [`TargetOwnership::owns`] may have changed. If the sender is gone, ownership never changes again.
+    /// Returns a counter that increases whenever a result of [`TargetOwnership::owns`] may have changed. Once its
+    /// sender is dropped, ownership never changes again.
     fn changes(&self) -> watch::Receiver<u64> {
         watch::channel(0).1
     }

@@ -1,4 +1,4 @@
-//! Makes the scrape job of an entry in the configuration from its settings and its current targets.
+//! Builds the scrape job of a configuration entry from its settings and its current targets.
 //!
 //! Unchanged targets give the same `Arc`, so consumers skip the job.
 
@@ -14,19 +14,19 @@ use std::sync::Arc;
 pub(super) struct JobTemplate {
     id: String,
     settings: Arc<Settings>,
-    preset: Arc<TargetDefaults>,
+    defaults: Arc<TargetDefaults>,
     rules: Rules,
     last: Option<(Vec<Labels>, Arc<Job>)>,
 }
 
 impl JobTemplate {
-    /// `kind` is the key of the job's section, such as `static`. Errors: a rule that `gateway check` refuses too.
+    /// `kind` is the key of the job's section, such as `static`. Fails if a relabelling rule is invalid.
     pub(super) fn new(kind: &str, name: &str, requested: &ScrapeSettings) -> Result<JobTemplate, RuleError> {
         let plain = settings(requested);
         let rules = |rules: &[Relabel]| plain.rules(&rules.iter().map(Relabel::rule).collect::<Vec<_>>());
         let settings = Settings { metric_relabel: rules(&requested.metric_relabel)?.into(), ..plain.clone() };
         let job = requested.labels.get("job").map_or(name, String::as_str);
-        let preset = TargetDefaults {
+        let defaults = TargetDefaults {
             labels: requested.labels.clone(),
             https: requested.scheme == Scheme::Https,
             path: requested.path.clone(),
@@ -37,20 +37,20 @@ impl JobTemplate {
         Ok(JobTemplate {
             id: format!("{kind}/{name}"),
             settings: settings.into(),
-            preset: preset.into(),
+            defaults: defaults.into(),
             rules,
             last: None,
         })
     }
 
-    /// Returns the job with these targets. Those that `memory` knows from the last round are not relabelled again.
-    pub(super) fn relabel<S: Identified>(&self, found: impl IntoIterator<Item = S>, memory: &mut RelabelCache) -> Job {
-        let collector = memory.round(found, &self.preset, &self.rules, self.settings.keep_dropped);
+    /// Returns the job with these targets. Targets that are in `cache` from the last round are not relabelled again.
+    pub(super) fn relabel<S: Identified>(&self, found: impl IntoIterator<Item = S>, cache: &mut RelabelCache) -> Job {
+        let collector = cache.round(found, &self.defaults, &self.rules, self.settings.keep_dropped);
         collector.into_job(self.id(), self.settings.clone())
     }
 
-    /// The job with these targets, each given by its labels before relabelling, including `__address__`. They override the job's labels. `problem`:
-    /// what could not be found, for users.
+    /// Returns the job with these targets. Each is given by its labels before relabelling, including `__address__`, and
+    /// these override the job's labels. `problem` tells users why targets may be missing.
     pub(super) fn build_job(&mut self, mut found: Vec<Labels>, problem: Option<String>) -> Arc<Job> {
         found.sort_unstable();
         if let Some((before, job)) = &self.last
@@ -59,8 +59,9 @@ impl JobTemplate {
         {
             return job.clone();
         }
-        let (settings, preset) = ((*self.settings).clone(), (*self.preset).clone());
-        let job = Arc::new(relabel::job(&self.id, settings, preset, &self.rules, found.clone()).with_problem(problem));
+        let (settings, defaults) = ((*self.settings).clone(), (*self.defaults).clone());
+        let job =
+            Arc::new(relabel::job(&self.id, settings, defaults, &self.rules, found.clone()).with_problem(problem));
         self.last = Some((found, job.clone()));
         job
     }

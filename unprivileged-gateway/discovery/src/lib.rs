@@ -1,7 +1,7 @@
 //! Discovers scrape targets from the configuration, files, DNS, HTTP servers and Kubernetes.
 //!
-//! Each provider publishes its [`Job`]s of [`Target`]s on the [`JobRegistry`], replacing its previous ones. Scrape loops compare jobs by
-//! identity, so an unchanged job costs nothing. [`relabel`] is the last step of every provider.
+//! Each provider publishes its [`Job`]s of [`Target`]s on the [`JobRegistry`], replacing its previous ones. Scrape
+//! loops compare jobs by identity, so an unchanged job costs nothing. [`relabel`] is the last step of every provider.
 
 pub mod access;
 pub mod annotated;
@@ -37,10 +37,9 @@ use tokio::sync::watch;
 /// All jobs by their id.
 pub type Jobs = BTreeMap<Arc<str>, Arc<Job>>;
 
-/// The current jobs of all providers. Cheap to clone; all clones are the same registry.
+/// The current jobs of all providers. Clones are cheap and refer to the same registry.
 #[derive(Clone, Debug)]
 pub struct JobRegistry {
-    /// By provider.
     by_provider: Arc<watch::Sender<BTreeMap<&'static str, Arc<Jobs>>>>,
 }
 
@@ -53,12 +52,12 @@ impl Default for JobRegistry {
 impl JobRegistry {
     /// Replaces all jobs that `provider` has published. Jobs that did not change should be the same `Arc` as before.
     pub fn replace_jobs(&self, provider: &'static str, jobs: Jobs) {
-        self.by_provider.send_modify(|target_files| {
-            target_files.insert(provider, Arc::new(jobs));
+        self.by_provider.send_modify(|by_provider| {
+            by_provider.insert(provider, Arc::new(jobs));
         });
     }
 
-    /// To be notified of changes; read the registry with [`JobRegistry::jobs`] then.
+    /// Subscribes to changes. Read the new jobs with [`JobRegistry::jobs`].
     pub fn changes(&self) -> watch::Receiver<BTreeMap<&'static str, Arc<Jobs>>> {
         self.by_provider.subscribe()
     }
@@ -68,7 +67,7 @@ impl JobRegistry {
         self.by_provider.borrow().get(provider).map(|jobs| (**jobs).clone()).unwrap_or_default()
     }
 
-    /// Every job of every provider. Ids are unique because each provider begins its own with its kind.
+    /// Returns the jobs of all providers. Their IDs are unique, because each begins with the provider's kind.
     pub fn jobs(&self) -> Jobs {
         self.by_provider
             .borrow()

@@ -1,6 +1,6 @@
 //! Lists of targets that are fetched at an interval: from an HTTP server, from DNS, or from files.
 //!
-//! A failed attempt reports its problem and no targets, so that the last good list stays in use.
+//! A failed attempt reports its problem and no targets, so that the previous list stays in use.
 
 use crate::file_sd::TargetFiles;
 use crate::http_sd::{HttpList, ListClient};
@@ -12,10 +12,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum wait after a failure. With a long `refresh`, a job would otherwise stay empty after a bad start.
+/// The maximum delay after a failure. With a long `refresh`, a job would otherwise stay empty after a first failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// Maximum size of the labels of one list. Each target gets a copy of its group's, so a small list can expand a lot.
+/// The maximum size of the labels of one list. Each target copies its group's labels, so a small list can expand a lot.
 const LABEL_BYTES_MAX: usize = 128 << 20;
 
 /// Gives each address the labels of its group. `bytes` sums their size over the list. The error is for users.
@@ -26,7 +26,7 @@ pub(crate) fn expand_group(shared: &Labels, addresses: &[String], bytes: &mut us
         *bytes += labels.bytes();
         if *bytes > LABEL_BYTES_MAX {
             let mib = LABEL_BYTES_MAX >> 20;
-            return Err(format!("its targets' labels take more than {mib} MiB; list fewer targets or labels"));
+            return Err(format!("the labels of the targets total more than {mib} MiB; list fewer targets or labels"));
         }
         Ok(labels.finish())
     };
@@ -70,7 +70,7 @@ impl From<Result<Vec<Labels>, String>> for LookupResult {
     }
 }
 
-/// The last good targets of a lookup, and the problem of its last attempt.
+/// The targets of a lookup's last successful attempt, and the problem of its last attempt.
 #[derive(Debug, Default)]
 pub(crate) struct TargetList {
     pub(crate) targets: Vec<Arc<Labels>>,
@@ -117,12 +117,12 @@ impl Lookup {
             ListSource::Files(paths) => {
                 let mut reader = files.take().unwrap_or_else(|| TargetFiles::new(paths.clone()));
                 // Reading may block on an unresponsive disk.
-                match tokio::task::spawn_blocking(move || (reader.look(), reader)).await {
+                match tokio::task::spawn_blocking(move || (reader.poll(), reader)).await {
                     Ok(((targets, problem), reader)) => {
                         *files = Some(reader);
                         LookupResult { targets: Some(targets), problem }
                     }
-                    Err(_) => Err("reading the files of targets panicked".to_owned()).into(),
+                    Err(_) => Err("reading target files panicked".to_owned()).into(),
                 }
             }
         }

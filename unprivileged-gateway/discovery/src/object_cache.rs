@@ -12,7 +12,7 @@ use pods::object::{Key, Meta, Pod};
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-/// Something with a namespace and a name.
+/// An object with a namespace and a name.
 pub trait Named {
     fn meta(&self) -> &Meta;
 }
@@ -48,7 +48,7 @@ impl<T> Default for ObjectCache<T> {
 }
 
 impl<T: Named> ObjectCache<T> {
-    /// Puts an object in; an older one of the same name is returned.
+    /// Inserts an object, and returns the one that it replaces.
     pub fn put(&mut self, object: Arc<T>) -> Option<Arc<T>> {
         let Key { namespace, name } = object.meta().key.clone();
         self.0.entry(namespace).or_default().insert(name, object)
@@ -75,7 +75,7 @@ impl<T: Named> ObjectCache<T> {
         named.chain(all.into_iter().flatten()).flat_map(BTreeMap::values)
     }
 
-    /// All objects, by namespace and name.
+    /// Returns all objects, ordered by namespace and name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
         self.0.values().flat_map(BTreeMap::values)
     }
@@ -99,7 +99,7 @@ impl<T: Named> Store<T> for ObjectCache<T> {
 #[derive(Clone, Debug, Default)]
 pub struct EndpointSliceCache {
     all: ObjectCache<EndpointSet>,
-    /// Namespace and name of the service; then the slice's name.
+    /// The slices by the key of their service, and then by their own name.
     by_service: BTreeMap<Key, BTreeMap<Arc<str>, Arc<EndpointSet>>>,
 }
 
@@ -146,7 +146,7 @@ fn service_of(slice: &EndpointSet) -> Key {
     Key { namespace: slice.meta.key.namespace.clone(), name: slice.service.clone() }
 }
 
-/// The objects that targets are made of. Only the kinds that some provider needs are filled.
+/// The objects that targets are built from. Only the kinds that some provider needs are filled.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub service_monitors: ObjectCache<ServiceMonitor>,
@@ -174,7 +174,7 @@ impl Cluster {
         errors.any(|error| *error == Some(ListWatchError::Absent))
     }
 
-    /// Returns why objects of a kind may be missing in these namespaces (in any, if the list is empty), for users.
+    /// Tells users why objects of a kind may be missing in these namespaces. An empty list means all namespaces.
     pub(crate) fn refusal(&self, resource: Resource, namespaces: &[String]) -> Option<String> {
         let watches = self.watches.get(&resource)?;
         let everywhere = watches.get(&None);

@@ -5,7 +5,6 @@
 use pods::object::{Key, Map, Meta};
 use std::sync::Arc;
 
-/// A node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Node {
     pub meta: Meta,
@@ -17,7 +16,6 @@ pub struct Node {
     pub kubelet_port: u16,
 }
 
-/// A namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
     pub meta: Meta,
@@ -31,18 +29,17 @@ pub struct PodOwner {
     pub controller: Option<(String, String)>,
 }
 
-/// A service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Service {
     pub meta: Meta,
-    /// `spec.type`, such as `ClusterIP`.
+    /// The value of `spec.type`, such as `ClusterIP`.
     pub kind: String,
     pub cluster_ip: String,
     pub external_name: String,
     /// The addresses of its load balancer, joined by commas.
     pub load_balancer_ip: String,
     pub ports: Vec<Port>,
-    /// The labels of the pods behind it. It is empty if someone else writes the endpoints.
+    /// The labels of the pods behind it. It is empty if Kubernetes does not manage the endpoints.
     pub selector: Map,
     pub publishes_unready: bool,
     /// The first of `spec.ipFamilies` if the service is dual-stack.
@@ -71,7 +68,7 @@ pub struct Subset {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Port {
     pub name: String,
-    /// A slice may leave the number out to mean every port.
+    /// A slice may omit the number, which means every port.
     pub number: Option<u16>,
     pub protocol: String,
     pub app_protocol: String,
@@ -88,7 +85,7 @@ pub struct Endpoint {
     pub hostname: String,
     pub node: String,
     pub zone: String,
-    /// `deprecatedTopology`.
+    /// The value of `deprecatedTopology`.
     pub topology: Map,
     /// The kind (`Pod`, `Node`), the namespace and the name of the object behind it.
     pub target: Option<(String, Key)>,
@@ -101,7 +98,6 @@ impl Endpoint {
     }
 }
 
-/// An ingress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ingress {
     pub meta: Meta,

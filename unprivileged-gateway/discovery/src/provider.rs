@@ -1,7 +1,8 @@
-//! The providers that make jobs of Kubernetes objects.
+//! The providers that build jobs from Kubernetes objects.
 //!
-//! Each [`Provider`] says which kinds it needs and makes its jobs from the shared caches. The union of all [`Needs`] is
-//! watched once. Needs may depend on the objects: a monitor decides in which namespaces services are needed.
+//! Each [`Provider`] declares which kinds it needs and builds its jobs from the shared caches. The union of all
+//! [`Needs`] is watched once. Needs may depend on the objects: a monitor decides in which namespaces services are
+//! needed.
 
 use crate::annotated::AnnotatedPods;
 use crate::annotated_profiles::{self, ProfiledPods};
@@ -15,19 +16,19 @@ use config::{Pull, Scrape};
 use model::relabel::RuleError;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A source of jobs. It keeps what it computed from one round to the next.
+/// A source of jobs. It caches its results from one round to the next.
 pub(crate) trait Provider: Send {
     /// Whether a job's id is one of this provider's. Its earlier jobs stay while it waits for a list.
     fn owns(&self, id: &str) -> bool;
 
-    /// Returns what has to be watched and looked up, given the objects that are known so far.
+    /// Returns the required watches and lookups, given the objects that are known so far.
     fn needs(&mut self, inputs: &Inputs<'_>) -> Needs;
 
     /// Returns all its jobs. A job in which nothing changed is the same `Arc` as in the last round.
     fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs;
 }
 
-/// Everything that jobs are made of.
+/// Everything that jobs are built from.
 pub(crate) struct Inputs<'a> {
     pub(crate) caches: &'a Caches,
     /// The results of [`Needs::lookups`], under the same keys.
@@ -39,13 +40,13 @@ pub(crate) struct Inputs<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Scope {
     pub(crate) resource: Resource,
-    /// A field selector, or nothing.
+    /// The field selector, which may be empty.
     pub(crate) fields: String,
     /// `None` means all namespaces.
     pub(crate) namespace: Option<String>,
 }
 
-/// What a provider needs before it can make its jobs.
+/// The watches and lookups that a provider needs to build its jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
     pub(crate) scopes: BTreeSet<Scope>,
@@ -73,7 +74,7 @@ impl Needs {
     }
 }
 
-/// Returns the providers that a configuration asks for. Errors: a rule that `gateway check` refuses too.
+/// Returns the providers that a configuration enables. Fails if a relabelling rule is invalid.
 pub(crate) fn configured(scrape: &Scrape, pull: Option<&Pull>) -> Result<Vec<Box<dyn Provider>>, RuleError> {
     let mut providers: Vec<Box<dyn Provider>> = Vec::new();
     for (name, job) in &scrape.kubernetes {

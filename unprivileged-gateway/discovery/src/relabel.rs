@@ -1,7 +1,7 @@
-//! Turns discovered labels into a target: defaults (`job`, scheme, path), then relabelling.
+//! Turns discovered labels into a target by applying the defaults (`job`, scheme, path) and then the relabelling rules.
 //!
-//! [`job`] does it for a list, [`target`] for one. As in Prometheus 3, a missing port is dialled as 80 or 443 and not written into
-//! `instance`. A target keeps its [`Source`] objects in memory.
+//! [`job`] handles a list of targets, and [`target`] one. As in Prometheus 3, a missing port defaults to 80 or 443 and
+//! is not added to `instance`. A target keeps its [`Source`] objects in memory.
 
 use crate::target_groups::odd_character;
 use crate::{Dropped, Job, Settings, Target, TargetOptions, duration};
@@ -23,7 +23,7 @@ const TIMEOUT: &str = "__scrape_timeout__";
 const NATIVE_HISTOGRAMS: &str = "__scrape_native_histograms__";
 const CLASSIC_HISTOGRAMS: &str = "__always_scrape_classic_histograms__";
 
-/// What every target of a job has before its rules, unless it brings its own.
+/// The values that every target of a job has before relabelling, unless discovery sets them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetDefaults {
     pub job: String,
@@ -31,16 +31,16 @@ pub struct TargetDefaults {
     pub labels: BTreeMap<String, String>,
     pub https: bool,
     pub path: String,
-    /// Parameters of the query; the first value of each is the label `__param_NAME`.
+    /// The query parameters. The first value of each becomes the label `__param_NAME`.
     pub params: BTreeMap<String, Vec<String>>,
     pub interval: Duration,
     pub timeout: Duration,
-    /// Applied to the target's labels after the rules.
+    /// The escaping that is applied to the target's label names after the rules.
     pub names: Names,
 }
 
 impl TargetDefaults {
-    /// `http`, `/metrics`, no parameters.
+    /// Returns defaults with the scheme `http`, the path `/metrics` and no parameters.
     pub fn new(job: &str, settings: &Settings) -> TargetDefaults {
         TargetDefaults {
             job: job.to_owned(),
@@ -55,9 +55,9 @@ impl TargetDefaults {
     }
 }
 
-/// Where a target was found. Labels from before relabelling are many and long, and are written only when a rule or a user reads them.
+/// The origin of a target. Its labels are many and long, so they are built only when a rule or a user reads them.
 pub trait Source: Debug + Send + Sync {
-    /// Sets `__address__`, `__meta_...` and whatever else the provider knows.
+    /// Sets `__address__`, `__meta_...` and any other labels of the provider.
     fn describe(&self, labels: &mut LabelsBuilder);
 }
 
@@ -70,17 +70,17 @@ impl Source for Labels {
 /// A target before relabelling.
 #[derive(Clone, Debug)]
 pub struct DiscoveredTarget {
-    pub preset: Arc<TargetDefaults>,
+    pub defaults: Arc<TargetDefaults>,
     pub source: Arc<dyn Source>,
 }
 
 impl DiscoveredTarget {
-    /// All its labels, `__address__` and `__meta_...` included.
+    /// Returns all labels, including `__address__` and `__meta_...`.
     pub fn labels(&self) -> Labels {
         self.editor().finish()
     }
 
-    /// True if both are the same object.
+    /// Whether both have the same source object.
     pub fn is(&self, other: &DiscoveredTarget) -> bool {
         std::ptr::addr_eq(Arc::as_ptr(&self.source), Arc::as_ptr(&other.source))
     }
@@ -88,20 +88,21 @@ impl DiscoveredTarget {
     fn editor(&self) -> LabelsBuilder {
         let mut labels = LabelsBuilder::default();
         self.source.describe(&mut labels);
-        let preset = &*self.preset;
-        let usual = [
-            ("job", preset.job.as_str()),
-            (SCHEME, if preset.https { "https" } else { "http" }),
-            (PATH, &preset.path),
-            (INTERVAL, &duration::print(preset.interval)),
-            (TIMEOUT, &duration::print(preset.timeout)),
+        let defaults = &*self.defaults;
+        let builtin = [
+            ("job", defaults.job.as_str()),
+            (SCHEME, if defaults.https { "https" } else { "http" }),
+            (PATH, &defaults.path),
+            (INTERVAL, &duration::print(defaults.interval)),
+            (TIMEOUT, &duration::print(defaults.timeout)),
         ];
-        for (name, value) in preset.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(usual) {
+        for (name, value) in defaults.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(builtin)
+        {
             if labels.get(name).is_empty() {
                 labels.set(name, value);
             }
         }
-        for (name, values) in &preset.params {
+        for (name, values) in &defaults.params {
             let name = format!("{PARAM}{name}");
             if let Some(first) = values.first().filter(|_| labels.get(&name).is_empty()) {
                 labels.set(&name, first);
@@ -121,7 +122,7 @@ pub enum Outcome {
     Unusable(DiscoveredTarget, Arc<str>),
 }
 
-/// Sends one target through the rules. The result depends on nothing else.
+/// Relabels one target. The result depends only on the arguments.
 pub fn target(discovered: DiscoveredTarget, rules: &Rules) -> Outcome {
     let mut labels = discovered.editor();
     if !rules.apply(&mut labels) {
@@ -134,18 +135,18 @@ pub fn target(discovered: DiscoveredTarget, rules: &Rules) -> Outcome {
     }
 }
 
-/// Sends all targets of a job through its rules; identical ones become one.
+/// Relabels all targets of a job, and merges identical ones.
 pub fn job<S: Source + 'static>(
     id: &str,
     settings: Settings,
-    preset: TargetDefaults,
+    defaults: TargetDefaults,
     rules: &Rules,
     found: impl IntoIterator<Item = S>,
 ) -> Job {
-    let preset = Arc::new(preset);
+    let defaults = Arc::new(defaults);
     let mut collector = Collector::new(settings.keep_dropped);
     for source in found {
-        collector.add(target(DiscoveredTarget { preset: preset.clone(), source: Arc::new(source) }, rules));
+        collector.add(target(DiscoveredTarget { defaults: defaults.clone(), source: Arc::new(source) }, rules));
     }
     collector.into_job(id.into(), settings.into())
 }
@@ -187,28 +188,29 @@ impl Collector {
         }
     }
 
-    /// The job; targets that cannot be scraped are its problem, the others are served.
+    /// Returns the job. Targets that cannot be scraped are reported as its problem, and the others are kept.
     pub fn into_job(self, id: Arc<str>, settings: Arc<Settings>) -> Job {
         let problem = self.unusable.map(|why| match self.unusable_total {
             1 => why.to_string(),
-            more => format!("{why}; and {} more targets that cannot be scraped", more - 1),
+            2 => format!("{why}; 1 more target cannot be scraped"),
+            total => format!("{why}; {} more targets cannot be scraped", total - 1),
         });
         let Collector { targets, dropped, dropped_total, .. } = self;
         Job { id, settings, targets, dropped, dropped_total, problem, notice: None, empty_reason: None }
     }
 }
 
-/// The target that relabelled labels describe.
+/// Builds the target from its labels after relabelling.
 fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget, rules: &Rules) -> Result<Target, String> {
-    let preset = &*discovered.preset;
+    let defaults = &*discovered.defaults;
     let https = match labels.get(SCHEME) {
         "http" | "" => false,
         "https" => true,
         other => return Err(format!("the scheme `{other}` is neither http nor https")),
     };
-    let address: Arc<str> = dialled(labels.get(ADDRESS), if https { 443 } else { 80 })?.into();
-    let interval = pace(labels.get(INTERVAL), preset.interval, "interval")?;
-    let timeout = pace(labels.get(TIMEOUT), preset.timeout, "timeout")?;
+    let address: Arc<str> = host_and_port(labels.get(ADDRESS), if https { 443 } else { 80 })?.into();
+    let interval = duration_label(labels.get(INTERVAL), defaults.interval, "interval")?;
+    let timeout = duration_label(labels.get(TIMEOUT), defaults.timeout, "timeout")?;
     let options = TargetOptions {
         is_port_implied: labels.get(ADDRESS) != &*address && address.ends_with(if https { ":443" } else { ":80" }),
         native_histograms: flag(labels, NATIVE_HISTOGRAMS)?,
@@ -218,13 +220,13 @@ fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget, rules: &Rul
         let instance = labels.get(ADDRESS).to_owned();
         labels.set("instance", &instance);
     }
-    let path: Arc<str> = path_and_query(labels, preset).into();
+    let path: Arc<str> = path_and_query(labels, defaults).into();
     let requested = |name: &str| matches!(name, ADDRESS | SCHEME | PATH) || name.starts_with(PARAM);
     labels.retain(|name| !name.starts_with("__") || requested(name));
     let key = labels.finish().hash_of(|_| true);
     labels.retain(|name| !name.starts_with("__"));
-    preset.names.escape_all(labels);
-    // Half of what a series may have, so that there is room for its own labels.
+    defaults.names.escape_all(labels);
+    // The limits are half of those of a series, which leaves room for the series' own labels.
     let (count_max, bytes_max) = (SERIES_LABELS_MAX / 2, SERIES_BYTES_MAX / 2);
     if labels.len() > count_max || labels.bytes() > bytes_max {
         return Err(format!("it has more than {count_max} labels or {} MiB of them; remove some", bytes_max >> 20));
@@ -254,17 +256,17 @@ fn flag(labels: &LabelsBuilder, name: &str) -> Result<Option<bool>, String> {
     }
 }
 
-/// A duration that a rule may have written.
-fn pace(text: &str, usual: Duration, what: &str) -> Result<Duration, String> {
+/// Parses a duration that a rule may have set.
+fn duration_label(text: &str, default: Duration, what: &str) -> Result<Duration, String> {
     match duration::parse(text) {
-        _ if text.is_empty() => Ok(usual),
+        _ if text.is_empty() => Ok(default),
         Some(duration) if !duration.is_zero() => Ok(duration),
-        _ => Err(format!("`{text}` is no scrape {what}: write a number and a unit, such as 30s")),
+        _ => Err(format!("`{text}` is not a valid scrape {what}; write a number and a unit, such as 30s")),
     }
 }
 
-/// `host:port`, the port added where it is missing.
-fn dialled(address: &str, usual_port: u16) -> Result<String, String> {
+/// Validates an address and returns it as `host:port`, with `default_port` if it has none.
+fn host_and_port(address: &str, default_port: u16) -> Result<String, String> {
     if address.is_empty() {
         return Err("its address is empty, or no address is left after relabelling".to_owned());
     }
@@ -280,24 +282,24 @@ fn dialled(address: &str, usual_port: u16) -> Result<String, String> {
     };
     let bracketed = host.starts_with('[') && host.ends_with(']');
     if host.is_empty() || (!bracketed && host.contains([':', '[', ']'])) {
-        return Err("the address is not HOST or HOST:PORT; an IPv6 address is written in [ ]".to_owned());
+        return Err("the address is not HOST or HOST:PORT; enclose an IPv6 address in brackets".to_owned());
     }
     match port {
-        "" => Ok(format!("{host}:{usual_port}")),
+        "" => Ok(format!("{host}:{default_port}")),
         _ if port.parse::<u16>().is_ok_and(|port| port > 0) => Ok(format!("{host}:{port}")),
         _ => Err("the port of the address is not a number from 1 to 65535".to_owned()),
     }
 }
 
-/// The path as it is in a request, with the parameters of the job and of the labels `__param_...`, which win.
-fn path_and_query(labels: &LabelsBuilder, preset: &TargetDefaults) -> String {
+/// Returns the path and query of the request. The `__param_...` labels override the job's parameters.
+fn path_and_query(labels: &LabelsBuilder, defaults: &TargetDefaults) -> String {
     let mut out = String::new();
     let path = labels.get(PATH);
     if !path.starts_with('/') {
         out.push('/');
     }
     escape(path, b"$&+,/:;=@-_.~", &mut out);
-    let mut params: BTreeMap<&str, Vec<&str>> = preset
+    let mut params: BTreeMap<&str, Vec<&str>> = defaults
         .params
         .iter()
         .map(|(name, values)| (name.as_str(), values.iter().map(String::as_str).collect()))
@@ -310,10 +312,10 @@ fn path_and_query(labels: &LabelsBuilder, preset: &TargetDefaults) -> String {
             None => values.push(value),
         }
     }
-    let mut sign = '?';
+    let mut separator = '?';
     for (name, value) in params.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value))) {
-        out.push(sign);
-        sign = '&';
+        out.push(separator);
+        separator = '&';
         escape(name, b"-_.~", &mut out);
         out.push('=');
         escape(value, b"-_.~", &mut out);
@@ -326,7 +328,7 @@ fn escape(text: &str, plain: &[u8], out: &mut String) {
     for byte in text.bytes() {
         match byte {
             _ if byte.is_ascii_alphanumeric() || plain.contains(&byte) => out.push(char::from(byte)),
-            // Form encoding, in a query only.
+            // A space is encoded as `+` only in a query.
             b' ' if !plain.contains(&b'/') => out.push('+'),
             _ => drop(write!(out, "%{byte:02X}")),
         }
@@ -338,21 +340,21 @@ mod tests {
     use super::*;
     use model::relabel::Rule;
 
-    fn made(labels: &[(&str, &str)], rules: &[(&str, &str)]) -> Outcome {
+    fn relabelled(labels: &[(&str, &str)], rules: &[(&str, &str)]) -> Outcome {
         let rule = |(target, text): &(&str, &str)| Rule {
             target_label: (*target).to_owned(),
             replacement: (*text).to_owned(),
             ..Rule::default()
         };
-        let rules = Rules::new(&rules.iter().map(rule).collect::<Vec<_>>()).expect("the rules are sound");
-        let mut preset = TargetDefaults::new("node", &Settings::default());
-        preset.params.insert("match[]".to_owned(), vec!["a b".to_owned(), "c".to_owned()]);
+        let rules = Rules::new(&rules.iter().map(rule).collect::<Vec<_>>()).expect("the rules are valid");
+        let mut defaults = TargetDefaults::new("node", &Settings::default());
+        defaults.params.insert("match[]".to_owned(), vec!["a b".to_owned(), "c".to_owned()]);
         let source = Arc::new(Labels::new(labels.iter().copied()));
-        target(DiscoveredTarget { preset: preset.into(), source }, &rules)
+        target(DiscoveredTarget { defaults: defaults.into(), source }, &rules)
     }
 
     fn url(labels: &[(&str, &str)], rules: &[(&str, &str)]) -> String {
-        match made(labels, rules) {
+        match relabelled(labels, rules) {
             Outcome::Target(target) => target.url(),
             Outcome::Dropped(_) => "dropped".to_owned(),
             Outcome::Unusable(_, why) => why.to_string(),
@@ -360,8 +362,8 @@ mod tests {
     }
 
     #[test]
-    fn a_target_has_an_address_with_its_port_and_keeps_the_instance_it_had() {
-        for (address, https, dialled) in [
+    fn default_port_is_added_to_the_address_but_not_to_instance() {
+        for (address, https, host_and_port) in [
             ("a:9100", false, "a:9100"),
             ("a", false, "a:80"),
             ("a", true, "a:443"),
@@ -371,15 +373,15 @@ mod tests {
             ("[fd00::1]:9100", false, "[fd00::1]:9100"),
         ] {
             let scheme = if https { "https" } else { "http" };
-            let Outcome::Target(target) = made(&[(ADDRESS, address), (SCHEME, scheme)], &[]) else {
+            let Outcome::Target(target) = relabelled(&[(ADDRESS, address), (SCHEME, scheme)], &[]) else {
                 panic!("{address}")
             };
-            assert_eq!((&*target.address, target.https), (dialled, https));
+            assert_eq!((&*target.address, target.https), (host_and_port, https));
             assert_eq!(target.options.is_port_implied, !address.ends_with("9100"));
             assert_eq!(target.labels, Labels::new([("instance", address), ("job", "node")]));
         }
         for address in ["", "a:b", "a:0", "a:65536", "fd00::1", "http://a:1", "a/b", "me@a:1", "a b", ":80", "[a:1"] {
-            assert!(matches!(made(&[(ADDRESS, address)], &[]), Outcome::Unusable(..)), "{address}");
+            assert!(matches!(relabelled(&[(ADDRESS, address)], &[]), Outcome::Unusable(..)), "{address}");
         }
     }
 
@@ -393,23 +395,23 @@ mod tests {
         assert_eq!(url(&own_parameter, &[]), "http://a:1/metrics?match%5B%5D=own&match%5B%5D=c");
         assert!(url(&address, &[(SCHEME, "ftp")]).contains("the scheme `ftp`"));
         assert!(url(&address, &[(ADDRESS, "")]).contains("no address is left"));
-        assert!(url(&address, &[(INTERVAL, "often")]).contains("`often` is no scrape interval"));
-        let Outcome::Target(target) = made(&address, &[(INTERVAL, "5s")]) else { panic!("no target") };
+        assert!(url(&address, &[(INTERVAL, "often")]).contains("`often` is not a valid scrape interval"));
+        let Outcome::Target(target) = relabelled(&address, &[(INTERVAL, "5s")]) else { panic!("expected a target") };
         assert_eq!((target.interval, target.timeout), (Duration::from_secs(5), Duration::from_secs(5)));
     }
 
     #[test]
     fn key_depends_only_on_url_and_final_labels() {
-        let key = |labels: &[(&str, &str)]| match made(labels, &[]) {
+        let key = |labels: &[(&str, &str)]| match relabelled(labels, &[]) {
             Outcome::Target(target) => target.key,
             other => panic!("{other:?}"),
         };
-        let usual = key(&[(ADDRESS, "a:1")]);
+        let base = key(&[(ADDRESS, "a:1")]);
         for same in [("__meta_x", "y"), ("__tmp", "y")] {
-            assert_eq!(key(&[(ADDRESS, "a:1"), same]), usual);
+            assert_eq!(key(&[(ADDRESS, "a:1"), same]), base);
         }
         for other in [("x", "y"), ("__param_x", "y"), (PATH, "/x"), (SCHEME, "https")] {
-            assert_ne!(key(&[(ADDRESS, "a:1"), other]), usual);
+            assert_ne!(key(&[(ADDRESS, "a:1"), other]), base);
         }
     }
 
@@ -422,22 +424,24 @@ mod tests {
             action: model::relabel::Action::Drop,
             ..Rule::default()
         };
-        let (settings, rules) = (Settings::default(), Rules::new(&[drop]).expect("the rule is sound"));
-        let preset = TargetDefaults::new("node", &settings);
-        let job = job("static/node", settings, preset, &rules, found);
+        let (settings, rules) = (Settings::default(), Rules::new(&[drop]).expect("the rule is valid"));
+        let defaults = TargetDefaults::new("node", &settings);
+        let job = job("static/node", settings, defaults, &rules, found);
         assert_eq!((job.targets.len(), job.dropped_total), (1, 1));
         assert_eq!(job.dropped[0].discovered.labels().get(ADDRESS), "b:1");
         let problem = job.problem.unwrap_or_default();
         assert!(
-            problem.starts_with("target `c:x`") && problem.ends_with("and 1 more targets that cannot be scraped"),
+            problem.starts_with("target `c:x`") && problem.ends_with("1 more target cannot be scraped"),
             "{problem}"
         );
     }
 
     #[test]
-    fn a_label_of_the_target_is_escaped_and_may_choose_its_histograms() {
+    fn target_labels_are_escaped_and_can_override_histogram_settings() {
         let labels = [(ADDRESS, "a:1"), ("k8s.zone", "z"), (NATIVE_HISTOGRAMS, "false")];
-        let Outcome::Target(target) = made(&labels, &[(CLASSIC_HISTOGRAMS, "1")]) else { panic!("no target") };
+        let Outcome::Target(target) = relabelled(&labels, &[(CLASSIC_HISTOGRAMS, "1")]) else {
+            panic!("expected a target")
+        };
         assert_eq!(target.labels.get("k8s_zone"), "z");
         assert_eq!((target.options.native_histograms, target.options.classic_histograms), (Some(false), Some(true)));
         assert!(url(&labels, &[(NATIVE_HISTOGRAMS, "no")]).contains("write true or false"));

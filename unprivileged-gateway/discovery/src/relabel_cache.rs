@@ -1,13 +1,13 @@
 //! Keeps the outcome of relabelling for targets whose objects have not changed.
 //!
-//! Objects are immutable and shared, so their addresses identify a target's labels without writing them.
+//! Objects are immutable and shared, so their addresses identify a target's labels without building them.
 
 use crate::relabel::{self, Collector, DiscoveredTarget, Outcome, Source, TargetDefaults};
 use model::relabel::Rules;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The addresses of the objects that a target is made of, and its position within them. It is valid only while those
+/// The addresses of the objects that a target is built from, and its position within them. It is valid only while those
 /// objects are referenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
@@ -47,18 +47,18 @@ impl RelabelCache {
     pub(crate) fn round<S: Identified>(
         &mut self,
         found: impl IntoIterator<Item = S>,
-        preset: &Arc<TargetDefaults>,
+        defaults: &Arc<TargetDefaults>,
         rules: &Rules,
         keep_dropped: usize,
     ) -> Collector {
-        let sized = HashMap::with_capacity(self.0.len());
-        let mut before = std::mem::replace(&mut self.0, sized);
+        let empty = HashMap::with_capacity(self.0.len());
+        let mut before = std::mem::replace(&mut self.0, empty);
         let mut collector = Collector::new(keep_dropped);
         for found in found {
             let identity = found.identity();
             let outcome = self.0.entry(identity).or_insert_with(|| {
                 before.remove(&identity).unwrap_or_else(|| {
-                    relabel::target(DiscoveredTarget { preset: preset.clone(), source: Arc::new(found) }, rules)
+                    relabel::target(DiscoveredTarget { defaults: defaults.clone(), source: Arc::new(found) }, rules)
                 })
             });
             collector.add(outcome.clone());

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 const PREFIX: &str = "__meta_kubernetes_";
 
-/// Every pod that some target is in, with the containers and ports that its targets name.
+/// Returns the pods of these targets, with the containers and ports that their labels name.
 pub(super) fn pods(found: &[Labels]) -> ObjectCache<Pod> {
     let mut pods: BTreeMap<(&str, &str), Pod> = BTreeMap::new();
     for labels in found {
         let meta = |name: &str| labels.get(&format!("{PREFIX}{name}"));
         let (namespace, name) = (meta("namespace"), meta("pod_name"));
         if !name.is_empty() {
-            let pod = pods.entry((namespace, name)).or_insert_with(|| drawn(labels, namespace, name));
+            let pod = pods.entry((namespace, name)).or_insert_with(|| pod_from_labels(labels, namespace, name));
             add_container(pod, &meta);
         }
     }
@@ -25,7 +25,7 @@ pub(super) fn pods(found: &[Labels]) -> ObjectCache<Pod> {
     cache
 }
 
-fn drawn(labels: &Labels, namespace: &str, name: &str) -> Pod {
+fn pod_from_labels(labels: &Labels, namespace: &str, name: &str) -> Pod {
     let below = |kind: &str| {
         let prefix = format!("{PREFIX}pod_{kind}_");
         let entry = |(name, value): (&str, &str)| Some((original(name.strip_prefix(&prefix)?), value.to_owned()));

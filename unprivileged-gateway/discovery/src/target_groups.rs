@@ -1,7 +1,7 @@
 //! Reads lists of target groups, the format of Prometheus' `file_sd_configs` and `http_sd_configs`.
 //!
-//! Programs and templates write these lists, so `null` or no value means "empty" wherever Prometheus reads it so. An error
-//! names the place and the key. It never quotes a value, because a server's response can repeat a credential.
+//! Programs and templates write these lists, so `null` or a missing value means "empty" wherever it does in Prometheus.
+//! An error names the position and the key. It never quotes a value, because a response may contain a credential.
 
 use crate::lookup::expand_group;
 use model::labels::{Labels, is_unseen};
@@ -19,7 +19,7 @@ pub(crate) enum Syntax {
     Yaml,
 }
 
-/// Go matches the keys of JSON in any case, and programs that write a structure as it is capitalise them.
+/// Go matches JSON keys ignoring case, and Go programs that serialise a struct without tags capitalise them.
 #[derive(Deserialize)]
 struct Group {
     #[serde(alias = "Targets", alias = "TARGETS")]
@@ -38,7 +38,7 @@ pub(crate) struct Listed {
     pub(crate) unknown_key: Option<String>,
 }
 
-/// Returns the labels of each target. `origin` is the meta label that says where the list is from.
+/// Returns the labels of each target. `origin` is the meta label that names the list's file or URL.
 pub(crate) fn read(text: &str, syntax: Syntax, origin: (&str, &str)) -> Result<Listed, String> {
     let groups: Option<Vec<Option<Group>>> = parse(text, syntax).map_err(|error| explain(text, syntax, &error))?;
     let (mut listed, mut bytes) = (Listed::default(), 0);
@@ -89,7 +89,7 @@ fn parse<T: DeserializeOwned>(text: &str, syntax: Syntax) -> Result<Option<T>, P
     })
 }
 
-/// Says why a text is no list of groups.
+/// Explains why a text is not a valid list of groups.
 fn explain(text: &str, syntax: Syntax, error: &ParseError) -> String {
     let name = if syntax == Syntax::Json { "JSON" } else { "YAML" };
     let place = error.line.filter(|line| *line > 0).map(|line| format!("line {line}: ")).unwrap_or_default();
@@ -122,7 +122,7 @@ fn wrong_shape(list: &Value) -> Option<String> {
 }
 
 fn wrong_value(key: &str, value: &Value) -> Option<String> {
-    // YAML reads a number or a boolean as text, so a list or a map is the more certain cause.
+    // YAML reads a number or a boolean as a string, so a list or a map is the more certain cause.
     let rank = |value: &Value| match value {
         Value::Null | Value::String(_) => None,
         other => Some(!other.is_array() && !other.is_object()),
@@ -131,15 +131,15 @@ fn wrong_value(key: &str, value: &Value) -> Option<String> {
         (_, Value::Null) => None,
         ("targets", Value::Array(targets)) => {
             let wrong = targets.iter().filter(|target| rank(target).is_some()).min_by_key(|target| rank(target))?;
-            Some(format!("a target is {}, and must be a text such as \"HOST:PORT\"", kind(wrong)))
+            Some(format!("a target is {}, and must be a string such as \"HOST:PORT\"", kind(wrong)))
         }
         ("targets", other) => Some(format!("`targets` is {}, and must be a list such as [\"HOST:PORT\"]", kind(other))),
         ("labels", Value::Object(labels)) => {
             let wrong = labels.iter().filter(|(_, value)| rank(value).is_some());
             let (name, value) = wrong.min_by_key(|(_, value)| rank(value))?;
-            Some(format!("the label {} is {}, and must be a text in quotes", shown(name), kind(value)))
+            Some(format!("the label {} is {}, and must be a quoted string", shown(name), kind(value)))
         }
-        ("labels", other) => Some(format!("`labels` is {}, and must be a map of names to texts", kind(other))),
+        ("labels", other) => Some(format!("`labels` is {}, and must be a map of names to strings", kind(other))),
         _ => None,
     }
 }
@@ -149,7 +149,7 @@ fn kind(value: &Value) -> &'static str {
         Value::Null => "empty",
         Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
+        Value::String(_) => "a string",
         Value::Array(_) => "a list",
         Value::Object(_) => "a map",
     }
@@ -161,7 +161,7 @@ fn shown(key: &str) -> String {
     odd_character(key).map_or_else(|| format!("`{name}`"), |character| format!("`{name}` with {character}"))
 }
 
-/// Names the first character that a reader would not see, or would mistake for a blank, a quote or a dash.
+/// Names the first character that is invisible, or easily mistaken for a space, a quote or a dash.
 pub(crate) fn odd_character(text: &str) -> Option<String> {
     text.chars().find_map(|c| {
         let name = match c {
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn a_long_yaml_list_with_aliases_is_read() {
         let more: String = (0..60_000).map(|n| format!("- {{ targets: [ h{n} ], labels: *a }}\n")).collect();
-        let listed = read(&format!("- labels: &a {{ b: c }}\n{more}"), Yaml, ("", "")).expect("a list");
+        let listed = read(&format!("- labels: &a {{ b: c }}\n{more}"), Yaml, ("", "")).expect("the list is valid");
         assert_eq!(listed.targets.len(), 60_000);
     }
 
@@ -223,8 +223,8 @@ mod tests {
     fn an_error_names_the_place_and_quotes_no_value() {
         let table = [
             (Yaml, "targets: [ hunter2 ]\n", "line 1: it is a map, and must be a list of groups"),
-            (Yaml, "- hunter2:9100\n", "line 1: group 1 is a text"),
-            (Yaml, "- targets: []\n- targets: hunter2\n", "line 2: in group 2, `targets` is a text"),
+            (Yaml, "- hunter2:9100\n", "line 1: group 1 is a string"),
+            (Yaml, "- targets: []\n- targets: hunter2\n", "line 2: in group 2, `targets` is a string"),
             (Yaml, "- labels: { a: 1, b: [ hunter2 ] }\n", "in group 1, the label `b` is a list"),
             (Yaml, "- target: [ hunter2 ]\n", "group 1 has the key `target`, not `targets` or `labels`"),
             (Yaml, "- targets: [ a ]\n-\n", "group 2 is empty"),
@@ -232,7 +232,7 @@ mod tests {
             (Yaml, "- \u{200b}targets: [ hunter2 ]\n", "`?targets` with an invisible character (U+200B)"),
             (Yaml, "- targets: [ hunter2\n", "it is not valid YAML"),
             (Json, r#"[{"targets": ["a"], "labels": {"rack": 7}}]"#, "the label `rack` is a number"),
-            (Json, r#"[{"targets": "hunter2"}]"#, "`targets` is a text"),
+            (Json, r#"[{"targets": "hunter2"}]"#, "`targets` is a string"),
             (Json, "[{\u{201c}targets\u{201d}: []}]", "line 1 has a typographic quote (U+201C)"),
             (Json, "<html>hunter2", "it is not valid JSON"),
             (Json, "", "it is empty"),

@@ -1,8 +1,8 @@
 //! Locates the API server and builds its client.
 //!
-//! It uses the pod's service account, a kubeconfig, or a plain URL on loopback for tests. Nothing is dialled here; the watches do that, and retry
-//! forever. [`WatchRateLimit`] guards against a server that ends every watch immediately: `kube` would open the next one without a pause, hundreds a
-//! second.
+//! It uses the pod's service account, a kubeconfig, or a plain loopback URL for tests. No connection is opened here;
+//! the watches connect, and retry forever. [`WatchRateLimit`] guards against a server that closes every watch
+//! immediately, since `kube` would then open hundreds of watches per second.
 
 use super::transport;
 use config::Api;
@@ -19,30 +19,31 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tower::{BoxError, Layer, Service, ServiceBuilder};
 
-/// Where a pod finds the token of its service account.
-const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+const TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
 /// The API's settings from the configuration and the environment.
 pub(super) enum ApiLocation {
-    /// The API is absent or disabled; why, for users.
+    /// The API is absent or disabled. The text tells users why.
     Off(String),
     At(Box<Config>),
 }
 
-/// Errors: an API is expected, and its settings cannot be read; for users.
+/// Fails with a message for users if an API is expected and its settings cannot be read.
 pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation, String> {
     let api = kubernetes.api().map_err(|help| format!("`kubernetes.api`: {help}"))?;
     let config = match (api, &kubernetes.kubeconfig) {
         (Api::Off, _) => return Ok(ApiLocation::Off("`kubernetes.api` is off".to_owned())),
         (Api::Url(url), _) => Config::new(url),
         (Api::Auto, Some(path)) => {
-            read_kubeconfig(path).await.map_err(|e| format!("the kubeconfig {} cannot be used: {e}", path.display()))?
+            read_kubeconfig(path).await.map_err(|e| format!("cannot use the kubeconfig {}: {e}", path.display()))?
         }
-        (Api::Auto, None) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_none() && !Path::new(TOKEN).exists() => {
-            return Ok(ApiLocation::Off("this is no pod, and there is no `kubernetes.kubeconfig`".to_owned()));
+        (Api::Auto, None)
+            if std::env::var_os("KUBERNETES_SERVICE_HOST").is_none() && !Path::new(TOKEN_FILE).exists() =>
+        {
+            return Ok(ApiLocation::Off("not running in a pod, and `kubernetes.kubeconfig` is not set".to_owned()));
         }
         (Api::Auto, None) => Config::incluster()
-            .map_err(|e| format!("the pod's service account cannot be used: {e}; is its token mounted?"))?,
+            .map_err(|e| format!("cannot use the pod's service account: {e}; check that its token is mounted"))?,
     };
     Ok(ApiLocation::At(Box::new(config)))
 }
@@ -64,7 +65,7 @@ async fn read_kubeconfig(path: &Path) -> Result<Config, BoxError> {
     Ok(config)
 }
 
-/// Returns a client for single requests. Errors: a message for users.
+/// Returns a client for single requests. The error is for users.
 pub async fn plain_client(kubernetes: &config::Kubernetes) -> Result<Client, String> {
     match find(kubernetes).await? {
         ApiLocation::At(found) => client(*found, Duration::ZERO, Arc::new(|_| ())),
@@ -72,22 +73,22 @@ pub async fn plain_client(kubernetes: &config::Kubernetes) -> Result<Client, Str
     }
 }
 
-/// Is notified of every watch that was opened, by its [`watch_id`].
+/// A callback that receives the [`watch_id`] of every watch that is opened.
 pub(super) type Opened = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Returns what distinguishes the requests of one watch from those of others: the path and the field selector.
+/// Returns the path and the field selector, which identify the requests of one watch.
 pub(super) fn watch_id(uri: &http::Uri) -> String {
     let fields = uri.query().unwrap_or_default().split('&').find(|pair| pair.starts_with("fieldSelector="));
     format!("{}?{}", uri.path(), fields.unwrap_or_default())
 }
 
-/// Errors: certificates or credentials that cannot be used; for users.
-pub(super) fn client(mut config: Config, between: Duration, opened: Opened) -> Result<Client, String> {
-    let unusable = |why: &dyn std::fmt::Display| format!("no client for the Kubernetes API: {why}");
+/// Fails with a message for users if certificates or credentials are unusable.
+pub(super) fn client(mut config: Config, min_interval: Duration, opened: Opened) -> Result<Client, String> {
+    let unusable = |why: &dyn std::fmt::Display| format!("cannot create a client for the Kubernetes API: {why}");
     let transport = transport::service(&mut config).map_err(|e| unusable(&e))?;
     // There is no layer that retries: the watches have their own backoff, and their errors must be visible.
     let service = ServiceBuilder::new()
-        .layer(PacedLayer { between, opened })
+        .layer(WatchRateLimitLayer { min_interval, opened })
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer().map_err(|e| unusable(&e))?)
         .layer(config.extra_headers_layer().map_err(|e| unusable(&e))?)
@@ -95,25 +96,31 @@ pub(super) fn client(mut config: Config, between: Duration, opened: Opened) -> R
     Ok(Client::new(service, config.default_namespace))
 }
 
-struct PacedLayer {
-    between: Duration,
+struct WatchRateLimitLayer {
+    min_interval: Duration,
     opened: Opened,
 }
 
-impl<S> Layer<S> for PacedLayer {
+impl<S> Layer<S> for WatchRateLimitLayer {
     type Service = WatchRateLimit<S>;
     fn layer(&self, inner: S) -> WatchRateLimit<S> {
-        WatchRateLimit { inner, between: self.between, opened: self.opened.clone(), begun: HashMap::new() }
+        WatchRateLimit {
+            inner,
+            min_interval: self.min_interval,
+            opened: self.opened.clone(),
+            released_at: HashMap::new(),
+        }
     }
 }
 
-/// Delays the response to a watch that follows the previous one too closely, and reports each opened watch: `kube` resumes a broken watch silently.
+/// Delays the response to a watch that follows the previous one too closely. It also reports each opened watch, because
+/// `kube` resumes a broken watch silently.
 struct WatchRateLimit<S> {
     inner: S,
-    between: Duration,
+    min_interval: Duration,
     opened: Opened,
-    /// When the last request of each watch was let through, for as long as that matters.
-    begun: HashMap<String, Instant>,
+    /// The time at which each watch's last request was released. Entries older than `min_interval` are removed.
+    released_at: HashMap<String, Instant>,
 }
 
 impl<S, B> Service<Request<Body>> for WatchRateLimit<S>
@@ -137,17 +144,17 @@ where
             return Box::pin(self.inner.call(request));
         }
         let (id, now) = (watch_id(request.uri()), Instant::now());
-        self.begun.retain(|_, last| *last + self.between > now);
-        let due = self.begun.get(&id).map_or(now, |last| *last + self.between);
-        self.begun.insert(id.clone(), due);
-        let (answer, opened) = (self.inner.call(request), self.opened.clone());
+        self.released_at.retain(|_, last| *last + self.min_interval > now);
+        let due = self.released_at.get(&id).map_or(now, |last| *last + self.min_interval);
+        self.released_at.insert(id.clone(), due);
+        let (response, opened) = (self.inner.call(request), self.opened.clone());
         Box::pin(async move {
-            let answer = answer.await?;
+            let response = response.await?;
             tokio::time::sleep_until(due).await;
-            if answer.status().is_success() {
+            if response.status().is_success() {
                 opened(&id);
             }
-            Ok(answer)
+            Ok(response)
         })
     }
 }

@@ -1,6 +1,6 @@
-//! Finds the client certificate of a kubeconfig's user: in the file, in files that it names, or from its `exec` plugin.
+//! Finds the client certificate of a kubeconfig's user, which is inline, in separate files, or from an `exec` plugin.
 //!
-//! `kube` keeps a plugin's certificate to itself, so the plugin is run here too. That certificate is not renewed.
+//! `kube` does not expose a plugin's certificate, so the plugin is run here too. That certificate is not renewed.
 
 use config::Secret;
 use kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::process::{Command, Stdio};
 
-/// Returns the certificate and its key. A plugin that has given them is removed, since it has no token to renew.
+/// Returns the certificate and its key. A plugin that provided them is removed, since it has no token to renew.
 pub(super) fn client_certificate(user: &mut AuthInfo) -> Result<Option<(Pem, Pem)>, String> {
     // These take precedence over the plugin in `kube`.
     let has_credential =
@@ -31,7 +31,7 @@ pub(super) fn client_certificate(user: &mut AuthInfo) -> Result<Option<(Pem, Pem
 
 fn pem(key: &str, data: Option<&str>, file: &Option<String>) -> Result<Option<Pem>, String> {
     let Some(data) = data else { return Ok(file.as_ref().map(|path| Pem::File(path.into()))) };
-    let text = model::base64::decode(data.trim()).ok_or_else(|| format!("`{key}-data` is not base64"))?;
+    let text = model::base64::decode(data.trim()).ok_or_else(|| format!("`{key}-data` is not valid base64"))?;
     Ok(Some(Pem::Text(Secret::new(String::from_utf8_lossy(&text)))))
 }
 
@@ -48,7 +48,7 @@ struct Issued {
     client_key_data: Option<String>,
 }
 
-/// No error repeats the plugin's arguments or its standard output, which may hold secrets.
+/// Runs the plugin. Errors never include its arguments or its standard output, which may hold secrets.
 fn run(plugin: &ExecConfig) -> Result<Issued, String> {
     let program = plugin.command.as_deref().ok_or("the user's `exec` has no `command`")?;
     let failed = |why: String| format!("the credential plugin {program} {why}");
@@ -64,8 +64,8 @@ fn run(plugin: &ExecConfig) -> Result<Issued, String> {
     }
     let output = command.output().map_err(|e| failed(format!("cannot be started: {e}; install it")))?;
     if !output.status.success() {
-        return Err(failed(format!("has failed ({}): {}", output.status, net::http::one_line(&output.stderr))));
+        return Err(failed(format!("failed ({}): {}", output.status, net::http::one_line(&output.stderr))));
     }
     let credential = serde_saphyr::from_slice::<ExecCredential>(&output.stdout);
-    credential.map(|credential| credential.status).map_err(|_| failed("has not printed an ExecCredential".to_owned()))
+    credential.map(|credential| credential.status).map_err(|_| failed("did not print an ExecCredential".to_owned()))
 }

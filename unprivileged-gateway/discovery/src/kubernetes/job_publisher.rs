@@ -1,7 +1,7 @@
 //! Turns the events of the watches into scrape jobs.
 //!
 //! Events are debounced for at most a few seconds. A provider's earlier jobs stay until everything that it needs has
-//! been listed, since targets would lack labels. Providers reuse what has not changed. After a rebuild the publisher
+//! been listed, or targets would lack labels. Providers reuse unchanged jobs. After a rebuild the publisher
 //! pauses nine times as long, so it uses at most a tenth of a core.
 
 use super::WatchOutputs;
@@ -31,11 +31,11 @@ pub(super) struct JobPublisher {
     builder: Arc<Mutex<JobBuilder>>,
     client: Client,
     outputs: WatchOutputs,
-    pace: RetryDelays,
+    delays: RetryDelays,
     changed: bool,
-    /// The jobs in the registries. At first they are those of an earlier configuration.
+    /// The jobs in the registries, which initially are those of the previous configuration.
     published: Jobs,
-    rest_until: Instant,
+    pause_until: Instant,
 }
 
 /// Removes the jobs of an earlier configuration that none of `providers` will replace.
@@ -56,23 +56,23 @@ impl JobPublisher {
         builder: JobBuilder,
         client: Client,
         outputs: WatchOutputs,
-        pace: RetryDelays,
+        delays: RetryDelays,
         published: Jobs,
     ) -> JobPublisher {
         let builder = Arc::new(Mutex::new(builder));
-        JobPublisher { builder, client, outputs, pace, changed: false, published, rest_until: Instant::now() }
+        JobPublisher { builder, client, outputs, delays, changed: false, published, pause_until: Instant::now() }
     }
 
     /// Runs until it is dropped.
     pub(super) async fn run(mut self, mut reports: mpsc::Receiver<Report>) {
-        let mut again = tokio::time::interval(self.pace.secrets);
-        again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut secrets_timer = tokio::time::interval(self.delays.secrets);
+        secrets_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // The first round starts the watches.
         self.publish().await;
         loop {
             tokio::select! {
-                Some(report) = reports.recv() => self.take(report),
-                _ = again.tick() => self.read_again().await,
+                Some(report) = reports.recv() => self.apply_report(report),
+                _ = secrets_timer.tick() => self.refresh_secrets().await,
             }
             if self.changed {
                 self.settle(&mut reports).await;
@@ -86,21 +86,21 @@ impl JobPublisher {
         self.builder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&mut self, report: Report) {
+    fn apply_report(&mut self, report: Report) {
         let changed = self.builder().watches.apply(report);
         self.changed |= changed;
     }
 
-    /// Takes reports until none has come for a moment, or the first has waited long enough.
+    /// Applies reports until none has arrived for `delays.settle`, or `delays.settle_max` has passed.
     async fn settle(&mut self, reports: &mut mpsc::Receiver<Report>) {
-        let last = Instant::now() + self.pace.settle_max;
+        let last = Instant::now() + self.delays.settle_max;
         loop {
-            let due = (Instant::now() + self.pace.settle).min(last).max(self.rest_until);
+            let due = (Instant::now() + self.delays.settle).min(last).max(self.pause_until);
             match tokio::time::timeout_at(due, reports.recv()).await {
-                Ok(Some(report)) => self.take(report),
+                Ok(Some(report)) => self.apply_report(report),
                 Ok(None) | Err(_) => return,
             }
-            if Instant::now() >= last.max(self.rest_until) {
+            if Instant::now() >= last.max(self.pause_until) {
                 return;
             }
         }
@@ -109,15 +109,15 @@ impl JobPublisher {
     /// Builds the jobs, reads the credentials that they refer to, and publishes them.
     async fn publish(&mut self) {
         self.changed = false;
-        let mut worked = Duration::ZERO;
+        let mut build_time = Duration::ZERO;
         let jobs = loop {
-            let (builder, earlier, begun) = (self.builder.clone(), self.published.clone(), Instant::now());
+            let (builder, earlier, started) = (self.builder.clone(), self.published.clone(), Instant::now());
             let build = move || builder.lock().unwrap_or_else(PoisonError::into_inner).jobs(&earlier);
             let Ok(jobs) = tokio::task::spawn_blocking(build).await else {
                 tracing::error!("building scrape jobs panicked; keeping the previous jobs");
                 return;
             };
-            worked += begun.elapsed();
+            build_time += started.elapsed();
             let missing = self.builder().secret_cache.missing();
             if missing.is_empty() {
                 break jobs;
@@ -125,7 +125,7 @@ impl JobPublisher {
             let read = secrets::read(&self.client, missing).await;
             self.builder().secret_cache.put(read);
         };
-        self.rest_until = Instant::now() + worked.saturating_mul(9).min(Duration::from_secs(60));
+        self.pause_until = Instant::now() + build_time.saturating_mul(9).min(Duration::from_secs(60));
         let rejected = jobs.values().filter_map(|job| {
             let why = job.problem.clone()?;
             Some(Rejected { id: job.id.to_string(), why })
@@ -149,13 +149,13 @@ impl JobPublisher {
     }
 
     /// Reads the credentials in use again; changed ones cause a rebuild.
-    async fn read_again(&mut self) {
-        let held = self.builder().secret_cache.held();
-        if !held.is_empty() {
-            let read = secrets::read(&self.client, held).await;
+    async fn refresh_secrets(&mut self) {
+        let cached = self.builder().secret_cache.held();
+        if !cached.is_empty() {
+            let read = secrets::read(&self.client, cached).await;
             let changed = self.builder().secret_cache.put(read);
-            for place in &changed {
-                tracing::info!("{place} has changed; the jobs that use it are rebuilt");
+            for object in &changed {
+                tracing::info!("{object} has changed; rebuilding the jobs that use it");
             }
             self.changed |= !changed.is_empty();
         }
@@ -163,8 +163,8 @@ impl JobPublisher {
 }
 
 impl JobBuilder {
-    /// Adjusts the watches to the providers' needs, and returns all jobs. Those of a provider that has to wait are
-    /// taken from `earlier`.
+    /// Adjusts the watches to the providers' needs, and returns all jobs. A provider that is waiting for a list keeps
+    /// its jobs from `earlier`.
     fn jobs(&mut self, earlier: &Jobs) -> Jobs {
         let JobBuilder { providers, watches, secret_cache } = self;
         let inputs = Inputs { caches: &watches.caches, lists: &watches.lists, secrets: secret_cache };
@@ -182,7 +182,7 @@ impl JobBuilder {
                 );
             }
         }
-        // A provider that waits has not asked for its credentials, and will need them again.
+        // A waiting provider has not requested its credentials in this round, but will need them again.
         if is_complete {
             secret_cache.keep_used();
         }

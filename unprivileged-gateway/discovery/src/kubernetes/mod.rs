@@ -1,8 +1,8 @@
 //! Watches the Kubernetes API for pods and for scrape targets.
 //!
-//! Providers say which kinds they need, and [`watch_set`] watches each once ([`watch`]). Objects are reduced while they
-//! are parsed ([`wire`]). Pods go to the pod index ([`pod_feed`]), and all objects to [`job_publisher`]. Without the
-//! API, targets stay as last known and other components continue.
+//! Providers declare which kinds they need, and [`watch_set`] watches each once ([`watch`]). Objects are reduced while
+//! they are parsed ([`wire`]). Pods go to the pod index ([`pod_feed`]), and all objects to [`job_publisher`]. Without
+//! the API, targets stay as last known and other components continue.
 
 pub mod status;
 
@@ -41,27 +41,27 @@ use std::time::Duration;
 use watch::Watch;
 use watch_set::WatchSet;
 
-/// Retry interval when the API's settings cannot be read.
-const AGAIN: Duration = Duration::from_secs(30);
+/// The retry interval when the API's settings cannot be read.
+const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the watches feed.
+/// The indexes and registries that the watches update.
 #[derive(Clone, Default)]
 pub struct WatchOutputs {
     pub pods: PodIndex,
     pub registry: JobRegistry,
-    /// Jobs of pods that offer profiles.
+    /// The jobs of pods that serve profiles.
     pub profiles: JobRegistry,
     pub status: Status,
 }
 
 impl WatchOutputs {
-    /// The callback for a watch that was opened or reopened.
+    /// Returns the callback for a watch that was opened or reopened.
     fn opened(&self, feed: &PodFeed) -> client::Opened {
         let ids = feed.scopes.iter().map(|scope| watch::id::<wire::Pods>(scope.namespace.as_deref(), &scope.fields));
-        let (outputs, of_index) = (self.clone(), ids.collect::<Vec<_>>());
+        let (outputs, pod_watch_ids) = (self.clone(), ids.collect::<Vec<_>>());
         Arc::new(move |id| {
             outputs.status.opened(id);
-            if of_index.iter().any(|known| known == id) {
+            if pod_watch_ids.iter().any(|known| known == id) {
                 outputs.pods.watched(true);
             }
         })
@@ -69,16 +69,16 @@ impl WatchOutputs {
 }
 
 /// Watches until it is dropped; returns immediately if there is nothing to watch.
-pub async fn run(config: &Config, outputs: WatchOutputs, clients: LookupClients, pace: RetryDelays) {
+pub async fn run(config: &Config, outputs: WatchOutputs, clients: LookupClients, delays: RetryDelays) {
     let scrape = config.scrape.clone().unwrap_or_default();
     let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
     let providers = provider::configured(&scrape, pull).unwrap_or_else(|e| {
-        tracing::error!("nothing in Kubernetes is scraped, because a rule below `scrape.kubernetes` is invalid: {e}");
+        tracing::error!("no Kubernetes targets are scraped, because a rule below `scrape.kubernetes` is invalid: {e}");
         Vec::new()
     });
     job_publisher::remove_other_jobs(&providers, &outputs);
     let feed = Arc::new(PodFeed::new(config, outputs.pods.clone()));
-    let Some(client) = connect(config, &outputs, &feed, pace).await else {
+    let Some(client) = connect(config, &outputs, &feed, delays).await else {
         job_publisher::remove_other_jobs(&[], &outputs);
         return outputs.pods.watched(false);
     };
@@ -88,8 +88,8 @@ pub async fn run(config: &Config, outputs: WatchOutputs, clients: LookupClients,
     let has_all_pods = feed.scopes.iter().any(|scope| scope.fields.is_empty())
         || scrape.scrapeconfigs.is_some()
         || scrape.kubernetes.values().any(has_pods);
-    let (outputs, _metadata_tasks) = pod_metadata::start(config, &client, outputs, pace, has_all_pods);
-    let watch = |fields: String| Watch { client: client.clone(), fields, pace, status: outputs.status.clone() };
+    let (outputs, _metadata_tasks) = pod_metadata::start(config, &client, outputs, delays, has_all_pods);
+    let watch = |fields: String| Watch { client: client.clone(), fields, delays, status: outputs.status.clone() };
     if providers.is_empty() {
         let feed = &feed;
         let watches = feed.scopes.iter().map(|scope| {
@@ -105,11 +105,11 @@ pub async fn run(config: &Config, outputs: WatchOutputs, clients: LookupClients,
     let (watches, reports) = WatchSet::new(watch(String::new()), namespaces, feed, clients);
     let closed_by = scrape.operator_sections().find(|(_, section)| !section.files).map(|(path, _)| path);
     let builder = JobBuilder { providers, watches, secret_cache: SecretCache::new(closed_by) };
-    JobPublisher::new(builder, client.clone(), outputs.clone(), pace, earlier).run(reports).await;
+    JobPublisher::new(builder, client.clone(), outputs.clone(), delays, earlier).run(reports).await;
 }
 
-/// A client, as soon as the API's settings can be read. None: the API is absent or disabled.
-async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, pace: RetryDelays) -> Option<Client> {
+/// Returns a client as soon as the API's settings can be read, or `None` if the API is absent or disabled.
+async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, delays: RetryDelays) -> Option<Client> {
     let kubernetes = config.kubernetes.as_ref()?;
     let mut reported = String::new();
     loop {
@@ -121,9 +121,9 @@ async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, pace: 
             }
             Ok(ApiLocation::At(mut found)) => {
                 // A live server ends each watch in time, so a longer silence means that the connection is dead.
-                (found.read_timeout, found.reset_reader_on_write) = (Some(pace.silence_max()), true);
+                (found.read_timeout, found.reset_reader_on_write) = (Some(delays.silence_max()), true);
                 outputs.status.connecting(&config::mask_url(&found.cluster_url.to_string()));
-                match client::client(*found, pace.watches, outputs.opened(feed)) {
+                match client::client(*found, delays.watches, outputs.opened(feed)) {
                     Ok(client) => return Some(client),
                     Err(why) => why,
                 }
@@ -132,11 +132,11 @@ async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, pace: 
         };
         outputs.status.unused();
         if why != reported {
-            tracing::warn!("the Kubernetes API is not used for now: {why}; everything else continues");
+            tracing::warn!("cannot use the Kubernetes API: {why}; retrying, and running without it meanwhile");
             reported = why;
             outputs.pods.watched(false);
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(SETTINGS_RETRY_INTERVAL).await;
     }
 }
 

@@ -14,16 +14,16 @@ use std::sync::{Mutex, PoisonError};
 
 pub(super) struct PodFeed {
     index: PodIndex,
-    /// The watches that feed the index. They run as long as the configuration lasts.
+    /// The watches that feed the index. They run until the configuration changes.
     pub(super) scopes: BTreeSet<Scope>,
-    /// Used with several namespaces only, since the index takes the complete list at once.
+    /// The pods of all watches. With several namespaces they must be merged, since the index takes one complete list.
     merged: Mutex<Merged>,
 }
 
 struct Merged {
     pods: ObjectCache<Pod>,
     /// The watches that have neither listed nor failed yet.
-    silent: BTreeSet<Scope>,
+    pending: BTreeSet<Scope>,
 }
 
 impl PodFeed {
@@ -39,7 +39,7 @@ impl PodFeed {
         };
         let mut needs = Needs::default();
         needs.watch(Resource::Pods, &kubernetes.namespaces, &fields);
-        let merged = Merged { pods: ObjectCache::default(), silent: needs.scopes.clone() };
+        let merged = Merged { pods: ObjectCache::default(), pending: needs.scopes.clone() };
         PodFeed { index, scopes: needs.scopes, merged: Mutex::new(merged) }
     }
 
@@ -64,14 +64,14 @@ impl PodFeed {
     /// Keeps the union of all namespaces, and hands it to the index after each list once every watch has reported.
     fn merge(&self, scope: &Scope, event: &WatchEvent<Pod>) {
         let mut merged = self.merged.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_first = merged.silent.remove(scope);
+        let is_first = merged.pending.remove(scope);
         for change in event.changes() {
             match &change.new {
                 Some(new) => merged.pods.insert(new.clone()),
                 None => merged.pods.delete(&change.key),
             }
         }
-        if merged.silent.is_empty() && (is_first || matches!(event, WatchEvent::Listed { .. })) {
+        if merged.pending.is_empty() && (is_first || matches!(event, WatchEvent::Listed { .. })) {
             self.index.replace_all(merged.pods.iter().cloned().collect());
         }
     }

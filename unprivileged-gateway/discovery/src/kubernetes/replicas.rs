@@ -1,4 +1,4 @@
-//! Queries the API about the gateway's own replicas: which pods there are, and whether this one is still wanted.
+//! Queries the API for the gateway's own replicas, and for whether this replica is being scaled down.
 //!
 //! Each query has a connection of its own and no timeout, and depends on no watch.
 
@@ -12,18 +12,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where a pod finds its namespace.
-const NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
+const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 
-/// Most pods of one query: twice as many as a cluster has members.
+/// The maximum number of pods that one query returns, which is twice the maximum size of a cluster.
 const PODS_MAX: u32 = 256;
 
 /// Another pod that may run a member of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerPod {
-    /// None: the kubelet has not reported one yet.
+    /// It is `None` until the kubelet has reported an address.
     pub address: Option<IpAddr>,
-    /// It has started and is not being deleted, so it should answer. It need not be ready.
+    /// The pod has started and is not being deleted, so it should respond. It need not be ready.
     pub is_running: bool,
 }
 
@@ -57,9 +56,9 @@ struct PodStatus {
 /// A replica and its StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaInfo {
-    /// Of this replica, from 0.
+    /// The index of this replica, starting at 0.
     pub ordinal: u32,
-    /// `spec.replicas`, counted from `spec.ordinals.start`.
+    /// The value of `spec.replicas` plus `spec.ordinals.start`.
     pub wanted: u32,
 }
 
@@ -87,17 +86,18 @@ fn one() -> u32 {
     1
 }
 
-/// The name of a StatefulSet's pod, taken apart: `gateway-4` is number 4 of `gateway`.
+/// Splits the name of a StatefulSet's pod, such as `gateway-4`, into the set's name and the ordinal.
 pub fn ordinal(pod: &str) -> Option<(&str, u32)> {
     let (set, number) = pod.rsplit_once('-')?;
     let canonical = number.parse::<u32>().ok().filter(|parsed| parsed.to_string() == number)?;
     (!set.is_empty()).then_some((set, canonical))
 }
 
-/// The namespace and the name of this process's pod; each is empty if it is unknown.
+/// Returns the namespace and the name of this process's pod. Each is empty if it is unknown.
 fn own_pod() -> (String, String) {
     let pod = std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_default();
-    let namespace = std::env::var("POD_NAMESPACE").or_else(|_| std::fs::read_to_string(NAMESPACE)).unwrap_or_default();
+    let namespace =
+        std::env::var("POD_NAMESPACE").or_else(|_| std::fs::read_to_string(NAMESPACE_FILE)).unwrap_or_default();
     (namespace.trim().to_owned(), pod)
 }
 
@@ -105,16 +105,16 @@ fn connect(api: Box<kube::Config>) -> Result<Client, String> {
     client::client(*api, Duration::ZERO, Arc::new(|_| ()))
 }
 
-/// The pods that `selector` chooses, except this one and those that have ended. Errors: a message for users.
+/// Returns the pods that match `selector`, except this one and terminated ones. The error is for users.
 pub async fn list_peer_pods(kubernetes: &Kubernetes, namespace: &str, selector: &str) -> Result<Vec<PeerPod>, String> {
     let client = client::plain_client(kubernetes).await?;
     let path = format!("/api/v1/namespaces/{namespace}/pods");
-    // The address of a pod that has ended may belong to another by now.
+    // The address of a terminated pod may have been reassigned.
     let query = ListParams::default().labels(selector).fields("status.phase!=Succeeded,status.phase!=Failed");
     let request = kube::core::Request::new(&path).list(&query.limit(PODS_MAX)).map_err(|e| e.to_string())?;
     let list = client.request::<PodList>(request).await.map_err(|e| match e {
         kube::Error::Api(status) if status.code == 403 => {
-            format!("GET {path} is forbidden; give the service account the right to list pods in {namespace}")
+            format!("GET {path} is forbidden; grant the service account permission to list pods in {namespace}")
         }
         kube::Error::Api(status) => format!("GET {path}: HTTP {}: {}", status.code, status.message),
         e => format!("GET {path}: {e}"),
@@ -128,7 +128,7 @@ pub async fn list_peer_pods(kubernetes: &Kubernetes, namespace: &str, selector: 
     Ok(others.map(peer).collect())
 }
 
-/// None: this is not a replica of a StatefulSet, or there is no API. Errors: a message for users.
+/// Returns `None` if this pod is not part of a StatefulSet, or there is no API. The error is for users.
 pub async fn fetch_replica_info(config: &Config) -> Result<Option<ReplicaInfo>, String> {
     let (namespace, pod) = own_pod();
     let (Some((set, ordinal)), false) = (ordinal(&pod), namespace.is_empty()) else { return Ok(None) };
@@ -141,7 +141,7 @@ pub async fn fetch_replica_info(config: &Config) -> Result<Option<ReplicaInfo>, 
     let request = Request::get(&path).body(Vec::new()).map_err(|e| e.to_string())?;
     match client.request::<StatefulSet>(request).await {
         Ok(StatefulSet { spec }) => Ok(Some(ReplicaInfo { ordinal, wanted: spec.ordinals.start + spec.replicas })),
-        // A name that only looks like that of a replica.
+        // The pod's name has the form of a replica's, but there is no such StatefulSet.
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
         Err(e) => Err(format!("GET {path}: {e}")),
     }

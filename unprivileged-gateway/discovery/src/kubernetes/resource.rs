@@ -1,4 +1,4 @@
-//! The table of kinds that providers can need: the wire form of each, and the cache that it fills.
+//! The table of kinds that providers can request, with the wire format and the cache of each.
 
 use super::wire::{self, Kind};
 use crate::object_cache::{Cluster, Store};
@@ -8,7 +8,7 @@ pub(crate) trait Cached: Kind {
     fn cache(cluster: &mut Cluster) -> &mut dyn Store<Self::Object>;
 }
 
-/// Work that is generic over the kind, for a [`Resource`] that is known only at run time.
+/// An operation that is generic over the kind, for a [`Resource`] that is known only at run time.
 pub(crate) trait KindVisitor {
     type Output;
     fn visit<K: Cached>(self) -> Self::Output;
@@ -25,7 +25,8 @@ macro_rules! resources {
         impl Resource {
             /// Returns the resource whose objects have this `kind`.
             pub(crate) fn of_kind(kind: &str) -> Option<Resource> {
-                [$((wire::$kind::KIND, Resource::$kind)),*].into_iter().find(|(name, _)| *name == kind).map(|(_, of)| of)
+                let all = [$((wire::$kind::KIND, Resource::$kind)),*];
+                all.into_iter().find(|(name, _)| *name == kind).map(|(_, resource)| resource)
             }
 
             pub(crate) fn plural(self) -> &'static str {

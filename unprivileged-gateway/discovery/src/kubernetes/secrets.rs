@@ -1,7 +1,7 @@
 //! Fetches the keys of Secrets and ConfigMaps that monitors name, and rebuilds their jobs.
 //!
-//! Only the named keys are kept. They are read again at an interval instead of being watched: a watch needs the right to list, which for Secrets is
-//! the right to read them all; `get` can be granted by name. Limitation: a rotated key is noticed after the interval, not immediately.
+//! Only the named keys are kept. They are polled instead of watched, because a watch needs the `list` permission, which
+//! exposes all Secrets, whereas `get` can be granted by name. A rotated key is therefore noticed only at the next poll.
 
 use super::status::ListWatchError;
 use config::Secret;
@@ -13,45 +13,43 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Objects read at the same time.
 const CONCURRENT_READS: usize = 8;
-const READ_MAX: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Which object: a Secret or a ConfigMap, its namespace and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum ObjectKind {
     Secret,
     ConfigMap,
 }
 
-/// An object that holds keys.
+/// The name of a Secret or a ConfigMap.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ObjectRef {
-    kind: Kind,
+    kind: ObjectKind,
     namespace: String,
     name: String,
 }
 
 impl std::fmt::Display for ObjectRef {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let kind = if self.kind == Kind::Secret { "Secret" } else { "ConfigMap" };
+        let kind = if self.kind == ObjectKind::Secret { "Secret" } else { "ConfigMap" };
         write!(f, "the {kind} {}/{}", self.namespace, self.name)
     }
 }
 
-/// The cached keys of one object: only those that were requested.
+/// The requested keys of one object.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct CachedObject {
-    /// None: the object has no such key, or it is not text.
+    /// The value is `None` if the object has no such key, or its value is not UTF-8.
     keys: BTreeMap<String, Option<Secret>>,
-    /// Why the object could not be read.
+    /// The reason why the object could not be read.
     problem: Option<String>,
 }
 
 /// The cached keys of Secrets and ConfigMaps, and which ones monitors have requested.
 #[derive(Default)]
 pub(super) struct SecretCache {
-    /// The section whose `files: false` forbids monitors to name files of this machine.
+    /// The section whose `files: false` forbids monitors to use local files.
     closed_by: Option<&'static str>,
     held: BTreeMap<ObjectRef, CachedObject>,
     requested: Mutex<RequestedKeys>,
@@ -59,9 +57,9 @@ pub(super) struct SecretCache {
 
 #[derive(Default)]
 struct RequestedKeys {
-    /// Requested and not cached.
+    /// The keys that were requested and are not cached.
     missing: BTreeMap<ObjectRef, BTreeSet<String>>,
-    /// Everything that was requested since [`SecretCache::keep_used`].
+    /// The objects that were requested since the last [`SecretCache::keep_used`].
     used: BTreeSet<ObjectRef>,
 }
 
@@ -74,27 +72,27 @@ impl SecretCache {
         self.requested.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn key(&self, kind: Kind, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
-        let place = ObjectRef { kind, namespace: namespace.to_owned(), name: name.to_owned() };
-        self.requested().used.insert(place.clone());
-        let held = self.held.get(&place);
+    fn key(&self, kind: ObjectKind, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
+        let object = ObjectRef { kind, namespace: namespace.to_owned(), name: name.to_owned() };
+        self.requested().used.insert(object.clone());
+        let held = self.held.get(&object);
         match held.and_then(|held| held.keys.get(key)) {
             Some(Some(text)) => Ok(text.clone()),
             Some(None) => match held.and_then(|held| held.problem.as_ref()) {
-                Some(why) => Err(format!("{place} cannot be read: {why}")),
-                None => Err(format!("{place} has no text under the key `{key}`")),
+                Some(why) => Err(format!("cannot read {object}: {why}")),
+                None => Err(format!("{object} has no key `{key}` with a UTF-8 value")),
             },
             None => {
-                let why = format!("{place} is not read yet");
+                let why = format!("{object} has not been read yet");
                 // The object is read once for all its keys.
                 let known = held.into_iter().flat_map(|held| held.keys.keys().cloned());
-                self.requested().missing.entry(place).or_default().extend(known.chain([key.to_owned()]));
+                self.requested().missing.entry(object).or_default().extend(known.chain([key.to_owned()]));
                 Err(why)
             }
         }
     }
 
-    /// What has to be read before jobs can be made.
+    /// Returns the keys that must be read before jobs can be built.
     pub(super) fn missing(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
         std::mem::take(&mut self.requested().missing)
     }
@@ -102,37 +100,37 @@ impl SecretCache {
     /// Discards entries that were not used since the last call.
     pub(super) fn keep_used(&mut self) {
         let used = std::mem::take(&mut self.requested().used);
-        self.held.retain(|place, _| used.contains(place));
+        self.held.retain(|object, _| used.contains(object));
     }
 
-    /// All cached keys.
+    /// Returns all cached keys.
     pub(super) fn held(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
-        self.held.iter().map(|(place, held)| (place.clone(), held.keys.keys().cloned().collect())).collect()
+        self.held.iter().map(|(object, held)| (object.clone(), held.keys.keys().cloned().collect())).collect()
     }
 
-    /// Caches what was read; returns the objects that changed.
+    /// Caches the results of [`read`], and returns the objects that changed.
     pub(super) fn put(&mut self, read: Vec<(ObjectRef, BTreeSet<String>, Read)>) -> BTreeSet<ObjectRef> {
         let mut changed = BTreeSet::new();
-        for (place, keys, read) in read {
-            let old = self.held.get(&place);
+        for (object, keys, read) in read {
+            let old = self.held.get(&object);
             let mut new = CachedObject::default();
             match read {
                 Ok(mut all) => new.keys.extend(keys.into_iter().map(|key| (key.clone(), all.remove(&key)))),
-                // The server is unreachable or refuses for now: keep the last good values.
-                Err(trouble) if trouble != ListWatchError::Absent && old.is_some_and(|old| old.problem.is_none()) => {
+                // The error may be temporary, so the previous values are kept.
+                Err(error) if error != ListWatchError::Absent && old.is_some_and(|old| old.problem.is_none()) => {
                     continue;
                 }
-                Err(trouble) => {
-                    new.problem = Some(match trouble {
-                        ListWatchError::Absent => "there is none".to_owned(),
+                Err(error) => {
+                    new.problem = Some(match error {
+                        ListWatchError::Absent => "it does not exist".to_owned(),
                         other => other.to_string(),
                     });
                     new.keys.extend(keys.into_iter().map(|key| (key, None)));
                 }
             }
             if old != Some(&new) {
-                changed.insert(place.clone());
-                self.held.insert(place, new);
+                changed.insert(object.clone());
+                self.held.insert(object, new);
             }
         }
         changed
@@ -141,24 +139,24 @@ impl SecretCache {
 
 impl crate::monitor::Secrets for SecretCache {
     fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
-        self.key(Kind::Secret, namespace, name, key)
+        self.key(ObjectKind::Secret, namespace, name, key)
     }
 
     fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String> {
-        self.key(Kind::ConfigMap, namespace, name, key).map(|text| text.expose().to_owned())
+        self.key(ObjectKind::ConfigMap, namespace, name, key).map(|text| text.expose().to_owned())
     }
 
     fn file(&self, path: &str) -> Result<PathBuf, String> {
         match self.closed_by {
             Some(section) => {
-                Err(format!("files of the gateway are closed to monitors (`{section}.files: false`); use a Secret"))
+                Err(format!("monitors may not read the gateway's files (`{section}.files: false`); use a Secret"))
             }
             None => Ok(PathBuf::from(path)),
         }
     }
 }
 
-/// The texts of one object by their keys.
+/// The values of one object by key.
 pub(super) type Read = Result<BTreeMap<String, Secret>, ListWatchError>;
 
 /// Reads objects, several concurrently.
@@ -166,20 +164,20 @@ pub(super) async fn read(
     client: &Client,
     places: BTreeMap<ObjectRef, BTreeSet<String>>,
 ) -> Vec<(ObjectRef, BTreeSet<String>, Read)> {
-    let one = |(place, keys): (ObjectRef, BTreeSet<String>)| async move {
-        let read = match tokio::time::timeout(READ_MAX, read_one(client.clone(), &place)).await {
+    let one = |(object, keys): (ObjectRef, BTreeSet<String>)| async move {
+        let read = match tokio::time::timeout(READ_TIMEOUT, read_one(client.clone(), &object)).await {
             Ok(read) => read,
-            Err(_) => Err(ListWatchError::Unreachable(format!("no answer within {} s", READ_MAX.as_secs()))),
+            Err(_) => Err(ListWatchError::Unreachable(format!("no response within {} s", READ_TIMEOUT.as_secs()))),
         };
-        (place, keys, read)
+        (object, keys, read)
     };
     futures_util::stream::iter(places).map(one).buffer_unordered(CONCURRENT_READS).collect().await
 }
 
-async fn read_one(client: Client, place: &ObjectRef) -> Read {
-    let (namespace, name) = (&place.namespace, &place.name);
-    match place.kind {
-        Kind::Secret => {
+async fn read_one(client: Client, object: &ObjectRef) -> Read {
+    let (namespace, name) = (&object.namespace, &object.name);
+    match object.kind {
+        ObjectKind::Secret => {
             let secret = Api::<v1::Secret>::namespaced(client, namespace).get(name).await;
             let data = secret.map_err(|e| ListWatchError::of_call(&e))?.data.unwrap_or_default();
             let text = |(key, bytes): (String, k8s_openapi::ByteString)| {
@@ -187,7 +185,7 @@ async fn read_one(client: Client, place: &ObjectRef) -> Read {
             };
             Ok(data.into_iter().filter_map(text).collect())
         }
-        Kind::ConfigMap => {
+        ObjectKind::ConfigMap => {
             let map = Api::<v1::ConfigMap>::namespaced(client, namespace).get(name).await;
             let data = map.map_err(|e| ListWatchError::of_call(&e))?.data.unwrap_or_default();
             Ok(data.into_iter().map(|(key, text)| (key, Secret::new(text))).collect())

@@ -1,4 +1,4 @@
-//! The status of the Kubernetes API and of each watch, summed up by kind. A change is logged once.
+//! The status of the Kubernetes API and of each watch, aggregated by kind. A change is logged once.
 
 use super::watch::WatchEvent;
 use kube::runtime::watcher;
@@ -11,22 +11,22 @@ use telemetry::kubernetes::{ApiState, KubernetesSnapshot, Rejected};
 /// How long `/-/ready` waits for the first list of pods.
 const FIRST_LIST_MAX: Duration = Duration::from_secs(10);
 
-/// Why a list or a watch does not work.
+/// The reason why a list or a watch failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListWatchError {
-    /// 404: the server does not know the kind (yet).
+    /// The server responded with 404, because it does not know the kind (yet).
     Absent,
-    /// 403 and 401, with the server's message.
+    /// The server responded with 401 or 403 and this message.
     Forbidden(String),
-    /// 400, with the server's message: it does not support a field selector.
+    /// The server responded with 400 and this message, because it does not support a field selector.
     Invalid(String),
     /// `kubernetes.namespaces` does not list the namespace, so no request is sent.
     Excluded,
-    /// 410: the resource version is too old to resume from; a new list follows. Not a failure.
+    /// The server responded with 410, because the resource version is too old. A new list follows; it is not a failure.
     Outdated,
-    /// No response.
+    /// The server did not respond.
     Unreachable(String),
-    /// Any other response.
+    /// The server sent any other error.
     Failed(String),
 }
 
@@ -38,7 +38,7 @@ impl ListWatchError {
             | watcher::Error::WatchFailed(e) => ListWatchError::of_call(e),
             watcher::Error::WatchError(status) => ListWatchError::of_code(status.code, &status.message),
             watcher::Error::NoResourceVersion => {
-                ListWatchError::Failed("an answer without a resource version".to_owned())
+                ListWatchError::Failed("the response has no resource version".to_owned())
             }
         }
     }
@@ -46,8 +46,8 @@ impl ListWatchError {
     pub fn of_call(error: &kube::Error) -> ListWatchError {
         match error {
             kube::Error::Api(status) => ListWatchError::of_code(status.code, &status.message),
-            kube::Error::SerdeError(e) => ListWatchError::Failed(format!("an answer that cannot be read: {e}")),
-            other => ListWatchError::Unreachable(root(other)),
+            kube::Error::SerdeError(e) => ListWatchError::Failed(format!("cannot parse the response: {e}")),
+            other => ListWatchError::Unreachable(root_cause(other)),
         }
     }
 
@@ -61,7 +61,7 @@ impl ListWatchError {
         }
     }
 
-    /// True where `kube` would retry the same watch forever.
+    /// Whether the watcher must be restarted, because `kube` would retry the same watch forever.
     pub(super) fn needs_new_list(&self) -> bool {
         self.is_refusal() || *self == ListWatchError::Outdated
     }
@@ -76,7 +76,7 @@ impl fmt::Display for ListWatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ListWatchError::Absent => f.write_str("not installed in this cluster"),
-            ListWatchError::Outdated => f.write_str("the list is read again"),
+            ListWatchError::Outdated => f.write_str("the resource version is too old; listing again"),
             ListWatchError::Excluded => f.write_str("a selected namespace is not in `kubernetes.namespaces`"),
             ListWatchError::Forbidden(why)
             | ListWatchError::Invalid(why)
@@ -86,8 +86,8 @@ impl fmt::Display for ListWatchError {
     }
 }
 
-/// The innermost reason: "connection refused" explains more than "service error".
-fn root(error: &dyn std::error::Error) -> String {
+/// Returns the innermost cause, since "connection refused" explains more than "service error".
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;
@@ -95,13 +95,13 @@ fn root(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-/// The shared status. Cheap to clone; all clones are the same one.
+/// The shared status. Clones are cheap and refer to the same state.
 #[derive(Clone, Default)]
 pub struct Status(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
-    look: KubernetesSnapshot,
+    snapshot: KubernetesSnapshot,
     connecting: Option<Instant>,
     /// The running watches, by the number of their [`WatchStatus`].
     watches: BTreeMap<u64, WatchState>,
@@ -118,14 +118,14 @@ struct WatchState {
 
 impl Inner {
     fn recovered(&mut self, number: u64) {
-        if let ApiState::Unreachable(_) = &self.look.reach {
-            tracing::info!("the Kubernetes API at {} answers again", self.look.server);
+        if let ApiState::Unreachable(_) = &self.snapshot.reach {
+            tracing::info!("the Kubernetes API at {} is reachable again", self.snapshot.server);
         }
-        self.look.reach = ApiState::Reachable;
+        self.snapshot.reach = ApiState::Reachable;
         if let Some(watch) = self.watches.get_mut(&number)
             && let Some(trouble) = watch.trouble.take()
         {
-            tracing::info!("{} are watched again; before: {trouble}", watch.plural);
+            tracing::info!("watching {} again; the last error was: {trouble}", watch.plural);
         }
     }
 }
@@ -137,21 +137,21 @@ impl Status {
 
     pub fn look(&self) -> KubernetesSnapshot {
         let inner = self.lock();
-        let mut look = inner.look.clone();
+        let mut snapshot = inner.snapshot.clone();
         for watch in inner.watches.values() {
-            let kind = look.kinds.entry(watch.plural).or_default();
+            let kind = snapshot.kinds.entry(watch.plural).or_default();
             kind.objects += watch.objects;
             kind.trouble = kind.trouble.take().or_else(|| watch.trouble.clone());
         }
-        look
+        snapshot
     }
 
-    /// The API may be used: readiness waits until that is known.
+    /// Makes readiness wait until it is known whether the API is used.
     pub fn expect(&self) {
         self.lock().connecting = Some(Instant::now());
     }
 
-    /// The API is not used, for now or at all.
+    /// Records that the API is not used, temporarily or permanently.
     pub(super) fn unused(&self) {
         self.lock().connecting = None;
     }
@@ -159,32 +159,31 @@ impl Status {
     /// Records that connecting to `server` has begun.
     pub fn connecting(&self, server: &str) {
         let mut inner = self.lock();
-        inner.look.server = server.to_owned();
-        inner.look.reach = ApiState::Connecting;
+        inner.snapshot.server = server.to_owned();
+        inner.snapshot.reach = ApiState::Connecting;
         inner.connecting = Some(Instant::now());
     }
 
-    /// Why `/-/ready` should wait: the first list of pods is not in, and 10 s have not passed.
+    /// Returns the reason why `/-/ready` should wait, while pods are not listed and [`FIRST_LIST_MAX`] has not passed.
     pub fn awaited(&self) -> Option<String> {
         let inner = self.lock();
         let waited = inner.connecting?.elapsed();
-        let listed = inner.look.kinds.get("pods").is_some_and(|pods| pods.listed);
-        (!listed && waited < FIRST_LIST_MAX).then(|| {
-            format!("the first list of pods is not in yet; not waited for after {} s", FIRST_LIST_MAX.as_secs())
-        })
+        let listed = inner.snapshot.kinds.get("pods").is_some_and(|pods| pods.listed);
+        (!listed && waited < FIRST_LIST_MAX)
+            .then(|| format!("waiting up to {} s for the first list of pods", FIRST_LIST_MAX.as_secs()))
     }
 
-    /// Registers a watch until the result is dropped. The counters of its kind stay.
+    /// Registers a watch until the result is dropped. The counters of its kind are kept.
     pub(super) fn watches(&self, kind: &'static str, plural: &'static str, id: String) -> WatchStatus {
         let mut inner = self.lock();
-        inner.look.kinds.entry(plural).or_default().kind = kind;
+        inner.snapshot.kinds.entry(plural).or_default().kind = kind;
         inner.watches_started += 1;
         let number = inner.watches_started;
         inner.watches.insert(number, WatchState { plural, id, objects: 0, trouble: None });
         WatchStatus { status: self.clone(), number, kind, plural }
     }
 
-    /// A watch was opened, or opened again.
+    /// Records that a watch was opened or reopened.
     pub(super) fn opened(&self, id: &str) {
         let mut inner = self.lock();
         let numbers: Vec<u64> = inner.watches.iter().filter(|(_, watch)| watch.id == id).map(|(at, _)| *at).collect();
@@ -194,10 +193,10 @@ impl Status {
     /// Records how many monitors are served, and which were rejected.
     pub(super) fn monitors(&self, served: usize, rejected: Vec<Rejected>) {
         let mut inner = self.lock();
-        for new in rejected.iter().filter(|new| !inner.look.rejected.contains(new)) {
-            tracing::warn!("{} is not scraped, or not completely: {}", new.id, new.why);
+        for new in rejected.iter().filter(|new| !inner.snapshot.rejected.contains(new)) {
+            tracing::warn!("some or all targets of {} are not scraped: {}", new.id, new.why);
         }
-        (inner.look.monitors, inner.look.rejected) = (served, rejected);
+        (inner.snapshot.monitors, inner.snapshot.rejected) = (served, rejected);
     }
 }
 
@@ -219,7 +218,7 @@ impl WatchStatus {
     /// Records that the watch works, and its number of objects.
     pub(super) fn works(&self, objects: usize) {
         let mut inner = self.status.lock();
-        inner.look.kinds.entry(self.plural).or_default().listed = true;
+        inner.snapshot.kinds.entry(self.plural).or_default().listed = true;
         inner.watches.entry(self.number).and_modify(|watch| watch.objects = objects);
         inner.recovered(self.number);
     }
@@ -230,19 +229,19 @@ impl WatchStatus {
             return;
         }
         if *trouble != ListWatchError::Absent {
-            inner.look.failures += 1;
+            inner.snapshot.failures += 1;
         }
         match trouble {
             ListWatchError::Unreachable(why) => {
-                if !matches!(inner.look.reach, ApiState::Unreachable(_)) {
-                    let server = &inner.look.server;
+                if !matches!(inner.snapshot.reach, ApiState::Unreachable(_)) {
+                    let server = &inner.snapshot.server;
                     tracing::warn!(
-                        "the Kubernetes API at {server} cannot be reached: {why}; everything else continues"
+                        "cannot reach the Kubernetes API at {server}: {why}; retrying, and running without it meanwhile"
                     );
                 }
-                inner.look.reach = ApiState::Unreachable(why.clone());
+                inner.snapshot.reach = ApiState::Unreachable(why.clone());
             }
-            _ => inner.look.reach = ApiState::Reachable,
+            _ => inner.snapshot.reach = ApiState::Reachable,
         }
         let Some(watched) = inner.watches.get_mut(&self.number) else { return };
         let text = trouble.to_string();
@@ -253,24 +252,25 @@ impl WatchStatus {
         }
         match trouble {
             ListWatchError::Absent => {
-                tracing::info!("{} is not installed in this cluster; it is picked up when it appears", self.kind);
-            }
-            ListWatchError::Forbidden(why) => {
-                tracing::warn!(
-                    "{plural} cannot be watched: {why}; docs/kubernetes.md lists the rights that are needed"
+                tracing::info!(
+                    "{} is not installed in this cluster; it will be watched once it is installed",
+                    self.kind
                 );
             }
+            ListWatchError::Forbidden(why) => {
+                tracing::warn!("{plural} cannot be watched: {why}; docs/kubernetes.md lists the required permissions");
+            }
             ListWatchError::Invalid(why) | ListWatchError::Failed(why) => {
-                tracing::warn!("{plural} cannot be watched: {why}; tried again")
+                tracing::warn!("{plural} cannot be watched: {why}; retrying")
             }
             ListWatchError::Unreachable(_) | ListWatchError::Outdated | ListWatchError::Excluded => {}
         }
     }
 
-    pub(super) fn count<O>(&self, news: &WatchEvent<O>) {
+    pub(super) fn count<O>(&self, event: &WatchEvent<O>) {
         let mut inner = self.status.lock();
-        let events = &mut inner.look.kinds.entry(self.plural).or_default().events;
-        for change in news.changes() {
+        let events = &mut inner.snapshot.kinds.entry(self.plural).or_default().events;
+        for change in event.changes() {
             events[match (&change.old, &change.new) {
                 (None, _) => 0,
                 (Some(_), Some(_)) => 1,

@@ -1,4 +1,4 @@
-//! Carries the requests of `kube` over the gateway's own HTTP client, so that names, proxies and certificates work as
+//! Sends the requests of `kube` over the gateway's own HTTP client, so that names, proxies and certificates work as
 //! they do everywhere else. `kube` still reads the kubeconfig, and adds and renews tokens.
 
 use super::identity;
@@ -19,9 +19,9 @@ use tokio::time::timeout;
 use tower::BoxError;
 use tower::util::BoxCloneService;
 
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// The longest silence of the server where the caller has set no limit. The server ends a request after a minute.
-const SILENCE_MAX: Duration = Duration::from_secs(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The read timeout if the caller has set none. The server itself ends a request after a minute.
+const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 type ResponseBody = http_body_util::combinators::UnsyncBoxBody<Bytes, BoxError>;
 
@@ -29,8 +29,8 @@ type ResponseBody = http_body_util::combinators::UnsyncBoxBody<Bytes, BoxError>;
 pub(super) fn service(
     config: &mut Config,
 ) -> Result<BoxCloneService<Request<Body>, Response<ResponseBody>, BoxError>, String> {
-    let silence_max = config.read_timeout.unwrap_or(SILENCE_MAX);
-    let options = ClientOptions { connect_timeout: CONNECT_MAX, ..ClientOptions::with_timeout(silence_max) };
+    let read_timeout = config.read_timeout.unwrap_or(DEFAULT_READ_TIMEOUT);
+    let options = ClientOptions { connect_timeout: CONNECT_TIMEOUT, ..ClientOptions::with_timeout(read_timeout) };
     let client = HttpClient::new(settings(config)?, options).ready_for(&config.cluster_url.to_string());
     let client = Arc::new(client.map_err(|e| e.to_string())?);
     Ok(BoxCloneService::new(tower::service_fn(move |request: Request<Body>| {
@@ -38,7 +38,7 @@ pub(super) fn service(
         async move {
             let (head, body) = request.into_parts();
             let response = client.stream(Request::from_parts(head, body.collect_bytes().await?)).await?;
-            Ok(response.map(|body| fail_when_silent(body, silence_max)))
+            Ok(response.map(|body| with_read_timeout(body, read_timeout)))
         }
     })))
 }
@@ -65,10 +65,10 @@ fn pem(der: impl AsRef<[u8]>) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
-fn fail_when_silent(body: Incoming, limit: Duration) -> ResponseBody {
+fn with_read_timeout(body: Incoming, limit: Duration) -> ResponseBody {
     let frames = futures_util::stream::try_unfold(body, move |mut body| async move {
-        let silent = |_| std::io::Error::new(std::io::ErrorKind::TimedOut, format!("no data for {limit:?}"));
-        let frame: Option<Frame<Bytes>> = timeout(limit, body.frame()).await.map_err(silent)?.transpose()?;
+        let timed_out = |_| std::io::Error::new(std::io::ErrorKind::TimedOut, format!("no data for {limit:?}"));
+        let frame: Option<Frame<Bytes>> = timeout(limit, body.frame()).await.map_err(timed_out)?.transpose()?;
         Ok::<_, BoxError>(frame.map(|frame| (frame, body)))
     });
     StreamBody::new(frames).boxed_unsync()

@@ -1,8 +1,9 @@
-//! The watch of one kind.
+//! Watches the objects of one kind.
 //!
-//! `kube`'s watcher handles paging, bookmarks, reconnects and 410 Gone. Changes of fields that we do not keep cause no event. Retries back off while
-//! the server is unreachable and are slow while it lacks the kind, so a kind that is installed later is found. The size of a page is not limited.
-//! Each watch lasts [`RetryDelays::watch_seconds`], so that a dead connection is noticed soon after that.
+//! `kube`'s watcher handles paging, bookmarks, reconnects and 410 Gone. Changes to fields that are not kept cause no
+//! event. Retries back off while the server is unreachable. They continue slowly while it lacks the kind, so a kind
+//! that is installed later is found. The size of a page in bytes is not limited. Each watch lasts
+//! [`RetryDelays::watch_seconds`], so that a dead connection is noticed soon after that.
 
 use super::status::{ListWatchError, Status, WatchStatus};
 use super::wire::{Kind, WatchedObject};
@@ -16,23 +17,23 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Objects per page of a list. Smaller than the usual 500: it determines peak memory at startup.
-const PAGE: u32 = 250;
+/// The number of objects per page of a list. It is below the usual 500, because it determines peak memory at startup.
+const PAGE_SIZE: u32 = 250;
 
 /// Delays and intervals; tests use shorter ones.
 #[derive(Clone, Copy, Debug)]
 pub struct RetryDelays {
-    /// After an error; doubles up to `error_max`.
+    /// The first delay after an error. It doubles up to `error_max`.
     pub error: Duration,
     pub error_max: Duration,
-    /// While the server does not know the kind; doubles up to `absent_max`.
+    /// The first delay while the server does not know the kind. It doubles up to `absent_max`.
     pub absent: Duration,
     pub absent_max: Duration,
-    /// Minimum time between two watches of one kind: `kube` opens the next one immediately when a server or a proxy ends them.
+    /// The minimum time between two watches of one kind. `kube` itself reopens a closed watch immediately.
     pub watches: Duration,
     /// The server is asked to end a watch after this many seconds. The next one continues where it ended.
     pub watch_seconds: u32,
-    /// A page of a list that takes longer is requested again.
+    /// The timeout for one page of a list.
     pub page: Duration,
     /// Interval at which Secrets and ConfigMaps in use are read again.
     pub secrets: Duration,
@@ -59,7 +60,7 @@ impl Default for RetryDelays {
 }
 
 impl RetryDelays {
-    /// Returns how long a connection may be silent. It is shorter than the 5 s that `kube` adds to a watch, since
+    /// Returns the read timeout of a connection. It is shorter than the 5 s that `kube` adds to a watch, since
     /// `kube` reconnects without reporting an error.
     pub(super) fn silence_max(&self) -> Duration {
         Duration::from_secs(u64::from(self.watch_seconds) + 3)
@@ -76,7 +77,7 @@ pub(super) fn id<K: Kind>(namespace: Option<&str>, fields: &str) -> String {
     request.map(|request| super::client::watch_id(request.uri())).unwrap_or_default()
 }
 
-/// One object before and after; `old` absent: new, `new` absent: deleted.
+/// An object before and after a change. `old` is `None` for a new object, and `new` for a deleted one.
 #[derive(Clone, Debug)]
 pub(super) struct Change<O> {
     pub(super) key: Key,
@@ -87,7 +88,7 @@ pub(super) struct Change<O> {
 /// An event of a watch.
 #[derive(Clone, Debug)]
 pub(super) enum WatchEvent<O> {
-    /// A complete list: at the start, and whenever the watch had to restart.
+    /// A complete list, which is sent at the start and whenever the watch had to restart.
     Listed {
         all: Vec<Arc<O>>,
         changes: Vec<Change<O>>,
@@ -98,7 +99,7 @@ pub(super) enum WatchEvent<O> {
 }
 
 impl<O> WatchEvent<O> {
-    /// Returns what has changed since the last event.
+    /// Returns the changes since the last event.
     pub(super) fn changes(&self) -> &[Change<O>] {
         match self {
             WatchEvent::Listed { changes, .. } => changes,
@@ -127,8 +128,8 @@ impl<O: PartialEq> ObjectMap<O> {
     }
 
     fn replace(&mut self, all: BTreeMap<Key, O>) -> Vec<Change<O>> {
-        let gone: Vec<Key> = self.0.keys().filter(|key| !all.contains_key(*key)).cloned().collect();
-        let mut changes: Vec<Change<O>> = gone.into_iter().filter_map(|key| self.remove(key)).collect();
+        let deleted: Vec<Key> = self.0.keys().filter(|key| !all.contains_key(*key)).cloned().collect();
+        let mut changes: Vec<Change<O>> = deleted.into_iter().filter_map(|key| self.remove(key)).collect();
         changes.extend(all.into_iter().filter_map(|(key, new)| self.put(key, new)));
         changes
     }
@@ -140,7 +141,7 @@ struct Backoff {
 }
 
 impl Backoff {
-    /// Sleeps for `first`, doubled each time up to `max`; jitter keeps a thousand nodes from returning at the same moment.
+    /// Sleeps for `first`, doubling each time up to `max`. Jitter keeps many nodes from retrying at the same moment.
     async fn sleep(&mut self, first: Duration, max: Duration) {
         let this = self.next.clamp(first, max);
         self.next = this * 2;
@@ -152,9 +153,9 @@ impl Backoff {
 #[derive(Clone)]
 pub(super) struct Watch {
     pub(super) client: Client,
-    /// A field selector; empty: everything.
+    /// The field selector. An empty one selects everything.
     pub(super) fields: String,
-    pub(super) pace: RetryDelays,
+    pub(super) delays: RetryDelays,
     pub(super) status: Status,
 }
 
@@ -183,10 +184,10 @@ impl Watch {
             None => Api::all(self.client.clone()),
         };
         let mut known = ObjectMap(BTreeMap::new());
-        let mut pause = Backoff { next: Duration::ZERO };
+        let mut backoff = Backoff { next: Duration::ZERO };
         loop {
-            let trouble = self.until_relist::<K, F>((&api, &status), &mut known, &mut pause, &mut notify).await;
-            if trouble == ListWatchError::Absent && !known.0.is_empty() {
+            let failure = self.until_relist::<K, F>((&api, &status), &mut known, &mut backoff, &mut notify).await;
+            if failure == ListWatchError::Absent && !known.0.is_empty() {
                 // The definition was removed, and every object with it.
                 let changes = known.replace(BTreeMap::new());
                 notify(WatchEvent::Listed { all: Vec::new(), changes }).await;
@@ -194,19 +195,19 @@ impl Watch {
         }
     }
 
-    /// One run of `kube`'s watcher. Ends when a new list is needed, and returns why.
+    /// Runs `kube`'s watcher until a new list is needed, and returns the reason.
     async fn until_relist<K, F>(
         &self,
         (api, status): (&Api<WatchedObject<K>>, &WatchStatus),
         known: &mut ObjectMap<K::Object>,
-        pause: &mut Backoff,
+        backoff: &mut Backoff,
         notify: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
     ) -> ListWatchError
     where
         K: Kind,
         F: Future<Output = ()> + Send,
     {
-        let mut config = watcher::Config::default().page_size(PAGE).timeout(self.pace.watch_seconds);
+        let mut config = watcher::Config::default().page_size(PAGE_SIZE).timeout(self.delays.watch_seconds);
         if !self.fields.is_empty() {
             config = config.fields(&self.fields);
         }
@@ -215,24 +216,24 @@ impl Watch {
         loop {
             // A running watch has its own timeout; a list has none.
             let event = match list {
-                Some(_) => match tokio::time::timeout(self.pace.page, events.next()).await {
+                Some(_) => match tokio::time::timeout(self.delays.page, events.next()).await {
                     Ok(event) => event,
                     Err(_) => {
-                        let trouble =
-                            ListWatchError::Unreachable(format!("no answer within {} s", self.pace.page.as_secs()));
-                        return self.troubled::<K, F>(status, trouble, pause, notify).await;
+                        let failure =
+                            ListWatchError::Unreachable(format!("no response within {} s", self.delays.page.as_secs()));
+                        return self.report_and_back_off::<K, F>(status, failure, backoff, notify).await;
                     }
                 },
                 None => events.next().await,
             };
-            let news = match event {
+            let watch_event = match event {
                 Some(Ok(Event::Init)) => {
                     list = Some(BTreeMap::new());
                     continue;
                 }
-                Some(Ok(Event::InitApply(arrived))) => {
+                Some(Ok(Event::InitApply(item))) => {
                     if let Some(list) = &mut list {
-                        list.insert(arrived.key(), arrived.object);
+                        list.insert(item.key(), item.object);
                     }
                     continue;
                 }
@@ -240,47 +241,48 @@ impl Watch {
                     let changes = known.replace(list.take().unwrap_or_default());
                     Some(WatchEvent::Listed { all: known.0.values().cloned().collect(), changes })
                 }
-                Some(Ok(Event::Apply(arrived))) => known.put(arrived.key(), arrived.object).map(WatchEvent::Changed),
-                Some(Ok(Event::Delete(arrived))) => known.remove(arrived.key()).map(WatchEvent::Changed),
+                Some(Ok(Event::Apply(item))) => known.put(item.key(), item.object).map(WatchEvent::Changed),
+                Some(Ok(Event::Delete(item))) => known.remove(item.key()).map(WatchEvent::Changed),
                 Some(Err(error)) => {
                     list = None;
-                    let trouble = self.troubled::<K, F>(status, ListWatchError::of(&error), pause, notify).await;
-                    if trouble.needs_new_list() {
-                        return trouble;
+                    let failure =
+                        self.report_and_back_off::<K, F>(status, ListWatchError::of(&error), backoff, notify).await;
+                    if failure.needs_new_list() {
+                        return failure;
                     }
                     continue;
                 }
-                None => return ListWatchError::Failed("the watch ended".to_owned()),
+                None => return ListWatchError::Failed("the watch stream was closed".to_owned()),
             };
-            pause.next = Duration::ZERO;
+            backoff.next = Duration::ZERO;
             status.works(known.0.len());
-            if let Some(news) = news {
-                status.count(&news);
-                notify(news).await;
+            if let Some(watch_event) = watch_event {
+                status.count(&watch_event);
+                notify(watch_event).await;
             }
         }
     }
 
-    async fn troubled<K, F>(
+    async fn report_and_back_off<K, F>(
         &self,
         status: &WatchStatus,
-        trouble: ListWatchError,
-        pause: &mut Backoff,
+        failure: ListWatchError,
+        backoff: &mut Backoff,
         notify: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
     ) -> ListWatchError
     where
         K: Kind,
         F: Future<Output = ()> + Send,
     {
-        status.fails(&trouble);
-        if trouble != ListWatchError::Outdated {
-            notify(WatchEvent::Interrupted(trouble.clone())).await;
+        status.fails(&failure);
+        if failure != ListWatchError::Outdated {
+            notify(WatchEvent::Interrupted(failure.clone())).await;
         }
-        let RetryDelays { error, error_max, absent, absent_max, .. } = self.pace;
-        match trouble {
-            ListWatchError::Absent => pause.sleep(absent, absent_max).await,
-            _ => pause.sleep(error, error_max).await,
+        let RetryDelays { error, error_max, absent, absent_max, .. } = self.delays;
+        match failure {
+            ListWatchError::Absent => backoff.sleep(absent, absent_max).await,
+            _ => backoff.sleep(error, error_max).await,
         }
-        trouble
+        failure
     }
 }

@@ -1,8 +1,8 @@
 //! Runs the watches and lookups that the providers need, and applies their results to the caches.
 //!
-//! Each kind is watched once for each field selector. A watch of all namespaces also serves those who need only some,
-//! unless the server refuses it; then their namespaces are watched one by one, so that Roles suffice. Objects stay in
-//! the cache while one watch takes over from another, and are removed when no watch covers them.
+//! Each kind is watched once for each field selector. A watch of all namespaces also serves providers that need only
+//! some. If the server refuses it, their namespaces are watched one by one, so that Roles suffice. Objects stay in the
+//! cache while one watch takes over from another, and are removed when no watch covers them.
 
 use super::pod_feed::PodFeed;
 use super::resource::{Cached, KindVisitor};
@@ -20,23 +20,23 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// Capacity of the queue of reports; when it is full, the watches wait.
-const REPORTS_WAITING: usize = 1_024;
+/// The watches wait while this many reports are queued.
+const REPORT_QUEUE_CAPACITY: usize = 1_024;
 
-/// A change of the caches, which hides the type of its objects.
+/// A type-erased change to the caches.
 type Edit = Box<dyn FnOnce(&mut Cluster) + Send>;
 
-/// A result of a watch or a lookup, with the number of its task. That of a stopped task is ignored.
-pub(super) struct Report(u64, News);
+/// A result of a watch or a lookup, with the number of its task. Reports of stopped tasks are ignored.
+pub(super) struct Report(u64, Update);
 
-enum News {
+enum Update {
     Listed(Arc<Scope>, Edit),
     Changed(Arc<Scope>, Edit),
     Interrupted(Arc<Scope>, ListWatchError),
     LookedUp(String, LookupResult),
 }
 
-/// A task that ends when this is dropped.
+/// A task that is aborted when this is dropped.
 struct Task {
     number: u64,
     handle: JoinHandle<()>,
@@ -51,7 +51,7 @@ impl Drop for Task {
 struct RunningWatch {
     task: Task,
     is_listed: bool,
-    /// An error that will not pass by itself. Jobs are then made without this watch.
+    /// A permanent error. Jobs are then built without this watch.
     refusal: Option<ListWatchError>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct WatchSet {
     pub(super) lists: BTreeMap<String, TargetList>,
     /// The parameters that all watches share.
     template: Watch,
-    /// `kubernetes.namespaces`.
+    /// The value of `kubernetes.namespaces`.
     allowed: Vec<String>,
     feed: Arc<PodFeed>,
     clients: LookupClients,
@@ -79,7 +79,7 @@ impl WatchSet {
         feed: Arc<PodFeed>,
         clients: LookupClients,
     ) -> (WatchSet, mpsc::Receiver<Report>) {
-        let (reports, reported) = mpsc::channel(REPORTS_WAITING);
+        let (reports, reported) = mpsc::channel(REPORT_QUEUE_CAPACITY);
         let set = WatchSet {
             caches: Caches::default(),
             lists: BTreeMap::new(),
@@ -109,7 +109,7 @@ impl WatchSet {
         }
     }
 
-    /// Starts what is needed and stops what is not.
+    /// Starts the watches and lookups in `needs`, and stops all others.
     pub(super) fn reconcile(&mut self, needs: &[Needs]) {
         let feed = self.feed.clone();
         let needed: BTreeSet<&Scope> = needs.iter().flat_map(|needs| &needs.scopes).chain(&feed.scopes).collect();
@@ -132,7 +132,7 @@ impl WatchSet {
         self.reconcile_lookups(needs.iter().flat_map(|needs| &needs.lookups).collect());
     }
 
-    /// Tells the caches which watches fill them, and removes the objects that none covers.
+    /// Records in the caches which watches fill them, and removes the objects that no watch covers.
     fn describe_watches(&mut self, excluded: &[&Scope]) {
         let caches = &mut self.caches.0;
         let before: Vec<_> = caches
@@ -169,7 +169,7 @@ impl WatchSet {
                 Box::pin(async move {
                     let mut results = pin!(results);
                     while let Some(result) = results.next().await {
-                        let _ = reports.send(Report(number, News::LookedUp(name.clone(), result))).await;
+                        let _ = reports.send(Report(number, Update::LookedUp(name.clone(), result))).await;
                     }
                 })
             });
@@ -198,8 +198,8 @@ impl WatchSet {
         self.watches.insert(scope.clone(), RunningWatch { task, is_listed: false, refusal: None });
     }
 
-    /// Whether everything in `needs` has been listed, or will not be. Jobs that lack targets or labels because of a
-    /// passing error would be worse than the old ones.
+    /// Whether everything in `needs` has been listed or permanently refused. Jobs that lack targets or labels because
+    /// of a temporary error would be worse than the old ones.
     pub(super) fn is_complete(&self, needs: &Needs) -> bool {
         let is_settled =
             |scope: Scope| self.watches.get(&scope).is_some_and(|watch| watch.is_listed || watch.refusal.is_some());
@@ -208,10 +208,12 @@ impl WatchSet {
     }
 
     /// Applies a report, and returns whether jobs may have changed.
-    pub(super) fn apply(&mut self, Report(number, news): Report) -> bool {
-        let scope = match news {
-            News::Listed(ref scope, _) | News::Changed(ref scope, _) | News::Interrupted(ref scope, _) => scope.clone(),
-            News::LookedUp(key, result) => {
+    pub(super) fn apply(&mut self, Report(number, update): Report) -> bool {
+        let scope = match update {
+            Update::Listed(ref scope, _) | Update::Changed(ref scope, _) | Update::Interrupted(ref scope, _) => {
+                scope.clone()
+            }
+            Update::LookedUp(key, result) => {
                 if self.lookups.get(&key).is_none_or(|(_, task)| task.number != number) {
                     return false;
                 }
@@ -221,16 +223,16 @@ impl WatchSet {
         };
         let watch = self.watches.get_mut(&*scope).filter(|watch| watch.task.number == number);
         let (Some(watch), Some(cluster)) = (watch, self.caches.0.get_mut(&scope.fields)) else { return false };
-        match news {
-            News::Listed(_, edit) => {
+        match update {
+            Update::Listed(_, edit) => {
                 (watch.is_listed, watch.refusal) = (true, None);
                 edit(cluster);
             }
-            News::Changed(_, edit) => edit(cluster),
-            News::Interrupted(_, error) if error.is_refusal() && watch.refusal.as_ref() != Some(&error) => {
+            Update::Changed(_, edit) => edit(cluster),
+            Update::Interrupted(_, error) if error.is_refusal() && watch.refusal.as_ref() != Some(&error) => {
                 watch.refusal = Some(error);
             }
-            News::Interrupted(..) | News::LookedUp(..) => return false,
+            Update::Interrupted(..) | Update::LookedUp(..) => return false,
         }
         // Providers read this before the next `reconcile`, to decide what they need.
         if let Some(known) = cluster.watches.get_mut(&scope.resource).and_then(|all| all.get_mut(&scope.namespace)) {
@@ -249,16 +251,16 @@ struct Follower {
 }
 
 impl Follower {
-    /// `see` gets each event before it is queued.
+    /// `observe` is called with each event before it is queued.
     fn follow<K: Cached>(
         self,
-        see: impl Fn(&Scope, &WatchEvent<K::Object>) + Send + Sync + 'static,
+        observe: impl Fn(&Scope, &WatchEvent<K::Object>) + Send + Sync + 'static,
     ) -> BoxFuture<'static, ()> {
         let Follower { watch, scope, number, reports } = self;
         let namespace = scope.namespace.clone();
         let notify = move |event| {
-            see(&scope, &event);
-            let (report, reports) = (Report(number, news::<K>(scope.clone(), event)), reports.clone());
+            observe(&scope, &event);
+            let (report, reports) = (Report(number, to_update::<K>(scope.clone(), event)), reports.clone());
             async move { drop(reports.send(report).await) }
         };
         Box::pin(watch.run_in::<K, _>(namespace, notify))
@@ -273,9 +275,9 @@ impl KindVisitor for Follower {
     }
 }
 
-fn news<K: Cached>(scope: Arc<Scope>, event: WatchEvent<K::Object>) -> News {
+fn to_update<K: Cached>(scope: Arc<Scope>, event: WatchEvent<K::Object>) -> Update {
     match event {
-        // The whole scope is replaced, since an earlier watch may have left objects that are gone by now.
+        // The whole scope is replaced, since an earlier watch may have left objects that have since been deleted.
         WatchEvent::Listed { all, .. } => {
             let listed = scope.namespace.clone();
             let replace = move |cluster: &mut Cluster| {
@@ -283,15 +285,15 @@ fn news<K: Cached>(scope: Arc<Scope>, event: WatchEvent<K::Object>) -> News {
                 cache.retain_namespaces(&|namespace| listed.as_ref().is_some_and(|listed| listed != namespace));
                 all.into_iter().for_each(|object| cache.insert(object));
             };
-            News::Listed(scope, Box::new(replace))
+            Update::Listed(scope, Box::new(replace))
         }
         WatchEvent::Changed(change) => {
             let edit = move |cluster: &mut Cluster| match change.new {
                 Some(new) => K::cache(cluster).insert(new),
                 None => K::cache(cluster).delete(&change.key),
             };
-            News::Changed(scope, Box::new(edit))
+            Update::Changed(scope, Box::new(edit))
         }
-        WatchEvent::Interrupted(error) => News::Interrupted(scope, error),
+        WatchEvent::Interrupted(error) => Update::Interrupted(scope, error),
     }
 }

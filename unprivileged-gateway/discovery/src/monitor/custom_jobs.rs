@@ -1,4 +1,4 @@
-//! Makes one job of each Probe or ScrapeConfig.
+//! Builds one job for each Probe or ScrapeConfig.
 //!
 //! An object is compiled into a [`Plan`] once, and again when it changes. An object that cannot be used is a job with a
 //! problem and no targets; the others are not affected.
@@ -33,7 +33,7 @@ pub(crate) trait CustomSpec: Sized + Send + Sync {
     fn translate(&self, namespace: &str) -> Result<Translation<'_>, String>;
 }
 
-/// An object in the terms of a Prometheus job.
+/// An object translated into a Prometheus job.
 pub(crate) struct Translation<'a> {
     pub(super) job: &'a JobSpec,
     pub(super) requested: ScrapeSpec,
@@ -45,7 +45,7 @@ pub(crate) struct Translation<'a> {
     pub(super) notices: Vec<String>,
 }
 
-/// One place in which a job finds targets.
+/// One source of a job's targets.
 pub(super) enum TargetSource {
     Listed(Vec<Arc<Labels>>),
     Role(RoleQuery),
@@ -67,8 +67,8 @@ pub(super) enum TargetSource {
 }
 
 impl TargetSource {
-    /// Returns the key of its lookup, if it has one. The key holds what is looked up, so that a list survives a change
-    /// of credentials and not one of its address.
+    /// Returns the key of its lookup, if it has one. The key includes the name, paths or URL, so that a list survives a
+    /// change of credentials but not a change of address.
     fn key(&self, id: &str, index: usize) -> Option<String> {
         match self {
             TargetSource::Dns { name, .. } => Some(format!("{id} {index} {name}")),
@@ -106,33 +106,33 @@ impl TargetSource {
 struct Plan {
     requested: ScrapeSpec,
     settings: Arc<Settings>,
-    preset: Arc<TargetDefaults>,
+    defaults: Arc<TargetDefaults>,
     rules: Rules,
     sources: Vec<TargetSource>,
     notice: Option<String>,
 }
 
 impl Plan {
-    fn new<S: CustomSpec>(id: &str, object: &Custom<S>, usual: &Settings) -> Result<Plan, String> {
+    fn new<S: CustomSpec>(id: &str, object: &Custom<S>, default_settings: &Settings) -> Result<Plan, String> {
         let spec = object.spec.as_ref().map_err(String::clone)?;
         let Translation { job, requested, mut generated, own: (field, own), sources, notices } =
             spec.translate(&object.meta.key.namespace)?;
-        let EndpointSettings { settings, preset, notices: others } =
-            endpoint_settings::form(id, job, &requested, usual)?;
+        let EndpointSettings { settings, defaults, notices: others } =
+            endpoint_settings::compile(id, job, &requested, default_settings)?;
         let first_own = generated.len();
         generated.extend(super::rules::written(own).map_err(|why| format!("`{field}`: {why}"))?);
-        let rules = usual.rules(&generated).map_err(|RuleError { at, why }| {
+        let rules = default_settings.rules(&generated).map_err(|RuleError { at, why }| {
             format!("`{field}`: {}", RuleError { at: at.saturating_sub(first_own), why })
         })?;
         let notice = joined(others.into_iter().chain(notices));
-        Ok(Plan { requested, settings: settings.into(), preset: preset.into(), rules, sources, notice })
+        Ok(Plan { requested, settings: settings.into(), defaults: defaults.into(), rules, sources, notice })
     }
 }
 
 struct ObjectState<S> {
     object: Arc<Custom<S>>,
     plan: Result<Plan, String>,
-    memory: RelabelCache,
+    cache: RelabelCache,
     job: Option<Arc<Job>>,
 }
 
@@ -147,14 +147,14 @@ impl<S: CustomSpec> CustomJobs<S> {
         CustomJobs { section: Section::new(section), states: BTreeMap::new() }
     }
 
-    /// Compiles new and changed objects, and forgets those that are gone.
+    /// Compiles new and changed objects, and removes deleted ones.
     fn update(&mut self, cluster: &Cluster) {
         let mut before = std::mem::take(&mut self.states);
         for object in self.section.select(S::objects(cluster)) {
             let id: Arc<str> = format!("{}/{}/{}", S::NAME, object.meta.key.namespace, object.meta.key.name).into();
             let state = before.remove(&id).filter(|state| Arc::ptr_eq(&state.object, object)).unwrap_or_else(|| {
-                let plan = Plan::new(&id, object, &self.section.usual);
-                ObjectState { object: object.clone(), plan, memory: RelabelCache::default(), job: None }
+                let plan = Plan::new(&id, object, &self.section.default_settings);
+                ObjectState { object: object.clone(), plan, cache: RelabelCache::default(), job: None }
             });
             self.states.insert(id, state);
         }
@@ -185,11 +185,11 @@ impl<S: CustomSpec> Provider for CustomJobs<S> {
 
     fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs {
         self.update(inputs.caches.whole());
-        let usual = &self.section.usual;
+        let default_settings = &self.section.default_settings;
         let job = |(id, state): (&Arc<str>, &mut ObjectState<S>)| {
             let job = state.build(id, inputs).unwrap_or_else(|why| {
-                state.memory.clear();
-                Job::new(id, usual.clone(), Vec::new()).with_problem(Some(why))
+                state.cache.clear();
+                Job::new(id, default_settings.clone(), Vec::new()).with_problem(Some(why))
             });
             (id.clone(), job.or_unchanged(&mut state.job))
         };
@@ -210,8 +210,11 @@ impl<S> ObjectState<S> {
                     found.extend(query.targets(inputs.caches));
                     problems.extend(query.refusal(inputs.caches));
                 }
-                TargetSource::Ingresses(query, chosen, _) => {
-                    let is_chosen = |found: &Found| matches!(found, Found::Ingress(path) if chosen.matches(&path.ingress.meta.labels));
+                TargetSource::Ingresses(query, label_selector, _) => {
+                    let is_chosen = |found: &Found| match found {
+                        Found::Ingress(path) => label_selector.matches(&path.ingress.meta.labels),
+                        _ => false,
+                    };
                     found.extend(query.targets(inputs.caches).into_iter().filter(is_chosen));
                     problems.extend(query.refusal(inputs.caches));
                 }
@@ -224,7 +227,7 @@ impl<S> ObjectState<S> {
                 }
             }
         }
-        let collector = self.memory.round(found, &plan.preset, &plan.rules, plan.settings.keep_dropped);
+        let collector = self.cache.round(found, &plan.defaults, &plan.rules, plan.settings.keep_dropped);
         let job = Job { notice: plan.notice.clone(), ..collector.into_job(id.clone(), plan.settings.clone()) };
         Ok(job.with_problem(joined(problems)).explained(|| nothing_found(&plan.sources, inputs.caches.whole())))
     }
@@ -232,15 +235,15 @@ impl<S> ObjectState<S> {
 
 fn nothing_found(sources: &[TargetSource], cluster: &Cluster) -> String {
     match sources {
-        [] => "the object names no targets in a way that is supported".to_owned(),
+        [] => "the object has no supported source of targets".to_owned(),
         [TargetSource::Role(query)] => query.nothing_found(),
-        [TargetSource::Ingresses(_, chosen, namespaces)] => {
-            match cluster.ingresses.within(namespaces).find(|ingress| chosen.matches(&ingress.meta.labels)) {
+        [TargetSource::Ingresses(_, label_selector, namespaces)] => {
+            match cluster.ingresses.within(namespaces).find(|ingress| label_selector.matches(&ingress.meta.labels)) {
                 Some(ingress) => format!("the ingress {} matches but has no rules", ingress.meta.key.name),
-                None => empty_reason::none_matches("ingress", &cluster.ingresses, chosen, namespaces),
+                None => empty_reason::none_matches("ingress", &cluster.ingresses, label_selector, namespaces),
             }
         }
-        _ => "its lists of targets are empty".to_owned(),
+        _ => "all its sources of targets are empty".to_owned(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Says where the search of a monitor without targets ended: at the labels, the namespace, the port or the endpoints.
+//! Explains why a monitor has no targets, which may be due to the labels, the namespace, the port or the endpoints.
 //!
 //! It runs only for such monitors, and costs at most one pass over the services or pods of all namespaces.
 
@@ -23,12 +23,16 @@ fn name(object: &impl Named) -> String {
 pub(super) fn none_matches<T: Named>(
     kind: &str,
     all: &ObjectCache<T>,
-    chosen: &LabelSelector,
+    label_selector: &LabelSelector,
     namespaces: &[String],
 ) -> String {
-    let labels = if chosen.text().is_empty() { String::new() } else { format!(" with the labels `{}`", chosen.text()) };
+    let labels = if label_selector.text().is_empty() {
+        String::new()
+    } else {
+        format!(" with the labels `{}`", label_selector.text())
+    };
     let missing = format!("there is no {kind}{labels} {}", place(namespaces));
-    match all.iter().find(|object| chosen.matches(&object.meta().labels)) {
+    match all.iter().find(|object| label_selector.matches(&object.meta().labels)) {
         Some(other) => {
             format!("{missing}; {} matches, but `namespaceSelector` does not name its namespace", name(&**other))
         }
@@ -39,13 +43,16 @@ pub(super) fn none_matches<T: Named>(
 pub(super) fn of_services(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
     let services = || cluster.services.within(&plan.namespaces);
     let matching: Vec<&Service> =
-        services().filter(|one| plan.chosen.matches(&one.meta.labels)).map(|one| &**one).collect();
+        services().filter(|one| plan.label_selector.matches(&one.meta.labels)).map(|one| &**one).collect();
     // The service that has the port got furthest, so its reason is the most useful.
     let Some(service) = matching.iter().find(|service| has_port(plan, cluster, service)).or(matching.first()) else {
-        let missing = none_matches("service", &cluster.services, &plan.chosen, &plan.namespaces);
-        return match services().find(|one| !one.selector.is_empty() && plan.chosen.matches(&one.selector)) {
+        let missing = none_matches("service", &cluster.services, &plan.label_selector, &plan.namespaces);
+        return match services().find(|one| !one.selector.is_empty() && plan.label_selector.matches(&one.selector)) {
             Some(near) => {
-                format!("{missing}; {} has them only in `spec.selector`, and `metadata.labels` counts", name(&**near))
+                format!(
+                    "{missing}; {} has them only in `spec.selector`, but monitors match `metadata.labels`",
+                    name(&**near)
+                )
             }
             None => missing,
         };
@@ -74,14 +81,14 @@ fn service_fault(plan: &CompiledEndpoint, cluster: &Cluster, service: &Service) 
     let pods: Vec<&Pod> =
         keys.filter_map(|key| Some(&**cluster.pods.get(&service.meta.key.namespace, &key.name)?)).collect();
     if endpoints.is_empty() && service.selector.is_empty() {
-        "has no endpoints, and no selector from which Kubernetes would make some".to_owned()
+        "has no endpoints, and no selector from which Kubernetes would create them".to_owned()
     } else if endpoints.is_empty() {
         let labels: Vec<String> = service.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
         format!("has no endpoints: no running pod has the labels `{}`", labels.join(","))
     } else if endpoints.iter().all(|endpoint| endpoint.terminating == Some(true)) {
         "all its pods are terminating".to_owned()
     } else if !pods.is_empty() && pods.iter().all(|pod| !plan.runs(&pod.phase)) {
-        "all its pods have ended".to_owned()
+        "all its pods have terminated".to_owned()
     } else if matches!(plan.ports, Ports::OfService(_)) {
         format!("none of its endpoints has the port `{wanted}`; check that the pods declare that port's `targetPort`")
     } else if matches!(plan.ports, Ports::All) {
@@ -94,7 +101,7 @@ fn service_fault(plan: &CompiledEndpoint, cluster: &Cluster, service: &Service) 
 }
 
 pub(super) fn of_pods(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
-    let matching = cluster.pods.within(&plan.namespaces).filter(|pod| plan.chosen.matches(&pod.meta.labels));
+    let matching = cluster.pods.within(&plan.namespaces).filter(|pod| plan.label_selector.matches(&pod.meta.labels));
     let matching: Vec<&Pod> = matching.map(|pod| &**pod).collect();
     let running: Vec<&Pod> =
         matching.iter().copied().filter(|pod| !pod.ips.is_empty() && plan.runs(&pod.phase)).collect();
@@ -109,8 +116,8 @@ pub(super) fn of_pods(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
             )
         }
         (None, Some(pod)) if plan.runs(&pod.phase) => format!("the pod {} matches but has no address yet", name(*pod)),
-        (None, Some(pod)) => format!("the pod {} matches but has ended", name(*pod)),
-        (None, None) => none_matches("pod", &cluster.pods, &plan.chosen, &plan.namespaces),
+        (None, Some(pod)) => format!("the pod {} matches but has terminated", name(*pod)),
+        (None, None) => none_matches("pod", &cluster.pods, &plan.label_selector, &plan.namespaces),
     }
 }
 

@@ -1,7 +1,8 @@
-//! The scrape settings of a monitor's endpoint: times, limits, protocols, credentials.
+//! Computes the scrape settings of a monitor's endpoint, such as its interval, limits, protocols and credentials.
 //!
-//! An invalid field is refused by name; a timeout above the interval is lowered with a warning. Limitation: a monitor may name local
-//! files (`bearerTokenFile`, `caFile`), so its author can have them sent to any target, unless [`Secrets::file`] refuses.
+//! An invalid field is rejected by name, and a timeout above the interval is lowered with a warning. A monitor may name
+//! local files (`bearerTokenFile`, `caFile`), so its author can have them sent to any target, unless [`Secrets::file`]
+//! forbids it.
 
 use super::Secrets;
 use super::rules::written;
@@ -19,36 +20,36 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(super) struct EndpointSettings {
     pub(super) settings: Settings,
-    pub(super) preset: TargetDefaults,
+    pub(super) defaults: TargetDefaults,
     pub(super) notices: Vec<String>,
 }
 
-pub(super) fn form(
+pub(super) fn compile(
     id: &str,
     spec: &JobSpec,
     requested: &ScrapeSpec,
-    usual: &Settings,
+    default_settings: &Settings,
 ) -> Result<EndpointSettings, String> {
-    let time = |text: &Option<String>, what: &str| match filled(text) {
+    let time = |text: &Option<String>, field: &str| match filled(text) {
         None => Ok(None),
         Some(text) => match duration::parse(text) {
             Some(time) if !time.is_zero() => Ok(Some(time)),
-            _ => Err(format!("`{what}: {text}` is no duration; write a number and a unit, such as 30s")),
+            _ => Err(format!("`{field}: {text}` is not a valid duration; write a number and a unit, such as 30s")),
         },
     };
-    let interval = time(&requested.interval, "interval")?.unwrap_or(usual.interval);
+    let interval = time(&requested.interval, "interval")?.unwrap_or(default_settings.interval);
     let wanted = time(&requested.scrape_timeout, "scrapeTimeout")?;
     let notice = wanted.filter(|wanted| *wanted > interval).map(|wanted| {
         let (wanted, interval) = (duration::print(wanted), duration::print(interval));
-        format!("`scrapeTimeout: {wanted}` is longer than the interval; {interval} is used")
+        format!("`scrapeTimeout: {wanted}` is longer than the interval; using {interval}")
     });
     let metric_rules = written(&requested.metric_relabelings)
-        .and_then(|rules| usual.rules(&rules).map_err(|e| e.to_string()))
+        .and_then(|rules| default_settings.rules(&rules).map_err(|e| e.to_string()))
         .map_err(|why| format!("`metricRelabelings`: {why}"))?;
-    let limits = &usual.limits;
+    let limits = &default_settings.limits;
     let settings = Settings {
         interval,
-        timeout: wanted.unwrap_or(usual.timeout).min(interval),
+        timeout: wanted.unwrap_or(default_settings.timeout).min(interval),
         protocols: spec
             .scrape_protocols
             .iter()
@@ -56,14 +57,16 @@ pub(super) fn form(
             .collect::<Result<_, _>>()?,
         fallback: match filled(&spec.fallback_scrape_protocol) {
             Some(name) => Some(protocol(name, "fallbackScrapeProtocol")?),
-            None => usual.fallback,
+            None => default_settings.fallback,
         },
-        native_histograms: spec.scrape_native_histograms.unwrap_or(usual.native_histograms),
-        classic_histograms: spec.scrape_classic_histograms.unwrap_or(usual.classic_histograms),
+        native_histograms: spec.scrape_native_histograms.unwrap_or(default_settings.native_histograms),
+        classic_histograms: spec.scrape_classic_histograms.unwrap_or(default_settings.classic_histograms),
         honor_labels: requested.honor_labels,
-        honor_timestamps: requested.honor_timestamps.unwrap_or(usual.honor_timestamps),
-        track_timestamps_staleness: requested.track_timestamps_staleness.unwrap_or(usual.track_timestamps_staleness),
-        follow_redirects: requested.follow_redirects.unwrap_or(usual.follow_redirects),
+        honor_timestamps: requested.honor_timestamps.unwrap_or(default_settings.honor_timestamps),
+        track_timestamps_staleness: requested
+            .track_timestamps_staleness
+            .unwrap_or(default_settings.track_timestamps_staleness),
+        follow_redirects: requested.follow_redirects.unwrap_or(default_settings.follow_redirects),
         limits: crate::Limits {
             samples: spec.sample_limit.unwrap_or(limits.samples),
             targets: spec.target_limit.unwrap_or(limits.targets),
@@ -75,24 +78,24 @@ pub(super) fn form(
         },
         metric_relabel: metric_rules.into(),
         keep_dropped: match spec.keep_dropped_targets {
-            None | Some(0) => usual.keep_dropped,
-            Some(most) => most.try_into().unwrap_or(usize::MAX),
+            None | Some(0) => default_settings.keep_dropped,
+            Some(max) => max.try_into().unwrap_or(usize::MAX),
         },
-        ..usual.clone()
+        ..default_settings.clone()
     };
     let https = match requested.scheme.as_deref().unwrap_or_default().to_ascii_lowercase().as_str() {
         "" | "http" => false,
         "https" => true,
-        other => return Err(format!("`scheme: {other}` is not known; write http or https")),
+        other => return Err(format!("`scheme: {other}` is invalid; write http or https")),
     };
-    let mut preset = TargetDefaults { https, params: requested.params.clone(), ..TargetDefaults::new(id, &settings) };
+    let mut defaults = TargetDefaults { https, params: requested.params.clone(), ..TargetDefaults::new(id, &settings) };
     if let Some(path) = filled(&requested.path) {
-        path.clone_into(&mut preset.path);
+        path.clone_into(&mut defaults.path);
     }
-    Ok(EndpointSettings { settings, preset, notices: notice.into_iter().chain(ignored(requested, "")).collect() })
+    Ok(EndpointSettings { settings, defaults, notices: notice.into_iter().chain(ignored(requested, "")).collect() })
 }
 
-/// Returns a notice for each field of an endpoint that is not obeyed. `parent` is the path before their names.
+/// Returns a notice for each field of an endpoint that is ignored. `parent` is the prefix of their names.
 pub(super) fn ignored(requested: &ScrapeSpec, parent: &str) -> Vec<String> {
     let parts = [
         ("", Some(&requested.ignored)),
@@ -124,12 +127,12 @@ fn protocol(name: &str, key: &str) -> Result<Protocol, String> {
         _ => {
             let known =
                 "PrometheusProto, OpenMetricsText1.0.0, OpenMetricsText0.0.1, PrometheusText1.0.0, PrometheusText0.0.4";
-            return Err(format!("`{key}`: `{name}` is not known; there are {known}"));
+            return Err(format!("`{key}`: unknown protocol `{name}`; write one of {known}"));
         }
     })
 }
 
-/// `50MB`, `1.5GiB`; all units are binary there.
+/// Parses a size such as `50MB` or `1.5GiB`. As in Prometheus, all units are powers of 1024.
 fn size(text: &str) -> Result<u64, String> {
     let units = ["B", "KB", "MB", "GB", "TB", "PB"];
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
@@ -140,13 +143,13 @@ fn size(text: &str) -> Result<u64, String> {
         _ if text == "0" => Ok(0),
         // A cast from float to integer saturates.
         Some(bytes) => Ok(bytes as u64),
-        None => Err(format!("`bodySizeLimit: {text}` is no size; write a number and a unit, such as 50MB")),
+        None => Err(format!("`bodySizeLimit: {text}` is not a valid size; write a number and a unit, such as 50MB")),
     }
 }
 
 /// Reads the credentials of an endpoint in `namespace`. A secret that is missing fails the endpoint.
 pub(super) fn access(requested: &ScrapeSpec, namespace: &str, secrets: &dyn Secrets) -> Result<Access, String> {
-    let read = Reader { namespace, secrets };
+    let read = SecretReader { namespace, secrets };
     let mut credentials = Vec::new();
     if let Some(basic) = &requested.basic_auth {
         let user = read.key(&basic.username, "basicAuth.username")?.map(|user| user.expose().to_owned());
@@ -157,7 +160,7 @@ pub(super) fn access(requested: &ScrapeSpec, namespace: &str, secrets: &dyn Secr
     if let Some(authorization) = &requested.authorization {
         let scheme = filled(&authorization.kind).unwrap_or("Bearer").trim().to_owned();
         if scheme.eq_ignore_ascii_case("basic") {
-            return Err("`authorization.type: Basic` cannot be; use `basicAuth`".to_owned());
+            return Err("`authorization.type: Basic` is not allowed; use `basicAuth`".to_owned());
         }
         if let Some(key) = &authorization.credentials
             && let Some(token) = read.key(key, "authorization.credentials")?
@@ -191,39 +194,39 @@ pub(super) fn access(requested: &ScrapeSpec, namespace: &str, secrets: &dyn Secr
     Ok(Access { credential: credentials.pop().unwrap_or_default(), connection })
 }
 
-struct Reader<'a> {
+struct SecretReader<'a> {
     namespace: &'a str,
     secrets: &'a dyn Secrets,
 }
 
-impl Reader<'_> {
-    /// None if the key is optional and missing.
-    fn key(&self, key: &KeySelector, what: &str) -> Result<Option<Secret>, String> {
+impl SecretReader<'_> {
+    /// Returns `None` if the key is optional and missing.
+    fn key(&self, key: &KeySelector, field: &str) -> Result<Option<Secret>, String> {
         match self.secrets.secret(self.namespace, &key.name, &key.key) {
-            // Secrets are often made from files, which end with a newline.
+            // Secrets are often created from files, which end with a newline.
             Ok(secret) => Ok(Some(Secret::new(secret.expose().trim_end_matches(['\r', '\n'])))),
             Err(_) if key.optional == Some(true) => Ok(None),
-            Err(why) => Err(format!("`{what}`: {why}")),
+            Err(why) => Err(format!("`{field}`: {why}")),
         }
     }
 
-    fn file(&self, path: &str, what: &str) -> Result<PathBuf, String> {
-        self.secrets.file(path).map_err(|why| format!("`{what}: {path}`: {why}"))
+    fn file(&self, path: &str, field: &str) -> Result<PathBuf, String> {
+        self.secrets.file(path).map_err(|why| format!("`{field}: {path}`: {why}"))
     }
 
-    fn either(&self, source: &SecretOrConfigMap, what: &str) -> Result<Option<Secret>, String> {
+    fn either(&self, source: &SecretOrConfigMap, field: &str) -> Result<Option<Secret>, String> {
         match (&source.secret, &source.config_map) {
-            (Some(key), _) => self.key(key, what),
+            (Some(key), _) => self.key(key, field),
             (None, Some(key)) => match self.secrets.config_map(self.namespace, &key.name, &key.key) {
                 Ok(text) => Ok(Some(Secret::new(text.trim_end_matches(['\r', '\n'])))),
                 Err(_) if key.optional == Some(true) => Ok(None),
-                Err(why) => Err(format!("`{what}`: {why}")),
+                Err(why) => Err(format!("`{field}`: {why}")),
             },
             (None, None) => Ok(None),
         }
     }
 
-    /// `parent` is the path before the names of the fields. `default_proxy` applies where they name none.
+    /// `parent` is the prefix of the fields' names. `default_proxy` applies if they set no proxy.
     fn connection(
         &self,
         parent: &str,
@@ -268,7 +271,7 @@ impl Reader<'_> {
         let key = tls.key_secret.as_ref().map_or(Ok(None), |key| self.key(key, &at("keySecret")))?;
         let version = |text: &Option<String>| match filled(text) {
             version @ (None | Some("TLS10" | "TLS11" | "TLS12" | "TLS13")) => Ok(version.map(str::to_owned)),
-            Some(other) => Err(format!("`{path}`: the version `{other}` is not known; write one of TLS10 to TLS13")),
+            Some(other) => Err(format!("`{path}`: unknown TLS version `{other}`; write one of TLS10 to TLS13")),
         };
         Ok(TlsSettings {
             ca: pem(&tls.ca_file, "caFile", self.either(&tls.ca, &at("ca"))?)?,

@@ -1,4 +1,4 @@
-//! A test cluster: namespaces `shop` and `infra`, pods with a container `app` and a sidecar.
+//! A test cluster with the namespaces `shop` and `infra`. Each pod has a container `app` and a sidecar.
 
 use crate::monitor::spec::Monitor;
 use crate::monitor::{Cluster, Monitors, PodMonitor, Secrets, ServiceMonitor};
@@ -41,7 +41,7 @@ pub(crate) fn pod(namespace: &str, name: &str, ip: &str, labels: &[(&str, &str)]
     Pod {
         meta: meta(namespace, name, labels),
         node: "n1".into(),
-        ips: vec![ip.parse().expect("an address")],
+        ips: vec![ip.parse().expect("the address is valid")],
         phase: "Running".to_owned(),
         ready: Some(true),
         containers: vec![
@@ -56,8 +56,8 @@ pub(crate) fn service(namespace: &str, name: &str, labels: &[(&str, &str)]) -> S
     Service { meta: meta(namespace, name, labels), ..Service::default() }
 }
 
-/// The pods behind a service, each with the given ports.
-pub(crate) fn piece(service: &str, ports: &[(&str, u16)], pods: &[&Pod]) -> EndpointSet {
+/// An EndpointSlice of `service` with these pods and ports.
+pub(crate) fn endpoint_slice(service: &str, ports: &[(&str, u16)], pods: &[&Pod]) -> EndpointSet {
     let namespace = pods.first().map_or("shop", |pod| &pod.meta.key.namespace);
     let endpoint = |pod: &&Pod| Endpoint {
         addresses: pod.ips.iter().map(IpAddr::to_string).collect(),
@@ -83,14 +83,14 @@ pub(crate) fn piece(service: &str, ports: &[(&str, u16)], pods: &[&Pod]) -> Endp
     }
 }
 
-/// `web` in `shop` with two pods, `db` in `infra` with one.
+/// Returns a cluster with the service `shop/web` (two pods) and the service `infra/db` (one pod).
 pub(crate) fn cluster() -> Cluster {
     let mut cluster = Cluster::default();
     let web = [("app", "web"), ("tier", "front")];
     let (one, two) = (pod("shop", "web-1", "10.0.0.1", &web), pod("shop", "web-2", "10.0.0.2", &web));
     let db = pod("infra", "db-0", "10.0.0.3", &[("app", "db")]);
-    cluster.slices.put(piece("web", &[("http", 8080), ("metrics", 9090)], &[&one, &two]).into());
-    cluster.slices.put(piece("db", &[("metrics", 9090)], &[&db]).into());
+    cluster.slices.put(endpoint_slice("web", &[("http", 8080), ("metrics", 9090)], &[&one, &two]).into());
+    cluster.slices.put(endpoint_slice("db", &[("metrics", 9090)], &[&db]).into());
     cluster.services.put(service("shop", "web", &[("app", "web"), ("team.io/name", "blue")]).into());
     cluster.services.put(service("infra", "db", &[("app", "db"), ("team.io/name", "red")]).into());
     for pod in [one, two, db] {
@@ -112,7 +112,7 @@ pub(crate) fn pod_monitor(spec: Value) -> Arc<PodMonitor> {
     monitor("shop", "m", spec)
 }
 
-/// Keys by `SECRET/KEY`, whatever the namespace.
+/// Values by `SECRET/KEY`. The namespace is ignored.
 #[derive(Default)]
 pub(crate) struct FakeSecrets(pub(crate) BTreeMap<&'static str, &'static str>);
 
@@ -127,7 +127,7 @@ impl Secrets for FakeSecrets {
     }
 }
 
-/// One round with empty caches.
+/// Builds the jobs of a cluster with empty caches.
 pub(crate) fn jobs(cluster: &Cluster) -> Jobs {
     Monitors::new(Settings::default()).jobs(cluster, &FakeSecrets::default())
 }
@@ -138,7 +138,6 @@ pub(crate) fn shown(jobs: &Jobs, id: &str) -> Vec<String> {
     job.targets.iter().map(|target| format!("{} {}", target.address, target.labels)).collect()
 }
 
-/// The addresses of a job's targets.
 pub(crate) fn addresses(jobs: &Jobs, id: &str) -> Vec<String> {
     jobs[id].targets.iter().map(|target| target.address.to_string()).collect()
 }
@@ -146,7 +145,7 @@ pub(crate) fn addresses(jobs: &Jobs, id: &str) -> Vec<String> {
 /// Returns the cluster of these YAML documents, parsed as a watch would.
 pub(crate) fn cluster_of(objects: &str) -> Cluster {
     let mut cluster = Cluster::default();
-    for object in loadgen::kube::documents(objects).expect("YAML") {
+    for object in loadgen::kube::documents(objects).expect("the YAML is valid") {
         assert_eq!(crate::kubernetes::kubectl_output::add(&mut cluster, object), Ok(true));
     }
     cluster

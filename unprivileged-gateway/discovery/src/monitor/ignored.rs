@@ -1,4 +1,4 @@
-//! Notices for the fields of operator objects that are not obeyed.
+//! Creates notices for the unsupported fields of operator objects.
 //!
 //! Every field that [`super::spec`] does not read ends up in [`Ignored`], so a field of a later operator gets a notice
 //! too. A notice names the field and never shows its value.
@@ -11,23 +11,23 @@ use std::collections::BTreeMap;
 const FIELDS_MAX: usize = 20;
 const NAME_CHARS_MAX: usize = 64;
 
-/// The fields of an object that nothing has read.
+/// The fields of an object that were not deserialised.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Ignored(BTreeMap<String, Value>);
 
 impl Ignored {
-    /// Returns a notice for each field whose value would change something. `parent` is the path before their names.
+    /// Returns a notice for each field whose value would change something. `parent` is the prefix of their names.
     pub(super) fn notices<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = String> + 'a {
         let fields = self.0.iter().filter(|(name, value)| has_effect(name, value)).take(FIELDS_MAX);
         fields.map(move |(name, _)| {
             let shown: String = name.chars().take(NAME_CHARS_MAX).flat_map(char::escape_default).collect();
-            format!("`{parent}{shown}` is not obeyed{}", consequence(name))
+            format!("`{parent}{shown}` is ignored{}", consequence(name))
         })
     }
 }
 
-/// Whether a value asks for anything other than what the gateway does anyway.
+/// Whether a value asks for anything other than the gateway's fixed behaviour.
 fn has_effect(name: &str, value: &Value) -> bool {
     match (name, value) {
         // Both mechanisms select the same objects.
@@ -45,7 +45,7 @@ fn has_effect(name: &str, value: &Value) -> bool {
 fn consequence(name: &str) -> &'static str {
     match name {
         "scrapeClass" => ": classes belong to a Prometheus object, so copy their settings into this one",
-        "convertClassicHistogramsToNHCB" => ": classic histograms are sent as they are",
+        "convertClassicHistogramsToNHCB" => ": classic histograms are sent unconverted",
         "nativeHistogramMinBucketFactor" => ": use `nativeHistogramBucketLimit`",
         "enableHttp2" | "enableHTTP2" => ": HTTP/1.1 is used",
         "enableCompression" => ": gzip is always accepted",

@@ -3,14 +3,14 @@
 //!
 //! [`Monitors::jobs`] walks all objects and recomputes only what has changed:
 //!
-//! 1. A monitor that is the same object as last time keeps its compiled rules ([`rules`]) and settings ([`endpoint_settings`]).
-//! 2. The selector is matched against the labels of services (or pods) themselves ([`selector`]), and port and phase against the objects,
-//!    with the result that the generated rules would have had. No label is written for whatever fails here.
-//! 3. A few pointers remain for each target. If they are the same as last time, so is the target; otherwise its meta labels are
-//!    written, the remaining rules run, and the result is remembered.
-//! 4. A job in which nothing changed is the same `Arc<Job>` as before, so that scrapers can skip it by comparing pointers.
+//! 1. An unchanged monitor keeps its compiled rules ([`rules`]) and settings ([`endpoint_settings`]).
+//! 2. The selector ([`selector`]), the port and the phase are checked on the objects themselves, with the same result
+//!    as the generated rules. No labels are built for objects that fail this check.
+//! 3. Each target is identified by the pointers to its objects. If they are unchanged, the cached target is reused.
+//!    Otherwise its meta labels are built, the remaining rules run, and the result is cached.
+//! 4. An unchanged job is the same `Arc<Job>` as before, so that scrapers can skip it by comparing pointers.
 //!
-//! Limitation: endpoints come in slices (`EndpointSlice`, at most 100 by default), and one changed address makes its whole slice new.
+//! One changed address invalidates its whole `EndpointSlice`, which has up to 100 endpoints by default.
 
 mod custom_jobs;
 mod empty_reason;
@@ -49,7 +49,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Secrets and ConfigMaps. Called in each round, so results come from a cache; errors are for users.
+/// Looks up Secrets and ConfigMaps. It is called in each round, so results come from a cache. Errors are for users.
 pub trait Secrets {
     fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String>;
     fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String>;
@@ -59,21 +59,25 @@ pub trait Secrets {
     }
 }
 
-/// A section of the configuration: which objects of a kind count, and the defaults for what they do not set.
+/// A section of the configuration, which selects the objects of a kind and holds their default settings.
 #[derive(Clone, Debug)]
 struct Section {
-    usual: Settings,
+    default_settings: Settings,
     /// An empty list means all.
     namespaces: Vec<String>,
-    /// `None` stands for an invalid selector, which `gateway check` refuses. It selects nothing.
+    /// `None` stands for an invalid selector, which `gateway check` rejects. It selects nothing.
     selector: Option<config::LabelSelector>,
 }
 
 impl Section {
     fn new(written: &config::Monitors) -> Section {
-        let usual = Settings::every(written.interval, written.clustered);
+        let default_settings = Settings::every(written.interval, written.clustered);
         Section {
-            usual: Settings { native_histograms: written.native_histograms, names: written.names, ..usual },
+            default_settings: Settings {
+                native_histograms: written.native_histograms,
+                names: written.names,
+                ..default_settings
+            },
             namespaces: written.namespaces.clone(),
             selector: config::LabelSelector::parse(&written.selector).ok(),
         }
@@ -98,7 +102,7 @@ pub struct Monitors {
 #[derive(Debug)]
 struct MonitorsOf<E> {
     section: Section,
-    /// By the id of their job.
+    /// The endpoints by the ID of their job.
     endpoints: BTreeMap<Arc<str>, EndpointState<E>>,
 }
 
@@ -106,24 +110,24 @@ struct MonitorsOf<E> {
 #[derive(Debug)]
 struct EndpointState<E> {
     monitor: Arc<Monitor<E>>,
-    /// The error is why the endpoint is not served.
+    /// The error explains why the endpoint is not scraped.
     plan: Result<CompiledEndpoint, String>,
-    memory: RelabelCache,
+    cache: RelabelCache,
     job: Option<Arc<Job>>,
 }
 
-/// The part that depends only on the monitor.
+/// The part of an endpoint's job that depends only on its monitor.
 #[derive(Debug)]
 struct CompiledEndpoint {
     requested: ScrapeSpec,
-    chosen: LabelSelector,
+    label_selector: LabelSelector,
     /// The namespaces of the targets. An empty list means all.
     namespaces: Vec<String>,
     ports: Ports,
     /// The port as the monitor names it.
     port: Option<Port>,
     settings: Arc<Settings>,
-    preset: Arc<TargetDefaults>,
+    defaults: Arc<TargetDefaults>,
     rules: Rules,
     notice: Option<String>,
 }
@@ -134,23 +138,23 @@ trait Kind: Sized {
     const RESOURCE: Resource;
     type Found: Identified;
     fn monitors(cluster: &Cluster) -> &ObjectCache<Monitor<Self>>;
-    /// The kinds that its targets are made of.
+    /// Returns the kinds that its targets are built from.
     fn resources(cluster: &Cluster) -> &'static [Resource];
     fn port(&self) -> Option<Port>;
     fn requested(&self) -> &ScrapeSpec;
     fn ports(&self) -> Result<Ports, String>;
-    /// All generated rules, in order.
+    /// Returns all generated rules, in order.
     fn steps(&self, monitor: &Monitor<Self>) -> Result<Vec<Step>, String>;
-    /// The candidates that pass the prechecked steps.
+    /// Returns the candidates that pass the prechecked steps.
     fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<Self::Found>;
-    /// Says why [`Kind::found`] returned nothing.
+    /// Explains why [`Kind::found`] returned nothing.
     fn empty_reason(plan: &CompiledEndpoint, cluster: &Cluster) -> String;
 }
 
 impl Monitors {
-    /// Selects all monitors. `usual` holds the defaults for what a monitor does not set.
-    pub fn new(usual: Settings) -> Monitors {
-        let section = Section { usual, namespaces: Vec::new(), selector: Some(Default::default()) };
+    /// Selects all monitors. `default_settings` applies to fields that a monitor does not set.
+    pub fn new(default_settings: Settings) -> Monitors {
+        let section = Section { default_settings, namespaces: Vec::new(), selector: Some(Default::default()) };
         Monitors { services: Some(MonitorsOf::new(section.clone())), pods: MonitorsOf::new(section) }
     }
 
@@ -160,8 +164,8 @@ impl Monitors {
         Some(Monitors { services: scrape.servicemonitors.as_ref().map(Section::new).map(MonitorsOf::new), pods })
     }
 
-    /// The jobs of all monitors, by their ids: `serviceMonitor/NAMESPACE/NAME/INDEX`, `podMonitor/...`. An endpoint that cannot be used
-    /// is a job with a problem and no targets; other endpoints are not affected.
+    /// Returns the jobs of all monitors, with IDs such as `serviceMonitor/NAMESPACE/NAME/INDEX`. An invalid endpoint
+    /// becomes a job with a problem and no targets, and does not affect other endpoints.
     pub fn jobs(&mut self, cluster: &Cluster, secrets: &dyn Secrets) -> Jobs {
         let mut jobs = Jobs::new();
         self.services.iter_mut().for_each(|services| services.add_jobs(cluster, secrets, &mut jobs));
@@ -196,7 +200,7 @@ impl<E: Kind> MonitorsOf<E> {
         needs.watch(E::RESOURCE, &self.section.namespaces, "");
         let monitors = || self.section.select(E::monitors(cluster));
         let selected = monitors().filter_map(|one| one.spec.namespace_selector.names(&one.meta.key.namespace).ok());
-        // Monitors from everywhere need targets from everywhere, and one watch of each kind serves them all.
+        // Monitors in any namespace may select targets in any namespace, and one watch of each kind serves them all.
         let everywhere = self.section.namespaces.is_empty().then(Vec::new);
         for namespaces in selected.chain(everywhere).collect::<BTreeSet<_>>() {
             E::resources(cluster).iter().for_each(|resource| needs.watch(*resource, &namespaces, ""));
@@ -207,7 +211,7 @@ impl<E: Kind> MonitorsOf<E> {
     }
 
     fn add_jobs(&mut self, cluster: &Cluster, secrets: &dyn Secrets, jobs: &mut Jobs) {
-        let (mut before, usual) = (std::mem::take(&mut self.endpoints), &self.section.usual);
+        let (mut before, default_settings) = (std::mem::take(&mut self.endpoints), &self.section.default_settings);
         for monitor in self.section.select(E::monitors(cluster)) {
             let key = &monitor.meta.key;
             for (index, endpoint) in monitor.spec.endpoints.iter().enumerate() {
@@ -215,10 +219,11 @@ impl<E: Kind> MonitorsOf<E> {
                 let known = before.remove(&id).filter(|state| Arc::ptr_eq(&state.monitor, monitor));
                 let mut state = known.unwrap_or_else(|| {
                     let endpoint = endpoint.as_ref().map_err(String::clone);
-                    let plan = endpoint.and_then(|endpoint| CompiledEndpoint::new(&id, monitor, endpoint, usual));
-                    EndpointState { monitor: monitor.clone(), plan, memory: RelabelCache::default(), job: None }
+                    let plan =
+                        endpoint.and_then(|endpoint| CompiledEndpoint::new(&id, monitor, endpoint, default_settings));
+                    EndpointState { monitor: monitor.clone(), plan, cache: RelabelCache::default(), job: None }
                 });
-                jobs.insert(id.clone(), state.job(&id, usual, cluster, secrets));
+                jobs.insert(id.clone(), state.job(&id, default_settings, cluster, secrets));
                 self.endpoints.insert(id, state);
             }
         }
@@ -226,24 +231,30 @@ impl<E: Kind> MonitorsOf<E> {
 }
 
 impl<E: Kind> EndpointState<E> {
-    /// The job of this round; the one of the last round if nothing changed.
-    fn job(&mut self, id: &Arc<str>, usual: &Settings, cluster: &Cluster, secrets: &dyn Secrets) -> Arc<Job> {
-        let job = self.work(id, cluster, secrets).unwrap_or_else(|why| {
-            self.memory.clear();
-            Job::new(id, usual.clone(), Vec::new()).with_problem(Some(why))
+    /// Returns the job, which is the same `Arc` as in the last round if nothing changed.
+    fn job(
+        &mut self,
+        id: &Arc<str>,
+        default_settings: &Settings,
+        cluster: &Cluster,
+        secrets: &dyn Secrets,
+    ) -> Arc<Job> {
+        let job = self.build(id, cluster, secrets).unwrap_or_else(|why| {
+            self.cache.clear();
+            Job::new(id, default_settings.clone(), Vec::new()).with_problem(Some(why))
         });
         job.or_unchanged(&mut self.job)
     }
 
-    fn work(&mut self, id: &Arc<str>, cluster: &Cluster, secrets: &dyn Secrets) -> Result<Job, String> {
-        let EndpointState { monitor, plan, memory, .. } = self;
+    fn build(&mut self, id: &Arc<str>, cluster: &Cluster, secrets: &dyn Secrets) -> Result<Job, String> {
+        let EndpointState { monitor, plan, cache, .. } = self;
         let plan = plan.as_mut().map_err(|why| why.clone())?;
         let access = endpoint_settings::access(&plan.requested, &monitor.meta.key.namespace, secrets)?;
         endpoint_settings::set_access(&mut plan.settings, access);
         let found = E::found(monitor, plan, cluster);
-        let collector = memory.round(found, &plan.preset, &plan.rules, plan.settings.keep_dropped);
+        let collector = cache.round(found, &plan.defaults, &plan.rules, plan.settings.keep_dropped);
         let job = Job { notice: plan.notice.clone(), ..collector.into_job(id.clone(), plan.settings.clone()) };
-        // Endpoints stand in for slices in a cluster that has none, so a missing kind is no problem here.
+        // Endpoints stand in for slices in a cluster that has none, so a missing kind is not an error here.
         let mut resources = E::resources(cluster).iter().filter(|resource| !cluster.lacks(**resource));
         let refusal = resources.find_map(|resource| cluster.refusal(*resource, &plan.namespaces));
         let of_nodes = || cluster.refusal(Resource::Nodes, &[]).filter(|_| monitor.spec.attach_metadata.node);
@@ -256,26 +267,27 @@ impl CompiledEndpoint {
         id: &str,
         monitor: &Monitor<E>,
         endpoint: &E,
-        usual: &Settings,
+        default_settings: &Settings,
     ) -> Result<CompiledEndpoint, String> {
-        let EndpointSettings { settings, preset, notices } =
-            endpoint_settings::form(id, &monitor.spec.job, endpoint.requested(), usual)?;
-        let chosen = LabelSelector::new(&monitor.spec.selector)?;
-        let unknown = endpoint.steps(monitor)?.into_iter().filter(|step| !step.prechecked).map(|step| step.rule);
-        let rules: Vec<_> = unknown.collect();
+        let EndpointSettings { settings, defaults, notices } =
+            endpoint_settings::compile(id, &monitor.spec.job, endpoint.requested(), default_settings)?;
+        let label_selector = LabelSelector::new(&monitor.spec.selector)?;
+        let unchecked = endpoint.steps(monitor)?.into_iter().filter(|step| !step.prechecked).map(|step| step.rule);
+        let rules: Vec<_> = unchecked.collect();
         let generated = rules.len() - endpoint.requested().relabelings.len();
-        let rules = usual.rules(&rules).map_err(|RuleError { at, why }| match at.checked_sub(generated) {
-            Some(at) => format!("`relabelings`: {}", RuleError { at, why }),
-            None => format!("`targetLabels` or `podTargetLabels`: {why}"),
-        })?;
+        let rules =
+            default_settings.rules(&rules).map_err(|RuleError { at, why }| match at.checked_sub(generated) {
+                Some(at) => format!("`relabelings`: {}", RuleError { at, why }),
+                None => format!("`targetLabels` or `podTargetLabels`: {why}"),
+            })?;
         Ok(CompiledEndpoint {
             requested: endpoint.requested().clone(),
-            chosen,
+            label_selector,
             namespaces: monitor.spec.namespace_selector.names(&monitor.meta.key.namespace)?,
             ports: endpoint.ports()?,
             port: endpoint.port(),
             settings: settings.into(),
-            preset: preset.into(),
+            defaults: defaults.into(),
             rules,
             notice: joined(notices.into_iter().chain(monitor.spec.ignored.notices(""))),
         })

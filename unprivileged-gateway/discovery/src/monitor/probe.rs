@@ -20,7 +20,7 @@ pub type Probe = Custom<ProbeSpec>;
 pub struct ProbeSpec {
     job_name: Option<String>,
     prober: Prober,
-    /// The parameter `module`. It wins over an entry of that name in `params`.
+    /// The `module` parameter. It overrides an entry of that name in `params`.
     module: Option<String>,
     params: Vec<Parameter>,
     targets: Targets,
@@ -53,7 +53,7 @@ struct Parameter {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Targets {
-    /// It wins over `ingress`.
+    /// It takes precedence over `ingress`.
     static_config: Option<StaticTargets>,
     ingress: Option<IngressTargets>,
 }
@@ -86,7 +86,7 @@ impl CustomSpec for ProbeSpec {
     fn translate(&self, namespace: &str) -> Result<Translation<'_>, String> {
         let prober = &self.prober;
         if prober.url.is_empty() || prober.url.contains(['/', '@']) {
-            return Err("`prober.url` is not HOST:PORT; `scheme` and `path` are fields of their own".to_owned());
+            return Err("`prober.url` is not HOST:PORT; set `scheme` and `path` separately".to_owned());
         }
         let params = self.params.iter().map(|one| (one.name.clone(), one.values.clone()));
         let module = filled(&self.module).map(|module| ("module".to_owned(), vec![module.to_owned()]));
@@ -101,7 +101,7 @@ impl CustomSpec for ProbeSpec {
         let (source, own) = match (&self.targets.static_config, &self.targets.ingress) {
             (Some(written), ingress) => {
                 notices.extend(
-                    ingress.as_ref().map(|_| "`targets.ingress` is not obeyed beside `staticConfig`".to_owned()),
+                    ingress.as_ref().map(|_| "`targets.ingress` is ignored, because `staticConfig` is set".to_owned()),
                 );
                 let mut labels = written.labels.clone();
                 labels.entry("namespace".to_owned()).or_insert_with(|| namespace.to_owned());
@@ -110,8 +110,8 @@ impl CustomSpec for ProbeSpec {
             (None, Some(ingress)) => {
                 let namespaces = ingress.namespace_selector.names(namespace)?;
                 let query = RoleQuery::new(Role::Ingress, (&namespaces, false), &[], Default::default())?;
-                let chosen = LabelSelector::new(&ingress.selector)?;
-                (TargetSource::Ingresses(query, chosen, namespaces), &ingress.relabeling_configs)
+                let label_selector = LabelSelector::new(&ingress.selector)?;
+                (TargetSource::Ingresses(query, label_selector, namespaces), &ingress.relabeling_configs)
             }
             (None, None) => return Err("`targets` has neither `staticConfig` nor `ingress`".to_owned()),
         };

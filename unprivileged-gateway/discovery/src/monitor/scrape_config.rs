@@ -132,7 +132,8 @@ impl CustomSpec for ScrapeConfigSpec {
         }
         for config in &self.kubernetes {
             if filled(&config.api_server).is_some() {
-                notices.push("`kubernetesSDConfigs.apiServer` is not obeyed: its targets are not scraped".to_owned());
+                notices
+                    .push("`kubernetesSDConfigs.apiServer` is not supported: its targets are not scraped".to_owned());
                 continue;
             }
             sources.push(TargetSource::Role(config.query().map_err(|why| format!("`kubernetesSDConfigs`: {why}"))?));
@@ -140,7 +141,7 @@ impl CustomSpec for ScrapeConfigSpec {
         }
         if sources.len() > SOURCES_MAX {
             return Err(format!(
-                "it looks for targets in more than {SOURCES_MAX} places; split it into several objects"
+                "the object has more than {SOURCES_MAX} sources of targets; split it into several objects"
             ));
         }
         if !self.static_configs.is_empty() {
@@ -158,9 +159,10 @@ impl CustomSpec for ScrapeConfigSpec {
     }
 }
 
-fn refresh(written: &Option<String>, usual: Duration) -> Result<Duration, String> {
-    let Some(text) = filled(written) else { return Ok(usual) };
-    let invalid = || format!("`refreshInterval: {text}` is no duration; write a number and a unit, such as 30s");
+fn refresh(written: &Option<String>, default: Duration) -> Result<Duration, String> {
+    let Some(text) = filled(written) else { return Ok(default) };
+    let invalid =
+        || format!("`refreshInterval: {text}` is not a valid duration; write a number and a unit, such as 30s");
     Ok(duration::parse(text).ok_or_else(invalid)?.max(REFRESH_MIN))
 }
 
@@ -170,7 +172,7 @@ impl FileConfig {
         let is_list = |path: &&String| [".json", ".yml", ".yaml"].iter().any(|end| path.to_lowercase().ends_with(end));
         match self.files.iter().find(|path| !is_list(path)) {
             Some(other) => Err(format!("`{other}` does not end with .json, .yml or .yaml")),
-            None => Ok(TargetSource::Files { paths: self.files.clone(), refresh: file_sd::LOOK_EVERY }),
+            None => Ok(TargetSource::Files { paths: self.files.clone(), refresh: file_sd::POLL_INTERVAL }),
         }
     }
 }
@@ -184,7 +186,7 @@ impl DnsConfig {
             ("AAAA", Some(port)) => ("dns6+", format!(":{port}")),
             (record @ ("A" | "AAAA"), None) => return Err(format!("`type: {record}` needs a `port`")),
             _ => {
-                notices.push("`dnsSDConfigs` is obeyed only for the types SRV, A and AAAA".to_owned());
+                notices.push("`dnsSDConfigs` supports only the types SRV, A and AAAA".to_owned());
                 return Ok(Vec::new());
             }
         };
@@ -197,7 +199,7 @@ impl KubernetesConfig {
         let role = |name: &str| {
             let known = Role::ALL.into_iter().find(|role| role.name().eq_ignore_ascii_case(name));
             known.ok_or_else(|| {
-                format!("`{name}` is no role; write Node, Pod, Service, Endpoints, EndpointSlice or Ingress")
+                format!("`{name}` is not a valid role; write Node, Pod, Service, Endpoints, EndpointSlice or Ingress")
             })
         };
         let selector = |WrittenSelector { role: name, label, field }: &WrittenSelector| {
@@ -206,7 +208,7 @@ impl KubernetesConfig {
         let selectors = self.selectors.iter().map(selector).collect::<Result<Vec<_>, String>>()?;
         let Namespaces { names, own_namespace } = &self.namespaces;
         if names.len() > NAMESPACES_MAX {
-            return Err(format!("`namespaces` has more than {NAMESPACES_MAX} names; leave it out to mean all"));
+            return Err(format!("`namespaces` has more than {NAMESPACES_MAX} names; omit it to select all namespaces"));
         }
         let attach = config::AttachMetadata { node: self.attach_metadata.node, ..Default::default() };
         RoleQuery::new(role(&self.role)?, (names, *own_namespace), &selectors, attach)

@@ -1,10 +1,10 @@
 //! Selects the services, pods and ports of a monitor's endpoint, before any label is written.
 //!
-//! As Prometheus finds them with the roles `endpoints` and `pod`: every address of a service with every port of it, ready or not; then
-//! ports that the pods behind it declare and the service does not have, which only `targetPort` can mean.
+//! The result matches Prometheus' roles `endpoints` and `pod`. It has every address of a service with each of its
+//! ports, ready or not, followed by the ports that only the pods declare, which only `targetPort` can select.
 //!
-//! ServiceMonitors read EndpointSlices, whatever their `serviceDiscoveryRole`. With the default role, what an Endpoints
-//! object would not hold is left out: terminating pods, and the second address of a dual-stack pod.
+//! ServiceMonitors read EndpointSlices, whatever their `serviceDiscoveryRole`. With the default role, terminating pods
+//! and the second address of a dual-stack pod are skipped, because an Endpoints object would not hold them.
 
 use super::rules::{self, Step};
 use super::spec::{DiscoveryRole, Monitor, PodEndpoint, Port, ScrapeSpec, ServiceEndpoint, filled};
@@ -19,15 +19,15 @@ use model::relabel::{Budget, Pattern};
 use pods::object::{ContainerPort, Pod};
 use std::sync::Arc;
 
-/// Which ports are selected.
+/// The ports that an endpoint selects.
 #[derive(Debug)]
 pub(super) enum Ports {
     All,
-    /// Name of the service's port.
+    /// Matches the name of the service's port.
     OfService(Pattern),
-    /// Name of the container's port.
+    /// Matches the name of the container's port.
     Named(Pattern),
-    /// Number of the container's port.
+    /// Matches the number of the container's port.
     Numbered(u16),
 }
 
@@ -40,7 +40,7 @@ impl Ports {
         }
     }
 
-    /// Whether a container's port is selected; None is a port that no container declares.
+    /// Whether a container's port is selected. `None` stands for a port that no container declares.
     pub(super) fn select_declared(&self, port: Option<&ContainerPort>) -> bool {
         match self {
             Ports::All | Ports::OfService(_) => true,
@@ -120,7 +120,9 @@ impl Kind for ServiceEndpoint {
                 found.push(target);
             }
         };
-        for service in cluster.services.within(&plan.namespaces).filter(|one| plan.chosen.matches(&one.meta.labels)) {
+        for service in
+            cluster.services.within(&plan.namespaces).filter(|one| plan.label_selector.matches(&one.meta.labels))
+        {
             let filter = MonitorFilter { plan, keeps_terminating: !as_endpoints || service.publishes_unready };
             for set in endpoint_sets(cluster, service) {
                 // Kubernetes calls a headless service without a selector dual-stack, but its hosts are all different.
@@ -194,7 +196,7 @@ impl Kind for PodEndpoint {
     fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<PodPort> {
         let (view, mut found) = (view(monitor, cluster), Vec::new());
         for pod in cluster.pods.within(&plan.namespaces) {
-            if pod.ips.is_empty() || !plan.runs(&pod.phase) || !plan.chosen.matches(&pod.meta.labels) {
+            if pod.ips.is_empty() || !plan.runs(&pod.phase) || !plan.label_selector.matches(&pod.meta.labels) {
                 continue;
             }
             let attached = view.attached(&pod.meta.key.namespace, &pod.node, Some(pod));

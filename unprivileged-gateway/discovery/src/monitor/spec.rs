@@ -1,4 +1,4 @@
-//! ServiceMonitor and PodMonitor (`monitoring.coreos.com/v1`) as far as they are read here.
+//! The supported fields of ServiceMonitor and PodMonitor (`monitoring.coreos.com/v1`).
 //!
 //! Other fields get a notice ([`Ignored`]); an invalid one affects only its endpoint. Names, meaning and defaults are
 //! those of the Prometheus operator's API reference.
@@ -18,7 +18,7 @@ pub(super) const NAMESPACES_MAX: usize = 1_000;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Custom<S> {
     pub meta: Meta,
-    /// The error says why it cannot be read.
+    /// The error explains why the spec is invalid.
     pub spec: Result<S, String>,
 }
 
@@ -26,7 +26,7 @@ impl<S: DeserializeOwned> Custom<S> {
     /// Reads `spec` as the API server sends it.
     pub fn new(meta: Meta, mut spec: Value) -> Custom<S> {
         remove_nulls(&mut spec);
-        Custom { meta, spec: serde_json::from_value(spec).map_err(|e| format!("its spec cannot be read: {e}")) }
+        Custom { meta, spec: serde_json::from_value(spec).map_err(|e| format!("cannot parse the object's spec: {e}")) }
     }
 }
 
@@ -45,7 +45,7 @@ impl<E: DeserializeOwned> Monitor<E> {
     pub fn new(meta: Meta, mut spec: Value) -> Monitor<E> {
         remove_nulls(&mut spec);
         let spec = serde_json::from_value(spec).unwrap_or_else(|e| Spec {
-            endpoints: vec![Err(format!("the monitor's spec cannot be read: {e}"))],
+            endpoints: vec![Err(format!("cannot parse the monitor's spec: {e}"))],
             ..Spec::default()
         });
         Monitor { meta, spec }
@@ -64,17 +64,17 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-/// What both kinds share; `E` is the kind's endpoint.
+/// The fields that both kinds of monitor share. `E` is the kind's endpoint.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", bound = "E: DeserializeOwned")]
 pub struct Spec<E> {
-    /// Label of the service (or pod) whose value becomes `job`.
+    /// The label of the service (or pod) whose value becomes `job`.
     #[serde(default)]
     pub job_label: Option<String>,
-    /// Labels of the service that every series carries.
+    /// The labels of the service that are added to every series.
     #[serde(default)]
     pub target_labels: Vec<String>,
-    /// Labels of the pod that every series carries.
+    /// The labels of the pod that are added to every series.
     #[serde(default)]
     pub pod_target_labels: Vec<String>,
     #[serde(default, alias = "podMetricsEndpoints", deserialize_with = "each")]
@@ -93,7 +93,7 @@ pub struct Spec<E> {
     pub ignored: Ignored,
 }
 
-/// The kind of object that a ServiceMonitor means.
+/// The kind of object from which a ServiceMonitor's endpoints are discovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub enum DiscoveryRole {
     #[default]
@@ -110,7 +110,7 @@ pub struct JobSpec {
     pub label_limit: Option<u64>,
     pub label_name_length_limit: Option<u64>,
     pub label_value_length_limit: Option<u64>,
-    /// Such as `50MB`; units are binary there.
+    /// A size such as `50MB`. Units are powers of 1024.
     pub body_size_limit: Option<String>,
     pub native_histogram_bucket_limit: Option<u64>,
     pub scrape_classic_histograms: Option<bool>,
@@ -137,13 +137,13 @@ impl<E> Default for Spec<E> {
     }
 }
 
-/// Reads every element on its own.
+/// Deserialises each element separately, so that an invalid one does not affect the others.
 fn each<'de, D: Deserializer<'de>, E: DeserializeOwned>(d: D) -> Result<Vec<Result<E, String>>, D::Error> {
-    let read = |one| serde_json::from_value(one).map_err(|e| format!("the endpoint cannot be read: {e}"));
+    let read = |one| serde_json::from_value(one).map_err(|e| format!("cannot parse the endpoint: {e}"));
     Ok(Vec::<Value>::deserialize(d)?.into_iter().map(read).collect())
 }
 
-/// Which namespaces are selected: all, those named, or (neither) the monitor's own.
+/// Selects all namespaces, the named ones, or by default the monitor's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NamespaceSelector {
@@ -163,7 +163,7 @@ impl NamespaceSelector {
     }
 }
 
-/// Kubernetes' label selector; all parts must hold.
+/// A Kubernetes label selector. All its parts must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Selector {
@@ -176,16 +176,16 @@ pub struct Selector {
 #[serde(default)]
 pub struct Requirement {
     pub key: String,
-    /// `In`, `NotIn`, `Exists`, `DoesNotExist`.
+    /// One of `In`, `NotIn`, `Exists` and `DoesNotExist`.
     pub operator: String,
     pub values: Vec<String>,
 }
 
-/// Which further objects add their labels before relabelling.
+/// The related objects whose labels are added before relabelling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct AttachMetadata {
-    /// `__meta_kubernetes_node_...` of the node that the pod runs on.
+    /// Adds the `__meta_kubernetes_node_...` labels of the pod's node.
     pub node: bool,
 }
 
@@ -217,9 +217,9 @@ impl fmt::Display for Port {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ServiceEndpoint {
-    /// Name of the service's port; wins over `target_port`.
+    /// The name of the service's port. It takes precedence over `target_port`.
     pub port: Option<String>,
-    /// Name or number of the container's port.
+    /// The name or number of the container's port.
     pub target_port: Option<Port>,
     #[serde(flatten)]
     pub requested: ScrapeSpec,
@@ -229,24 +229,24 @@ pub struct ServiceEndpoint {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodEndpoint {
-    /// Name of the container's port; wins over the others.
+    /// The name of the container's port. It takes precedence over the other two.
     pub port: Option<String>,
     pub port_number: Option<u16>,
-    /// Name or number of the container's port; deprecated there.
+    /// The name or number of the container's port. The operator has deprecated it.
     pub target_port: Option<Port>,
     #[serde(flatten)]
     pub requested: ScrapeSpec,
 }
 
 impl ServiceEndpoint {
-    /// The container's port that is meant, where the service's port is not named.
+    /// Returns the selected container port, which applies if `port` is not set.
     pub(super) fn container_port(&self) -> Option<Port> {
         self.target_port.clone().filter(Port::is_some)
     }
 }
 
 impl PodEndpoint {
-    /// The container's port that is meant; none: all.
+    /// Returns the selected container port. `None` means all ports.
     pub(super) fn container_port(&self) -> Option<Port> {
         let name = filled(&self.port).map(|name| Port::Name(name.to_owned()));
         let number = || self.port_number.map(Port::Number).filter(Port::is_some);
@@ -254,7 +254,7 @@ impl PodEndpoint {
     }
 }
 
-/// The text, unless it is empty: the Prometheus operator treats that as absent.
+/// Returns the text unless it is empty, which the Prometheus operator treats as absent.
 pub(super) fn filled(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
@@ -264,7 +264,7 @@ pub(super) fn filled(text: &Option<String>) -> Option<&str> {
 #[serde(rename_all = "camelCase", default)]
 pub struct ScrapeSpec {
     pub path: Option<String>,
-    /// `http` or `https`, in any case.
+    /// `http` or `https`, ignoring case.
     pub scheme: Option<String>,
     pub params: BTreeMap<String, Vec<String>>,
     pub interval: Option<String>,
@@ -275,12 +275,12 @@ pub struct ScrapeSpec {
     pub relabelings: Vec<Relabeling>,
     pub metric_relabelings: Vec<Relabeling>,
     pub follow_redirects: Option<bool>,
-    /// Drop pods that have ended; default true.
+    /// Whether to drop terminated pods. The default is true.
     pub filter_running: Option<bool>,
     pub basic_auth: Option<BasicAuth>,
     pub authorization: Option<Authorization>,
     pub oauth2: Option<OAuth2>,
-    /// Wins over `bearer_token_secret`.
+    /// It takes precedence over `bearer_token_secret`.
     pub bearer_token_file: Option<String>,
     pub bearer_token_secret: Option<KeySelector>,
     pub tls_config: Option<TlsConfig>,
@@ -300,7 +300,7 @@ pub struct ProxySpec {
     pub proxy_connect_header: BTreeMap<String, Vec<KeySelector>>,
 }
 
-/// A relabelling rule; what is absent has Prometheus' default.
+/// A relabelling rule. Absent fields have Prometheus' defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Relabeling {
@@ -309,9 +309,9 @@ pub struct Relabeling {
     pub target_label: Option<String>,
     pub regex: Option<String>,
     pub modulus: Option<u64>,
-    /// An empty text is a value: it removes the label.
+    /// An empty string differs from an absent one, and removes the label.
     pub replacement: Option<String>,
-    /// In any case: `HashMod` is `hashmod`.
+    /// The action, ignoring case, so `HashMod` is `hashmod`.
     pub action: Option<String>,
 }
 
@@ -321,11 +321,10 @@ pub struct Relabeling {
 pub struct KeySelector {
     pub name: String,
     pub key: String,
-    /// A missing one is ignored.
+    /// Whether a missing key is ignored.
     pub optional: Option<bool>,
 }
 
-/// One of the two.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SecretOrConfigMap {
@@ -340,11 +339,11 @@ pub struct BasicAuth {
     pub password: KeySelector,
 }
 
-/// `Authorization: TYPE CREDENTIALS`.
+/// The header `Authorization: TYPE CREDENTIALS`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Authorization {
-    /// Default `Bearer`.
+    /// The default is `Bearer`.
     #[serde(rename = "type")]
     pub kind: Option<String>,
     pub credentials: Option<KeySelector>,
@@ -376,7 +375,7 @@ pub struct TlsConfig {
     pub key_file: Option<String>,
     pub server_name: Option<String>,
     pub insecure_skip_verify: bool,
-    /// `TLS10` to `TLS13`.
+    /// A version from `TLS10` to `TLS13`.
     pub min_version: Option<String>,
     pub max_version: Option<String>,
     #[serde(flatten)]

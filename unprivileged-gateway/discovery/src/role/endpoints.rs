@@ -14,16 +14,16 @@ use pods::object::{Container, ContainerPort, Key, Pod};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Which role's names the meta labels have.
+/// The role whose names are used for the meta labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LabelNames {
     Endpoints,
     EndpointSlice,
-    /// For monitors, so that rules written for either role work.
+    /// Monitors get both, so that rules written for either role work.
     Both,
 }
 
-/// An address behind a service with one of its ports, or another port of the pod that is there.
+/// An address of a service with one of its ports, or another port of the pod at that address.
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointTarget {
     set: Arc<EndpointSet>,
@@ -34,14 +34,14 @@ pub(crate) struct EndpointTarget {
     names: LabelNames,
 }
 
-/// Where a target is in its endpoint set or in its pod; all are indices.
+/// The indices of a target in its endpoint set or in its pod.
 #[derive(Clone, Copy, Debug)]
 enum Position {
     Endpoint { subset: usize, endpoint: usize, address: usize, port: usize },
     Pod { container: usize, port: usize },
 }
 
-/// Leaves targets out before they are made. The defaults keep all.
+/// Skips targets before they are created. The default methods keep all.
 pub(crate) trait Filter {
     fn keeps_endpoint(&self, _endpoint: &Endpoint, _pod: Option<&Pod>) -> bool {
         true
@@ -158,7 +158,7 @@ impl EndpointTarget {
         let number = self.endpoint()?.2.number?;
         let declaring = pod::containers(pod)
             .filter_map(|(_, container)| Some((container, container.ports.iter().find(|port| port.number == number)?)));
-        // Of several that declare it the last counts, as in Prometheus.
+        // If several containers declare the port, the last one is used, as in Prometheus.
         declaring.last()
     }
 }
@@ -204,7 +204,7 @@ impl Source for EndpointTarget {
             (LabelNames::Endpoints, Some((.., port))) if container.is_some() => {
                 writer.set("pod_container_port_protocol", &port.protocol);
             }
-            // The labels that an Endpoints object, or a slice without conditions, implies.
+            // Add the labels that are implied by an Endpoints object, or by a slice without conditions.
             (LabelNames::Both, Some((endpoint, address, _))) => {
                 writer.show("endpointslice_endpoint_conditions_ready", endpoint.ready.or(Some(true)));
                 if set.address_type.is_empty() {

@@ -1,7 +1,6 @@
 //! Writes the labels `__meta_kubernetes_...` under Prometheus' names.
 //!
-//! Limitation: where two names differ only in characters that a label cannot have, one hides the other, as in
-//! Prometheus.
+//! If two names differ only in characters that a label cannot have, one overwrites the other, as in Prometheus.
 
 use crate::objects::{Namespace, Node, PodOwner};
 use crate::relabel_cache::address_of;
@@ -33,8 +32,7 @@ impl Attached {
     }
 }
 
-/// The part of a meta label's name that comes from a Kubernetes name: everything but letters, digits and `_` becomes
-/// `_`.
+/// Converts a Kubernetes name for use in a label name, by replacing everything but letters and digits with `_`.
 pub(crate) fn sanitised(name: &str) -> String {
     name.chars().map(sanitised_char).collect()
 }
@@ -43,8 +41,8 @@ fn sanitised_char(c: char) -> char {
     if c.is_ascii_alphanumeric() { c } else { '_' }
 }
 
-/// `10.0.0.1:80`, `[fd00::1]:80`, or the address alone.
-pub(crate) fn dialled(ip: IpAddr, port: Option<u16>, out: &mut String) {
+/// Appends an address such as `10.0.0.1:80` or `[fd00::1]:80`. The port is optional.
+pub(crate) fn write_address(ip: IpAddr, port: Option<u16>, out: &mut String) {
     let _ = match (ip, port) {
         (IpAddr::V6(ip), Some(port)) => write!(out, "[{ip}]:{port}"),
         (IpAddr::V6(ip), None) => write!(out, "[{ip}]"),
@@ -90,7 +88,7 @@ impl Writer<'_> {
     /// Sets `__address__` to a pod's address.
     pub(super) fn ip_address(&mut self, ip: IpAddr, port: Option<u16>) {
         self.value.clear();
-        dialled(ip, port, &mut self.value);
+        write_address(ip, port, &mut self.value);
         self.labels.set("__address__", &self.value);
     }
 

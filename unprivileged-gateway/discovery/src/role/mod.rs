@@ -1,6 +1,6 @@
-//! Discovery by role: Prometheus 3's targets and meta labels for nodes, pods, services, endpoints and ingresses.
+//! Discovers nodes, pods, services, endpoints and ingresses, with the same targets and meta labels as Prometheus 3.
 //!
-//! A [`RoleQuery`] says which objects are meant, and each role's file turns them into targets. A target holds its
+//! A [`RoleQuery`] selects the objects, and each role's file turns them into targets. A target holds its
 //! objects and writes its labels only on demand. Label selectors are applied here, so that jobs share their watches;
 //! field selectors are applied by the API server.
 
@@ -32,7 +32,7 @@ use std::sync::Arc;
 /// The file in which a pod finds its namespace.
 const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 
-/// The objects of one role that are meant, like one entry of Prometheus' `kubernetes_sd_configs`.
+/// Selects the objects of one role, like one entry of Prometheus' `kubernetes_sd_configs`.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleQuery {
     role: Role,
@@ -58,7 +58,9 @@ impl RoleQuery {
         if own_namespace && role != Role::Node {
             let own = std::env::var("POD_NAMESPACE").or_else(|_| std::fs::read_to_string(NAMESPACE_FILE));
             let own = own.ok().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
-            namespaces.push(own.ok_or("the gateway's own namespace is not known; set the variable POD_NAMESPACE")?);
+            namespaces.push(
+                own.ok_or("cannot determine the gateway's namespace; set the environment variable POD_NAMESPACE")?,
+            );
         }
         let parsed = |one: &RoleSelector| Ok((one.role, LabelSelector::parse(&one.label)?, one.field.clone()));
         let selectors = selectors.iter().map(parsed).collect::<Result<_, String>>()?;
@@ -77,7 +79,7 @@ impl RoleQuery {
         self.selector(role).map_or("", |(.., fields)| fields)
     }
 
-    /// Returns the kinds that the targets are made of, each with its field selector.
+    /// Returns the kinds that the targets are built from, each with its field selector.
     fn resources(&self) -> Vec<(Resource, &str)> {
         let selected = |resource, role| (resource, self.fields(role));
         let (pods, services) = (selected(Resource::Pods, Role::Pod), selected(Resource::Services, Role::Service));
@@ -131,7 +133,7 @@ impl RoleQuery {
         }
     }
 
-    /// Says that this query found nothing, for users.
+    /// Returns the message for users when this query finds nothing.
     pub(crate) fn nothing_found(&self) -> String {
         let selected = if self.selectors.is_empty() { "" } else { " that matches the selectors" };
         let place = if self.role == Role::Node { String::new() } else { format!(" {}", place(&self.namespaces)) };
@@ -148,7 +150,7 @@ pub(crate) fn place(namespaces: &[String]) -> String {
     }
 }
 
-/// The objects as one job sees them through its selectors.
+/// The objects that are visible through one job's selectors.
 pub(crate) struct View<'a> {
     whole: &'a Cluster,
     /// The cache and the label selector for each role, in the order of [`Role::ALL`].
@@ -237,15 +239,15 @@ impl Source for Found {
 pub(crate) struct RoleJob {
     template: JobTemplate,
     query: Result<RoleQuery, String>,
-    memory: RelabelCache,
+    cache: RelabelCache,
     last: Option<Arc<Job>>,
 }
 
 impl RoleJob {
-    /// Errors: a rule that `gateway check` refuses too.
+    /// Fails if a relabelling rule is invalid.
     pub(crate) fn new(name: &str, job: &KubernetesJob) -> Result<RoleJob, RuleError> {
         let template = JobTemplate::new("kubernetes", name, &job.requested)?;
-        Ok(RoleJob { template, query: RoleQuery::of_job(job), memory: RelabelCache::default(), last: None })
+        Ok(RoleJob { template, query: RoleQuery::of_job(job), cache: RelabelCache::default(), last: None })
     }
 }
 
@@ -262,7 +264,7 @@ impl Provider for RoleJob {
 
     fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs {
         let found = self.query.as_ref().map(|query| query.targets(inputs.caches)).unwrap_or_default();
-        let job = self.template.relabel(found, &mut self.memory);
+        let job = self.template.relabel(found, &mut self.cache);
         let job = match &self.query {
             Ok(query) => job.with_problem(query.refusal(inputs.caches)).explained(|| query.nothing_found()),
             Err(why) => job.with_problem(Some(why.clone())),

@@ -43,7 +43,7 @@ impl Source for Kubelet {
         for (kind, status) in &node.conditions {
             writer.keyed("node_condition_", &kind.to_lowercase(), &status.to_lowercase());
         }
-        // In reverse, so that the first address of a type is the one that stays.
+        // The order is reversed, so that the first address of a type overwrites the later ones.
         for (kind, address) in node.addresses.iter().rev() {
             writer.keyed("node_address_", kind, address);
         }

@@ -28,7 +28,7 @@ pub(super) fn targets(view: &View<'_>, namespaces: &[String]) -> Vec<PodPort> {
             continue;
         }
         let attached = view.attached(&pod.meta.key.namespace, &pod.node, Some(pod));
-        // This is how a selector for nodes limits the pods.
+        // With `attach_metadata.node`, a selector for nodes also filters the pods.
         if !view.attach.node || attached.node.is_some() {
             found.extend(PodPort::all(pod, &attached));
         }
@@ -43,14 +43,14 @@ pub(super) fn containers(pod: &Pod) -> impl Iterator<Item = (usize, &Container)>
 }
 
 impl PodPort {
-    /// A port by its number, in the container that declares it; an init container only if no other does.
+    /// Finds the container that declares this port number. Init containers are considered last.
     pub(crate) fn numbered(pod: &Arc<Pod>, number: u16) -> Option<PodPort> {
         let declares = |container: &Container| container.ports.iter().position(|port| port.number == number);
         let (container, port) = containers(pod).find_map(|(at, container)| Some((at, declares(container)?)))?;
         Some(PodPort { pod: pod.clone(), attached: Attached::default(), container, port: Some(port) })
     }
 
-    /// The pod without a port: in its only container, or in none if it has several.
+    /// Returns a target without a port. It has a container only if the pod has exactly one.
     pub(crate) fn without_port(pod: &Arc<Pod>) -> PodPort {
         let mut containers = pod.containers.iter().enumerate().filter(|(_, container)| !container.init);
         let only = containers.next().filter(|_| containers.next().is_none());
@@ -58,7 +58,7 @@ impl PodPort {
         PodPort { pod: pod.clone(), attached: Attached::default(), container, port: None }
     }
 
-    /// Every declared port of every container, and each container without one.
+    /// Returns every declared port of every container, and a target without a port for each container that has none.
     pub(crate) fn all<'a>(pod: &'a Arc<Pod>, attached: &Attached) -> impl Iterator<Item = PodPort> + use<'a> {
         let places = containers(pod).flat_map(|(container, of)| {
             let alone = of.ports.is_empty().then_some(None);

@@ -1,6 +1,6 @@
 //! Decides whether a [`RoleQuery`] would have found a target of which only the meta labels are known.
 //!
-//! Limitation: a field selector is taken to match unless it tests a field that has a meta label.
+//! A field selector is assumed to match, unless it tests a field that has a meta label.
 
 use super::RoleQuery;
 use super::labels::sanitised;

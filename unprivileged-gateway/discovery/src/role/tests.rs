@@ -1,4 +1,4 @@
-//! The targets and meta labels of each role for the objects of `objects.yaml`.
+//! Tests the targets and meta labels of each role with the objects in `objects.yaml`.
 
 use super::*;
 use crate::monitor::fixtures::{FakeSecrets, cluster_of};
@@ -10,7 +10,7 @@ fn caches() -> Caches {
 }
 
 fn query(job: Value) -> RoleQuery {
-    RoleQuery::of_job(&serde_json::from_value(job).expect("a job")).expect("a valid query")
+    RoleQuery::of_job(&serde_json::from_value(job).expect("the job is valid")).expect("the query is valid")
 }
 
 fn found(job: Value) -> Vec<Labels> {
@@ -130,7 +130,7 @@ fn namespaces_and_selectors_limit_the_objects() {
     };
     assert_eq!((selected("pod", "pod", "app=web").len(), selected("pod", "pod", "app=db").len()), (2, 0));
     assert_eq!(selected("pod", "node", "kubernetes.io/os=windows").len(), 0);
-    // A selector for related objects takes their labels away, and leaves the endpoints.
+    // A selector for related objects removes their labels, but keeps the endpoints.
     assert_eq!(values(&selected("endpoints", "pod", "app=db"), "pod_name"), ["", ""]);
 }
 
@@ -151,7 +151,9 @@ fn a_recorded_target_is_recognised_by_its_role_and_the_selectors() {
 
 #[test]
 fn a_job_relabels_only_what_has_changed_and_explains_an_empty_result() {
-    let job_of = |job: Value| RoleJob::new("j", &serde_json::from_value(job).expect("a job")).expect("valid rules");
+    let job_of = |job: Value| {
+        RoleJob::new("j", &serde_json::from_value(job).expect("the job is valid")).expect("the rules are valid")
+    };
     let round = |provider: &mut RoleJob, caches: &Caches| {
         let inputs = Inputs { caches, lists: &BTreeMap::new(), secrets: &FakeSecrets::default() };
         provider.jobs(&inputs)["kubernetes/j"].clone()
@@ -160,8 +162,8 @@ fn a_job_relabels_only_what_has_changed_and_explains_an_empty_result() {
     let first = round(&mut provider, &caches);
     assert_eq!(first.targets[0].labels.to_string(), r#"{instance="db.infra.svc:5432", job="own"}"#);
     assert!(Arc::ptr_eq(&first, &round(&mut provider, &caches)));
-    let services = &mut caches.0.get_mut("").expect("the cluster").services;
-    services.put(Arc::new((**services.get("shop", "web").expect("the service")).clone()));
+    let services = &mut caches.0.get_mut("").expect("the cluster exists").services;
+    services.put(Arc::new((**services.get("shop", "web").expect("the service exists")).clone()));
     let second = round(&mut provider, &caches);
     assert_eq!([0, 1].map(|at| Arc::ptr_eq(&first.targets[at], &second.targets[at])), [true, false]);
 

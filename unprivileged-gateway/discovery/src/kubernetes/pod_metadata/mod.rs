@@ -1,7 +1,7 @@
-//! Serves `kubernetes.metadata`: watches the namespaces and nodes that it reads, and labels the targets of pods.
+//! Implements `kubernetes.metadata`: watches the namespaces and nodes that it reads, and labels the targets of pods.
 //!
-//! A kind is watched only if a rule reads it, and each object is reduced to the chosen keys as it is parsed. A change of
-//! any other key therefore causes no event. Without the right to watch a kind, records lack its values.
+//! A kind is watched only if a rule reads it, and each object is reduced to the chosen keys as it is parsed. A change
+//! of any other key therefore causes no event. Without permission to watch a kind, records lack its values.
 
 mod targets;
 
@@ -23,7 +23,7 @@ tokio::task_local! {
     static RULES: Arc<[MetadataRule]>;
 }
 
-/// Starts what the rules need, until the returned tasks are dropped.
+/// Starts the tasks that the rules need. They run until the returned set is dropped.
 ///
 /// Jobs must be published to the returned outputs, which pass them on to `outputs` with their labels. `has_all_pods`
 /// tells whether pods of other nodes than `kubernetes.node` are watched.
@@ -31,7 +31,7 @@ pub(super) fn start(
     config: &config::Config,
     client: &Client,
     mut outputs: WatchOutputs,
-    pace: RetryDelays,
+    delays: RetryDelays,
     has_all_pods: bool,
 ) -> (WatchOutputs, JoinSet<()>) {
     let kubernetes = config.kubernetes.clone().unwrap_or_default();
@@ -39,7 +39,7 @@ pub(super) fn start(
     outputs.pods.chosen().set_rules(&rules);
     let mut tasks = JoinSet::new();
     let changes = watch::Sender::new(());
-    let watch = |fields| Watch { client: client.clone(), fields, pace, status: outputs.status.clone() };
+    let watch = |fields| Watch { client: client.clone(), fields, delays, status: outputs.status.clone() };
     if reads(&rules, SourceObject::Namespace) {
         let follow = follow::<false>(watch(String::new()), outputs.pods.clone(), changes.clone());
         tasks.spawn(RULES.scope(rules.clone(), follow));
@@ -59,7 +59,7 @@ pub(super) fn start(
     (outputs, tasks)
 }
 
-/// Selects the own node if no record of a pod on another node can need the values of nodes.
+/// Selects only the local node, unless records of pods on other nodes may need the metadata of their nodes.
 fn node_selector(rules: &[MetadataRule], node: &str, has_all_pods: bool) -> String {
     let needs_others = |rule: &MetadataRule| {
         reads(std::slice::from_ref(rule), SourceObject::Node) && rule.to.iter().any(|to| *to != MetadataTarget::PodLogs)
@@ -120,7 +120,7 @@ mod tests {
     use pods::chosen::sample_rule;
 
     #[test]
-    fn only_the_own_node_is_watched_where_that_suffices() {
+    fn only_the_local_node_is_watched_where_that_suffices() {
         let everywhere = [sample_rule("zone", &["node.label.zone"])];
         let lines_only = [
             MetadataRule { to: vec![MetadataTarget::PodLogs], ..everywhere[0].clone() },

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How long jobs wait for the first lists of namespaces and nodes, so that series do not begin without their labels.
-const FIRST_LISTS: Duration = Duration::from_secs(10);
+const FIRST_LISTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Publishes the jobs of `found` to `labelled`, and again whenever `changes` reports a namespace or a node.
 pub(super) async fn label(
@@ -26,7 +26,8 @@ pub(super) async fn label(
 ) {
     let Some(selection) = pods.chosen().for_target(target) else { return };
     let (mut jobs, mut objects) = (found.changes(), changes.subscribe());
-    let _ = tokio::time::timeout(FIRST_LISTS, objects.wait_for(|()| !pods.chosen().is_awaited())).await.map(drop);
+    let _ =
+        tokio::time::timeout(FIRST_LISTS_TIMEOUT, objects.wait_for(|()| !pods.chosen().is_awaited())).await.map(drop);
     let mut labeller = Labeller { selection, jobs: HashMap::new() };
     let mut objects_changed = false;
     loop {
@@ -50,10 +51,10 @@ struct Labeller<'a> {
 }
 
 struct LabelledJob {
-    /// This also keeps the addresses in `pods` from being reused.
+    /// The job before labelling. Holding it also keeps the addresses of its targets from being reused.
     found: Arc<Job>,
     labelled: Arc<Job>,
-    /// For each target of `found`, what the rules need of its pod.
+    /// The pod of each target in `found`, reduced to the fields that the rules read.
     pods: Vec<Option<Box<Pod>>>,
 }
 
@@ -133,8 +134,8 @@ mod tests {
 
     fn target(labels: &[(&str, &str)]) -> Arc<Target> {
         let source = Arc::new(Labels::new(labels.iter().copied().chain([("__address__", "10.0.0.1:80")])));
-        let preset = Arc::new(TargetDefaults::new("j", &Settings::default()));
-        match relabel::target(DiscoveredTarget { preset, source }, &Default::default()) {
+        let defaults = Arc::new(TargetDefaults::new("j", &Settings::default()));
+        match relabel::target(DiscoveredTarget { defaults, source }, &Default::default()) {
             Outcome::Target(target) => target,
             other => panic!("{other:?}"),
         }
@@ -158,7 +159,7 @@ mod tests {
             tokio::task::yield_now().await;
             assert!(
                 !published.has_changed().unwrap(),
-                "nothing is published before the first list or without a change"
+                "nothing may be published before the first list or without a change"
             );
             let key = Key { name: "shop".into(), ..Key::default() };
             let meta = Meta { key, labels: [("team".into(), team.into())].into(), ..Meta::default() };
@@ -172,6 +173,9 @@ mod tests {
         let (first, same, second) = (set_team("sales").await, set_team("sales").await, set_team("support").await);
         assert_eq!([teams(&first), teams(&second)], ["carts,sales,own,", "carts,support,own,"]);
         assert!(Arc::ptr_eq(&first, &same) && Arc::ptr_eq(&first.targets[0], &second.targets[0]));
-        assert_ne!(first.targets[1].key, second.targets[1].key, "the scraper keeps the series of a key");
+        assert_ne!(
+            first.targets[1].key, second.targets[1].key,
+            "a changed label must change the key, or the scraper would keep the old series"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Jobs against the test API: what is watched for them, and what they say when a watch is refused.
+//! Tests which watches jobs start on the test API, and which problems they report when a watch is refused.
 
 use super::super::*;
 use super::{clients, short_delays, until};
@@ -36,7 +36,8 @@ impl Scenario {
     fn put(&self, kind: &str, (namespace, name): (&str, &str), spec: Value) {
         let version = if kind == "ScrapeConfig" { "v1alpha1" } else { "v1" };
         let metadata = json!({ "namespace": namespace, "name": name, "labels": { "name": name } });
-        let object = json!({ "apiVersion": format!("monitoring.coreos.com/{version}"), "kind": kind, "metadata": metadata, "spec": spec });
+        let api_version = format!("monitoring.coreos.com/{version}");
+        let object = json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec });
         self.api.apply(object).unwrap();
     }
 
@@ -55,7 +56,7 @@ impl Scenario {
             let jobs = self.outputs.registry.jobs();
             let shown: Vec<_> =
                 jobs.values().map(|job| (&job.id, job.targets.len(), &job.problem, &job.empty_reason)).collect();
-            panic!("{id} is not as wanted: {shown:?}")
+            panic!("timed out waiting for the job {id}: {shown:?}")
         })
     }
 
@@ -63,8 +64,8 @@ impl Scenario {
         self.job(id, |job| job.targets.len() == count && job.problem.is_none()).await
     }
 
-    async fn problem(&self, id: &str, words: &str) {
-        self.job(id, |job| job.problem.as_ref().is_some_and(|why| why.contains(words))).await;
+    async fn problem(&self, id: &str, text: &str) {
+        self.job(id, |job| job.problem.as_ref().is_some_and(|why| why.contains(text))).await;
     }
 
     /// Returns the lists that were requested, each as `[NAMESPACE/]PLURAL`, with `?` after it for a field selector.
@@ -81,7 +82,9 @@ impl Scenario {
 }
 
 fn web_monitor(namespaces: Value) -> Value {
-    json!({ "namespaceSelector": namespaces, "serviceDiscoveryRole": "EndpointSlice", "endpoints": [{ "port": "http" }] })
+    json!({
+        "namespaceSelector": namespaces, "serviceDiscoveryRole": "EndpointSlice", "endpoints": [{ "port": "http" }],
+    })
 }
 
 #[tokio::test]
@@ -99,7 +102,10 @@ async fn jobs_share_one_watch_of_each_kind() {
     }
     until(|| scenario.lists().len() >= 6).await;
     assert_eq!(scenario.lists(), ["endpointslices", "nodes?", "podmonitors", "pods", "servicemonitors", "services"]);
-    let status = json!({ "addresses": [{ "type": "Hostname", "address": "h" }], "daemonEndpoints": { "kubeletEndpoint": { "Port": 1 } } });
+    let status = json!({
+        "addresses": [{ "type": "Hostname", "address": "h" }],
+        "daemonEndpoints": { "kubeletEndpoint": { "Port": 1 } },
+    });
     scenario
         .api
         .apply(json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": "other" }, "status": status }))
@@ -121,9 +127,9 @@ async fn roles_in_some_namespaces_suffice_for_monitors_that_are_limited_to_them(
     assert_eq!(job.targets[0].labels.get("pod"), "web-1");
     scenario.problem("serviceMonitor/infra/wide/0", "services cannot be watched").await;
     assert_eq!(scenario.outputs.registry.jobs().len(), 2);
-    assert!(!scenario.outputs.pods.is_watched(), "the index has no watch that works, so no record waits for a pod");
+    assert!(!scenario.outputs.pods.is_watched(), "records must not wait for pods while no watch works");
 
-    // With the rights, one watch of each kind takes over, and the job keeps its target throughout.
+    // With full permissions, one watch of each kind takes over, and the job keeps its target throughout.
     scenario.api.grant_only(None);
     scenario.targets("serviceMonitor/infra/wide/0", 1).await;
     until(|| scenario.outputs.status.look().kinds["services"].objects == 2).await;
@@ -167,12 +173,14 @@ async fn a_failing_kind_holds_back_only_the_jobs_that_need_it() {
 
 #[tokio::test]
 async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
-    let (mut scenario, folder) = (Scenario::new().await, tempfile::tempdir().unwrap());
-    let file = folder.path().join("targets.json");
+    let (mut scenario, directory) = (Scenario::new().await, tempfile::tempdir().unwrap());
+    let file = directory.path().join("targets.json");
     std::fs::write(&file, r#"[{ "targets": ["file:1"] }]"#).unwrap();
     let spec = json!({
         "fileSDConfigs": [{ "files": [file] }],
-        "httpSDConfigs": [{ "url": "http://lists/", "authorization": { "credentials": { "name": "s", "key": "token" } } }],
+        "httpSDConfigs": [
+            { "url": "http://lists/", "authorization": { "credentials": { "name": "s", "key": "token" } } },
+        ],
         "dnsSDConfigs": [{ "names": ["127.0.0.1", "::1"], "type": "A", "port": 2 }],
         "kubernetesSDConfigs": [{ "role": "Ingress" }],
     });

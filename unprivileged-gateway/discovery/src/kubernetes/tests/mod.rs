@@ -1,4 +1,4 @@
-//! Watches against the test API: what is reported, what is kept, and what happens when the server misbehaves.
+//! Tests the watches against the test API, including a server that fails or stalls.
 
 mod jobs;
 
@@ -10,7 +10,7 @@ use pods::object::{Key, Pod};
 use serde_json::{Value, json};
 use telemetry::kubernetes::{ApiState, KubernetesSnapshot};
 
-/// Longer than anything here takes, even on a busy machine.
+/// Longer than any step of these tests takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn short_delays() -> RetryDelays {
@@ -28,7 +28,7 @@ pub(super) fn short_delays() -> RetryDelays {
     }
 }
 
-/// Lists one target: the token that the request would have carried.
+/// Returns a list with one target, whose address is the request's token.
 struct TokenEcho;
 
 impl crate::http_sd::ListClient for TokenEcho {
@@ -37,7 +37,9 @@ impl crate::http_sd::ListClient for TokenEcho {
         _: &'a crate::Target,
         settings: &'a crate::Settings,
     ) -> futures_util::future::BoxFuture<'a, Result<crate::http_sd::ListBody, String>> {
-        let crate::Credential::Token { token, .. } = &settings.access.credential else { panic!("no token") };
+        let crate::Credential::Token { token, .. } = &settings.access.credential else {
+            panic!("the request has no token")
+        };
         let body = json!([{ "targets": [token.read().unwrap().expose()] }]).to_string();
         Box::pin(async move { Ok(Box::new(body) as crate::http_sd::ListBody) })
     }
@@ -47,7 +49,7 @@ pub(super) fn clients() -> LookupClients {
     LookupClients { http: Arc::new(TokenEcho), names: net::dns::DnsResolver::system() }
 }
 
-/// A server, a gateway's watches, and what they feed. Dropping it ends both.
+/// An API server, a gateway's watches, and their outputs. Dropping it stops the server and the watches.
 struct WatchSetup {
     api: Api,
     outputs: WatchOutputs,
@@ -65,12 +67,12 @@ impl WatchSetup {
         let kubernetes = Kubernetes { api: api.url(), node: node.to_owned(), ..Kubernetes::default() };
         let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
         let outputs = WatchOutputs::default();
-        let (fed, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
-        watches.spawn(async move { run(&config, fed, clients(), short_delays()).await });
+        let (task_outputs, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
+        watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
         WatchSetup { api, outputs, _watches: watches }
     }
 
-    fn look(&self) -> KubernetesSnapshot {
+    fn snapshot(&self) -> KubernetesSnapshot {
         self.outputs.status.look()
     }
 
@@ -78,7 +80,7 @@ impl WatchSetup {
         self.outputs.pods.by_name("default", name)
     }
 
-    /// Waits for changes of the pods until `holds`.
+    /// Waits until `holds` returns true.
     async fn until(&self, what: &str, holds: impl Fn(&WatchSetup) -> bool) {
         let mut changes = self.outputs.pods.changes();
         let waiting = async {
@@ -88,7 +90,7 @@ impl WatchSetup {
             }
         };
         let in_time = tokio::time::timeout(TIMEOUT, waiting).await;
-        assert!(in_time.is_ok(), "timed out waiting until {what}; {:#?}", self.look());
+        assert!(in_time.is_ok(), "timed out waiting until {what}; {:#?}", self.snapshot());
     }
 
     fn lists(&self) -> usize {
@@ -106,7 +108,7 @@ fn pod(name: &str, ip: &str) -> Value {
             "status": { "phase": "Running", "podIP": ip } })
 }
 
-fn with_a(api: &Api) {
+fn with_pod_a(api: &Api) {
     api.apply(pod("a", "10.0.0.1")).unwrap();
 }
 
@@ -120,38 +122,40 @@ async fn pods_are_listed_in_pages_and_followed() {
     .await;
     scenario
         .until("all pods are known", |scenario| {
-            scenario.look().kinds.get("pods").is_some_and(|pods| pods.objects == 600)
+            scenario.snapshot().kinds.get("pods").is_some_and(|pods| pods.objects == 600)
         })
         .await;
     assert_eq!(scenario.lists(), 3, "600 pods are three pages of 250: {:?}", scenario.api.requests());
     scenario.api.apply(pod("late", "10.9.9.9")).unwrap();
     scenario
-        .until("the late one is known", |scenario| scenario.outputs.pods.by_ip("10.9.9.9".parse().unwrap()).is_some())
+        .until("the late pod is known", |scenario| scenario.outputs.pods.by_ip("10.9.9.9".parse().unwrap()).is_some())
         .await;
     let known = generate::pod(7);
     let (namespace, name) =
         (known["metadata"]["namespace"].as_str().unwrap(), known["metadata"]["name"].as_str().unwrap());
     assert!(scenario.outputs.pods.by_name(namespace, name).is_some());
     scenario.api.delete("pods", namespace, name).unwrap();
-    scenario.until("it is gone", |scenario| scenario.look().kinds["pods"].objects == 600).await;
-    assert_eq!(scenario.look().kinds["pods"].events, [601, 0, 1]);
-    assert_eq!(scenario.lists(), 3, "changes come through the watch");
+    scenario.until("the pod is deleted", |scenario| scenario.snapshot().kinds["pods"].objects == 600).await;
+    assert_eq!(scenario.snapshot().kinds["pods"].events, [601, 0, 1]);
+    assert_eq!(scenario.lists(), 3, "changes must arrive through the watch");
 }
 
 #[tokio::test]
-async fn a_watch_that_is_cut_continues_where_it_was() {
-    let scenario = WatchSetup::new(Options::default(), "", with_a).await;
-    scenario.until("a is known", |scenario| scenario.pod("a").is_some()).await;
+async fn an_interrupted_watch_resumes_without_a_new_list() {
+    let scenario = WatchSetup::new(Options::default(), "", with_pod_a).await;
+    scenario.until("pod a is known", |scenario| scenario.pod("a").is_some()).await;
     for round in 0..30 {
         scenario.api.apply(pod(&format!("p{round}"), &format!("10.1.0.{round}"))).unwrap();
         if round % 10 == 5 {
             let name = format!("p{}", round - 1);
-            scenario.until("the one before is known", |scenario| scenario.pod(&name).is_some()).await;
+            scenario.until("the previous pod is known", |scenario| scenario.pod(&name).is_some()).await;
             scenario.api.cut_watches();
         }
     }
-    scenario.until("all are known", |scenario| (0..30).all(|round| scenario.pod(&format!("p{round}")).is_some())).await;
-    assert_eq!(scenario.lists(), 1, "nothing was listed again: {:?}", scenario.api.requests());
+    scenario
+        .until("all pods are known", |scenario| (0..30).all(|round| scenario.pod(&format!("p{round}")).is_some()))
+        .await;
+    assert_eq!(scenario.lists(), 1, "pods must be listed only once: {:?}", scenario.api.requests());
 }
 
 #[tokio::test]
@@ -163,28 +167,30 @@ async fn changes_older_than_the_history_are_found_by_a_new_list() {
     })
     .await;
     scenario
-        .until("both are known", |scenario| scenario.look().kinds.get("pods").is_some_and(|pods| pods.objects == 2))
+        .until("both pods are known", |scenario| {
+            scenario.snapshot().kinds.get("pods").is_some_and(|pods| pods.objects == 2)
+        })
         .await;
     // The watch is cut first, so that it reconnects only after the change has left the history.
     scenario.api.fault(Fault { status: Some(503), ..Fault::default() });
     scenario.api.cut_watches();
-    scenario.until("the trouble is seen", |scenario| scenario.look().kinds["pods"].trouble.is_some()).await;
+    scenario.until("the error is reported", |scenario| scenario.snapshot().kinds["pods"].trouble.is_some()).await;
     scenario.api.delete("pods", "default", "goes").unwrap();
     scenario.api.apply(pod("comes", "10.0.0.2")).unwrap();
     scenario.api.forget_history();
     scenario.api.fault(Fault::default());
-    scenario.until("the new one is known", |scenario| scenario.pod("comes").is_some()).await;
-    let look = scenario.look();
-    assert_eq!((look.kinds["pods"].objects, look.kinds["pods"].events), (2, [3, 0, 1]));
-    assert_eq!(look.kinds["pods"].trouble, None);
-    assert!(look.failures > 0, "503 is a failure");
+    scenario.until("the new pod is known", |scenario| scenario.pod("comes").is_some()).await;
+    let snapshot = scenario.snapshot();
+    assert_eq!((snapshot.kinds["pods"].objects, snapshot.kinds["pods"].events), (2, [3, 0, 1]));
+    assert_eq!(snapshot.kinds["pods"].trouble, None);
+    assert!(snapshot.failures > 0, "a 503 must count as a failure");
 }
 
 #[tokio::test]
 async fn bookmarks_keep_a_quiet_watch_from_listing_again() {
     let options = Options { history: 5, bookmarks: Duration::from_millis(10), ..Options::default() };
-    let scenario = WatchSetup::new(options, "", with_a).await;
-    scenario.until("a is known", |scenario| scenario.pod("a").is_some()).await;
+    let scenario = WatchSetup::new(options, "", with_pod_a).await;
+    scenario.until("pod a is known", |scenario| scenario.pod("a").is_some()).await;
     // Other kinds push the pod's version out of the history; only bookmarks update the watch.
     for round in 0..20 {
         scenario
@@ -193,11 +199,11 @@ async fn bookmarks_keep_a_quiet_watch_from_listing_again() {
             .unwrap();
         // The second bookmark from now on is written after the change.
         let before = scenario.api.bookmarks();
-        scenario.until("a bookmark", |scenario| scenario.api.bookmarks() >= before + 2).await;
+        scenario.until("two bookmarks are sent", |scenario| scenario.api.bookmarks() >= before + 2).await;
     }
     scenario.api.cut_watches();
     scenario.api.apply(pod("b", "10.0.0.2")).unwrap();
-    scenario.until("b is known", |scenario| scenario.pod("b").is_some()).await;
+    scenario.until("pod b is known", |scenario| scenario.pod("b").is_some()).await;
     assert_eq!(scenario.lists(), 1, "{:?}", scenario.api.requests());
 }
 
@@ -209,11 +215,11 @@ async fn unreachable_server_is_watched_once_it_appears() {
     let kubernetes = Kubernetes { api: format!("http://{listen}"), ..Kubernetes::default() };
     let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
     let outputs = WatchOutputs::default();
-    let (fed, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
-    watches.spawn(async move { run(&config, fed, clients(), short_delays()).await });
+    let (task_outputs, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
+    watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
     until(|| matches!(outputs.status.look().reach, ApiState::Unreachable(_))).await;
-    assert!(outputs.status.awaited().is_some(), "readiness waits for the first list");
-    assert!(!outputs.pods.is_watched(), "nothing waits for a pod that cannot come");
+    assert!(outputs.status.awaited().is_some(), "readiness must wait for the first list");
+    assert!(!outputs.pods.is_watched(), "records must not wait for pods while the API is unreachable");
     let api = Api::start(Options { listen, ..Options::default() }).await.unwrap();
     api.apply(pod("a", "10.0.0.1")).unwrap();
     until(|| outputs.pods.by_name("default", "a").is_some()).await;
@@ -239,7 +245,7 @@ async fn a_node_requests_its_own_pods_only() {
         api.apply(other).unwrap();
     })
     .await;
-    scenario.until("mine is known", |scenario| scenario.pod("mine").is_some()).await;
+    scenario.until("the local pod is known", |scenario| scenario.pod("mine").is_some()).await;
     assert!(scenario.pod("other").is_none());
     let requests = scenario.api.requests();
     let own =
@@ -248,52 +254,56 @@ async fn a_node_requests_its_own_pods_only() {
 }
 
 #[tokio::test]
-async fn missing_rights_are_reported_and_noticed_when_granted() {
+async fn missing_permissions_are_reported_and_noticed_when_granted() {
     let forbidden =
         Fault { status: Some(403), text: Some("pods is forbidden: User \"x\" cannot list".into()), ..Fault::default() };
     let scenario = WatchSetup::new(Options::default(), "", |api| api.fault(forbidden)).await;
     scenario
         .until("the error is reported", |scenario| {
-            scenario.look().kinds.get("pods").is_some_and(|pods| pods.trouble.is_some())
+            scenario.snapshot().kinds.get("pods").is_some_and(|pods| pods.trouble.is_some())
         })
         .await;
-    let look = scenario.look();
-    assert!(look.kinds["pods"].trouble.as_ref().unwrap().contains("cannot list"), "{look:?}");
-    assert_eq!(look.reach, ApiState::Reachable, "a refusal is an answer");
+    let snapshot = scenario.snapshot();
+    assert!(snapshot.kinds["pods"].trouble.as_ref().unwrap().contains("cannot list"), "{snapshot:?}");
+    assert_eq!(snapshot.reach, ApiState::Reachable, "a server that responds with 403 is reachable");
     scenario.api.fault(Fault::default());
     scenario.api.apply(pod("a", "10.0.0.1")).unwrap();
-    scenario.until("a is known", |scenario| scenario.pod("a").is_some()).await;
+    scenario.until("pod a is known", |scenario| scenario.pod("a").is_some()).await;
 }
 
 #[tokio::test]
 async fn watches_that_end_immediately_are_reopened_after_a_pause() {
     let options = Options { watch_max: Duration::ZERO, ..Options::default() };
-    let scenario = WatchSetup::new(options, "", with_a).await;
+    let scenario = WatchSetup::new(options, "", with_pod_a).await;
     let watches =
         |scenario: &WatchSetup| scenario.api.requests().iter().filter(|request| request.contains("watch=true")).count();
-    scenario.until("a watch was ended", |scenario| watches(scenario) > 0).await;
-    let (begun, before) = (std::time::Instant::now(), watches(&scenario));
-    scenario.until("it was opened ten times more", |scenario| watches(scenario) >= before + 10).await;
-    assert!(begun.elapsed() >= short_delays().watches * 8, "ten watches in {:?}", begun.elapsed());
+    scenario.until("a watch is opened", |scenario| watches(scenario) > 0).await;
+    let (started, before) = (std::time::Instant::now(), watches(&scenario));
+    scenario.until("the watch is reopened ten times", |scenario| watches(scenario) >= before + 10).await;
+    assert!(started.elapsed() >= short_delays().watches * 8, "ten watches in {:?}", started.elapsed());
     scenario.api.apply(pod("b", "10.0.0.2")).unwrap();
-    scenario.until("b is known nevertheless", |scenario| scenario.pod("b").is_some()).await;
+    scenario.until("pod b is known", |scenario| scenario.pod("b").is_some()).await;
 }
 
 #[tokio::test]
-async fn a_watch_that_falls_silent_is_reported_and_replaced() {
+async fn a_stalled_watch_is_reported_and_replaced() {
     assert!(RetryDelays::default().silence_max() < Duration::from_secs(60));
     let api = Api::start(Options::default()).await.unwrap();
     let kubernetes = Kubernetes { api: api.url(), ..Kubernetes::default() };
     let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
     let (outputs, mut watches) = (WatchOutputs::default(), tokio::task::JoinSet::new());
-    let (fed, pace) = (outputs.clone(), RetryDelays { watch_seconds: 2, ..short_delays() });
-    watches.spawn(async move { run(&config, fed, clients(), pace).await });
+    let (task_outputs, delays) = (outputs.clone(), RetryDelays { watch_seconds: 2, ..short_delays() });
+    watches.spawn(async move { run(&config, task_outputs, clients(), delays).await });
     until(|| api.bookmarks() > 0).await;
     api.silence_watches();
-    with_a(&api);
+    with_pod_a(&api);
     until(|| outputs.pods.by_name("default", "a").is_some()).await;
-    assert_eq!(outputs.status.look().failures, 1, "the silence counts as a failure");
-    assert_eq!(api.requests().iter().filter(|request| !request.contains("watch=true")).count(), 1, "no second list");
+    assert_eq!(outputs.status.look().failures, 1, "a stalled watch must count as a failure");
+    assert_eq!(
+        api.requests().iter().filter(|request| !request.contains("watch=true")).count(),
+        1,
+        "pods must be listed only once"
+    );
 }
 
 #[test]

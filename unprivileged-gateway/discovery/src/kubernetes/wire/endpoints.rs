@@ -61,7 +61,7 @@ impl TargetWire {
     }
 }
 
-/// Marker of the kind `EndpointSlice`.
+/// The marker type for the kind `EndpointSlice`.
 pub(crate) struct EndpointSlices;
 
 impl Kind for EndpointSlices {
@@ -72,8 +72,8 @@ impl Kind for EndpointSlices {
     type Object = EndpointSet;
 
     fn convert(wire: SliceWire) -> (ObjectMetadata, EndpointSet) {
-        let mut head = wire.metadata;
-        let meta = head.meta();
+        let mut metadata = wire.metadata;
+        let meta = metadata.meta();
         let endpoint = |wire: EndpointWire| Endpoint {
             addresses: wire.addresses,
             ready: wire.conditions.ready,
@@ -90,7 +90,7 @@ impl Kind for EndpointSlices {
             endpoints: wire.endpoints.into_iter().map(endpoint).collect(),
         };
         let service = meta.labels.get(SERVICE_NAME).map(|name| name.as_str().into()).unwrap_or_default();
-        (head, EndpointSet { meta, service, address_type: wire.address_type, subsets: vec![subset] })
+        (metadata, EndpointSet { meta, service, address_type: wire.address_type, subsets: vec![subset] })
     }
 }
 
@@ -123,7 +123,7 @@ struct AddressWire {
     target_ref: Option<TargetWire>,
 }
 
-/// Marker of the kind `Endpoints`.
+/// The marker type for the kind `Endpoints`.
 pub(crate) struct Endpoints;
 
 impl Kind for Endpoints {
@@ -134,8 +134,8 @@ impl Kind for Endpoints {
     type Object = EndpointSet;
 
     fn convert(wire: EndpointsWire) -> (ObjectMetadata, EndpointSet) {
-        let mut head = wire.metadata;
-        let meta = head.meta();
+        let mut metadata = wire.metadata;
+        let meta = metadata.meta();
         let endpoint = |ready: bool| {
             move |wire: AddressWire| Endpoint {
                 addresses: vec![wire.ip],
@@ -154,6 +154,6 @@ impl Kind for Endpoints {
             }
         };
         let (service, subsets) = (meta.key.name.clone(), wire.subsets.into_iter().map(subset).collect());
-        (head, EndpointSet { meta, service, address_type: String::new(), subsets })
+        (metadata, EndpointSet { meta, service, address_type: String::new(), subsets })
     }
 }

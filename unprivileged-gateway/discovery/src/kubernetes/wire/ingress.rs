@@ -49,7 +49,7 @@ struct Path {
     path: String,
 }
 
-/// Marker of the kind `Ingress`.
+/// The marker type for the kind `Ingress`.
 pub(crate) struct Ingresses;
 
 impl Kind for Ingresses {
@@ -60,17 +60,17 @@ impl Kind for Ingresses {
     type Object = Ingress;
 
     fn convert(wire: IngressWire) -> (ObjectMetadata, Ingress) {
-        let IngressWire { metadata: mut head, spec } = wire;
+        let IngressWire { mut metadata, spec } = wire;
         let routes = spec.rules.into_iter().flat_map(|Rule { host, http }| {
             let paths = http.map_or_else(|| vec![Path::default()], |http| http.paths).into_iter();
             paths.map(move |Path { path }| (host.clone(), if path.is_empty() { "/".to_owned() } else { path }))
         });
         let ingress = Ingress {
-            meta: head.meta(),
+            meta: metadata.meta(),
             class: spec.ingress_class_name,
             tls_hosts: spec.tls.into_iter().flat_map(|tls| tls.hosts).collect(),
             routes: routes.collect(),
         };
-        (head, ingress)
+        (metadata, ingress)
     }
 }

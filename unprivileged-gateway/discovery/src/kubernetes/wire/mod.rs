@@ -1,8 +1,9 @@
-//! Kubernetes' JSON, read straight into the cut-down objects.
+//! Parses the JSON of the Kubernetes API directly into reduced objects.
 //!
-//! Unneeded fields are skipped while parsing and never held. [`Kind`] gives a kind's API path and form; [`WatchedObject`] carries it to
-//! [`super::watch`]. Limitation: a value of an unexpected type in a built-in kind fails the whole page. The server checks those types; for custom
-//! resources it may not, so their `spec` is checked later and one by one.
+//! Unneeded fields are skipped while parsing and never stored. [`Kind`] defines a kind's API path and format, and
+//! [`WatchedObject`] adapts it for [`super::watch`]. In a built-in kind, a value of an unexpected type fails the whole
+//! page, but the server validates those types. It may not do so for custom resources, so each `spec` is decoded
+//! separately.
 
 mod endpoints;
 mod ingress;
@@ -32,22 +33,22 @@ use std::sync::Arc;
 /// `kubectl apply` stores a copy of the whole object here.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// Something that can be watched.
+/// A kind of object that can be watched.
 pub(crate) trait Kind: Send + Sync + 'static {
-    /// Empty for the core group.
+    /// The API group, which is empty for the core group.
     const GROUP: &'static str;
     const VERSION: &'static str = "v1";
     const KIND: &'static str;
     const PLURAL: &'static str;
-    /// As it arrives.
+    /// The object as the server sends it.
     type Wire: DeserializeOwned;
-    /// As it is kept.
+    /// The reduced object that is cached.
     type Object: Clone + Debug + PartialEq + Send + Sync + 'static;
 
     fn convert(wire: Self::Wire) -> (ObjectMetadata, Self::Object);
 }
 
-/// What every kind has under `metadata`.
+/// The `metadata` of any kind.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct ObjectMetadata {
@@ -65,7 +66,7 @@ pub(crate) struct ObjectMetadata {
 }
 
 impl ObjectMetadata {
-    /// Takes the fields that are kept; name and version stay readable.
+    /// Moves out the fields that are kept. The name and the resource version remain.
     pub(crate) fn meta(&mut self) -> Meta {
         self.annotations.remove(LAST_APPLIED);
         Meta {
@@ -109,12 +110,12 @@ impl<K: Kind> Debug for WatchedObject<K> {
 
 impl<'de, K: Kind> Deserialize<'de> for WatchedObject<K> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (head, object) = K::convert(K::Wire::deserialize(from)?);
+        let (metadata, object) = K::convert(K::Wire::deserialize(from)?);
         let text = |part: &str| Some(part.to_owned()).filter(|part| !part.is_empty());
         let meta = ObjectMeta {
-            name: text(&head.name),
-            namespace: text(&head.namespace),
-            resource_version: text(&head.resource_version),
+            name: text(&metadata.name),
+            namespace: text(&metadata.namespace),
+            resource_version: text(&metadata.resource_version),
             ..ObjectMeta::default()
         };
         Ok(WatchedObject { meta, object })

@@ -1,7 +1,7 @@
 //! Parses the custom resources of the Prometheus operator.
 //!
-//! Nothing guarantees the shape of a `spec`: definitions differ by version and may allow anything. So each is read as plain JSON with the page and
-//! decoded separately: an invalid one is rejected alone.
+//! Nothing guarantees the shape of a `spec`, since definitions differ by version and may allow anything. Each is
+//! therefore read as plain JSON and decoded separately, so that an invalid one does not fail the whole list.
 
 use super::{Kind, ObjectMetadata};
 use crate::monitor::spec::{Custom, Monitor};
@@ -18,7 +18,7 @@ pub(crate) struct MonitorWire {
     spec: Value,
 }
 
-/// Marker of the kind `ServiceMonitor`.
+/// The marker type for the kind `ServiceMonitor`.
 pub(crate) struct ServiceMonitors;
 
 impl Kind for ServiceMonitors {
@@ -29,13 +29,13 @@ impl Kind for ServiceMonitors {
     type Object = ServiceMonitor;
 
     fn convert(wire: MonitorWire) -> (ObjectMetadata, ServiceMonitor) {
-        let mut head = wire.metadata;
-        let meta = head.meta();
-        (head, Monitor::new(meta, wire.spec))
+        let mut metadata = wire.metadata;
+        let meta = metadata.meta();
+        (metadata, Monitor::new(meta, wire.spec))
     }
 }
 
-/// Marker of the kind `PodMonitor`.
+/// The marker type for the kind `PodMonitor`.
 pub(crate) struct PodMonitors;
 
 impl Kind for PodMonitors {
@@ -46,13 +46,13 @@ impl Kind for PodMonitors {
     type Object = PodMonitor;
 
     fn convert(wire: MonitorWire) -> (ObjectMetadata, PodMonitor) {
-        let mut head = wire.metadata;
-        let meta = head.meta();
-        (head, Monitor::new(meta, wire.spec))
+        let mut metadata = wire.metadata;
+        let meta = metadata.meta();
+        (metadata, Monitor::new(meta, wire.spec))
     }
 }
 
-/// Marker of the kind `Probe`.
+/// The marker type for the kind `Probe`.
 pub(crate) struct Probes;
 
 impl Kind for Probes {
@@ -63,13 +63,13 @@ impl Kind for Probes {
     type Object = Probe;
 
     fn convert(wire: MonitorWire) -> (ObjectMetadata, Probe) {
-        let mut head = wire.metadata;
-        let meta = head.meta();
-        (head, Custom::new(meta, wire.spec))
+        let mut metadata = wire.metadata;
+        let meta = metadata.meta();
+        (metadata, Custom::new(meta, wire.spec))
     }
 }
 
-/// Marker of the kind `ScrapeConfig`.
+/// The marker type for the kind `ScrapeConfig`.
 pub(crate) struct ScrapeConfigs;
 
 impl Kind for ScrapeConfigs {
@@ -81,8 +81,8 @@ impl Kind for ScrapeConfigs {
     type Object = ScrapeConfig;
 
     fn convert(wire: MonitorWire) -> (ObjectMetadata, ScrapeConfig) {
-        let mut head = wire.metadata;
-        let meta = head.meta();
-        (head, Custom::new(meta, wire.spec))
+        let mut metadata = wire.metadata;
+        let meta = metadata.meta();
+        (metadata, Custom::new(meta, wire.spec))
     }
 }

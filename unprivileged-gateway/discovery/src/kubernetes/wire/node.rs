@@ -24,16 +24,15 @@ struct Spec {
 #[serde(rename_all = "camelCase", default)]
 struct Status {
     #[serde(deserialize_with = "absent")]
-    conditions: Vec<Typed>,
+    conditions: Vec<ConditionOrAddress>,
     #[serde(deserialize_with = "absent")]
-    addresses: Vec<Typed>,
+    addresses: Vec<ConditionOrAddress>,
     daemon_endpoints: DaemonEndpoints,
 }
 
-/// A condition with its status, or an address.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Typed {
+struct ConditionOrAddress {
     #[serde(rename = "type")]
     kind: String,
     status: String,
@@ -49,12 +48,12 @@ struct DaemonEndpoints {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct DaemonEndpoint {
-    // Kubernetes' own spelling.
+    // The API capitalises this field.
     #[serde(rename = "Port")]
     port: i64,
 }
 
-/// Marker of the kind `Node`.
+/// The marker type for the kind `Node`.
 pub(crate) struct Nodes;
 
 impl Kind for Nodes {
@@ -65,14 +64,14 @@ impl Kind for Nodes {
     type Object = Node;
 
     fn convert(wire: NodeWire) -> (ObjectMetadata, Node) {
-        let NodeWire { metadata: mut head, spec, status } = wire;
+        let NodeWire { mut metadata, spec, status } = wire;
         let node = Node {
-            meta: head.meta(),
+            meta: metadata.meta(),
             provider_id: spec.provider_id,
             conditions: status.conditions.into_iter().map(|one| (one.kind, one.status)).collect(),
             addresses: status.addresses.into_iter().map(|one| (one.kind, one.address)).collect(),
             kubelet_port: status.daemon_endpoints.kubelet_endpoint.port.try_into().unwrap_or(0),
         };
-        (head, node)
+        (metadata, node)
     }
 }

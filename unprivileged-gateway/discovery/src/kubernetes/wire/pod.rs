@@ -6,7 +6,7 @@ use serde::Deserialize;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// On a static pod: the id that names its log files.
+/// The annotation of a static pod that holds the ID in the path of its log files.
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
 #[derive(Debug, Deserialize)]
@@ -54,7 +54,6 @@ struct ContainerPortWire {
 #[serde(rename_all = "camelCase", default)]
 struct PodStatus {
     phase: String,
-    // Kubernetes' own spelling.
     #[serde(rename = "podIP")]
     pod_ip: String,
     #[serde(rename = "podIPs", deserialize_with = "absent")]
@@ -124,7 +123,7 @@ fn container(wire: ContainerWire, init: bool, statuses: &mut [ContainerStatusWir
     }
 }
 
-/// Marker of the kind `Pod`.
+/// The marker type for the kind `Pod`.
 pub(crate) struct Pods;
 
 impl Kind for Pods {
@@ -135,9 +134,9 @@ impl Kind for Pods {
     type Object = Pod;
 
     fn convert(wire: PodWire) -> (ObjectMetadata, Pod) {
-        let PodWire { metadata: mut head, spec, mut status } = wire;
-        let meta = head.meta();
-        let owner = head.owner_references.iter().find(|owner| owner.controller);
+        let PodWire { mut metadata, spec, mut status } = wire;
+        let meta = metadata.meta();
+        let owner = metadata.owner_references.iter().find(|owner| owner.controller);
         let condition = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let mut ips: Vec<IpAddr> = status.pod_ips.iter().filter_map(|one| one.ip.parse().ok()).collect();
         if ips.is_empty() {
@@ -166,6 +165,6 @@ impl Kind for Pods {
             mirror: meta.annotations.get(MIRROR).cloned(),
             meta,
         };
-        (head, pod)
+        (metadata, pod)
     }
 }

@@ -4,7 +4,7 @@ use super::{Kind, MetadataOnly, ObjectMetadata};
 use crate::objects::{Namespace, PodOwner};
 use pods::object::Meta;
 
-/// Marker of the kind `Namespace`.
+/// The marker type for the kind `Namespace`.
 pub(crate) struct Namespaces;
 
 impl Kind for Namespaces {
@@ -15,21 +15,21 @@ impl Kind for Namespaces {
     type Object = Namespace;
 
     fn convert(wire: MetadataOnly) -> (ObjectMetadata, Namespace) {
-        let mut head = wire.metadata;
-        let meta = head.meta();
-        (head, Namespace { meta })
+        let mut metadata = wire.metadata;
+        let meta = metadata.meta();
+        (metadata, Namespace { meta })
     }
 }
 
 fn pod_owner(wire: MetadataOnly) -> (ObjectMetadata, PodOwner) {
-    let mut head = wire.metadata;
-    let meta = Meta { key: head.meta().key, ..Meta::default() };
-    let owner = head.owner_references.iter().find(|owner| owner.controller);
+    let mut metadata = wire.metadata;
+    let meta = Meta { key: metadata.meta().key, ..Meta::default() };
+    let owner = metadata.owner_references.iter().find(|owner| owner.controller);
     let controller = owner.map(|owner| (owner.kind.clone(), owner.name.clone()));
-    (head, PodOwner { meta, controller })
+    (metadata, PodOwner { meta, controller })
 }
 
-/// Marker of the kind `ReplicaSet`.
+/// The marker type for the kind `ReplicaSet`.
 pub(crate) struct ReplicaSets;
 
 impl Kind for ReplicaSets {
@@ -44,7 +44,7 @@ impl Kind for ReplicaSets {
     }
 }
 
-/// Marker of the kind `Job`.
+/// The marker type for the kind `Job`.
 pub(crate) struct Jobs;
 
 impl Kind for Jobs {

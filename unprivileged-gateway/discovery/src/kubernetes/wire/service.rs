@@ -54,7 +54,7 @@ struct LoadBalancerAddress {
     ip: String,
 }
 
-/// Marker of the kind `Service`.
+/// The marker type for the kind `Service`.
 pub(crate) struct Services;
 
 impl Kind for Services {
@@ -65,12 +65,12 @@ impl Kind for Services {
     type Object = Service;
 
     fn convert(wire: ServiceWire) -> (ObjectMetadata, Service) {
-        let ServiceWire { metadata: mut head, spec, status } = wire;
+        let ServiceWire { mut metadata, spec, status } = wire;
         let assigned = status.load_balancer.ingress.into_iter().map(|address| address.ip);
         let assigned: Vec<String> = assigned.filter(|ip| !ip.is_empty()).collect();
         let is_dual_stack = spec.ip_family_policy.ends_with("DualStack") || spec.ip_families.len() > 1;
         let service = Service {
-            meta: head.meta(),
+            meta: metadata.meta(),
             kind: spec.kind,
             cluster_ip: spec.cluster_ip,
             external_name: spec.external_name,
@@ -80,6 +80,6 @@ impl Kind for Services {
             publishes_unready: spec.publish_not_ready_addresses,
             primary_family: spec.ip_families.into_iter().next().filter(|_| is_dual_stack),
         };
-        (head, service)
+        (metadata, service)
     }
 }

@@ -1,4 +1,4 @@
-//! The jobs that monitors produce, scenario by scenario.
+//! Tests the jobs that ServiceMonitors and PodMonitors produce.
 
 use super::super::fixtures::*;
 use crate::monitor::{Monitors, Secrets};
@@ -18,7 +18,7 @@ fn with(spec: Value) -> crate::monitor::Cluster {
 }
 
 #[test]
-fn named_port_gives_the_usual_labels() {
+fn named_port_gives_the_default_labels() {
     let spec = json!({"selector": {"matchLabels": {"app": "web"}}, "endpoints": [{"port": "metrics"}]});
     let labels = |n: u8| {
         format!(
@@ -43,7 +43,7 @@ fn a_port_of_the_container_may_be_one_that_the_service_does_not_have() {
 }
 
 #[test]
-fn namespaces_are_the_own_one_those_named_or_all() {
+fn namespace_selector_selects_own_named_or_all_namespaces() {
     let found = |selector: Value| {
         let spec = json!({"selector": {}, "namespaceSelector": selector, "endpoints": [{"port": "metrics"}]});
         addresses(&jobs(&with(spec)), ID).len()
@@ -55,13 +55,15 @@ fn namespaces_are_the_own_one_those_named_or_all() {
 }
 
 #[test]
-fn a_bad_endpoint_is_refused_alone_and_gives_the_reason() {
+fn an_invalid_endpoint_is_rejected_alone_with_a_reason() {
     let spec = json!({"selector": {}, "endpoints": [
         {"port": "metrics"},
         {"port": "metrics", "interval": "soon"},
-        {"port": "metrics", "relabelings": [{"targetLabel": "a"}, {"sourceLabels": ["a"], "regex": "(", "targetLabel": "b"}]},
+        {"port": "metrics",
+         "relabelings": [{"targetLabel": "a"}, {"sourceLabels": ["a"], "regex": "(", "targetLabel": "b"}]},
         {"port": 5},
-        {"port": "metrics", "basicAuth": {"username": {"name": "s", "key": "u"}, "password": {"name": "s", "key": "p"}}},
+        {"port": "metrics",
+         "basicAuth": {"username": {"name": "s", "key": "u"}, "password": {"name": "s", "key": "p"}}},
         {"port": "http", "metricRelabelings": [{"action": "frob"}]},
         {"port": "http"},
     ]});
@@ -71,25 +73,26 @@ fn a_bad_endpoint_is_refused_alone_and_gives_the_reason() {
         (job.targets.len(), job.problem.clone().unwrap_or_default())
     };
     assert_eq!((problem(0), problem(6)), ((2, String::new()), (2, String::new())));
-    for (index, words) in [
-        (1, "`interval: soon` is no duration"),
+    for (index, expected) in [
+        (1, "`interval: soon` is not a valid duration"),
         (2, "`relabelings`: rule 2: the regex `(` has a ( that is never closed"),
-        (3, "the endpoint cannot be read"),
+        (3, "cannot parse the endpoint"),
         (4, "`basicAuth.username`: there is no key `u` in the Secret `s`"),
-        (5, "`metricRelabelings`: rule 1: `frob` is no action"),
+        (5, "`metricRelabelings`: rule 1: `frob` is not a valid action"),
     ] {
         let (targets, problem) = problem(index);
-        assert!(targets == 0 && problem.contains(words), "{index}: {problem}");
+        assert!(targets == 0 && problem.contains(expected), "{index}: {problem}");
     }
 }
 
 #[test]
-fn labels_of_service_and_pod_reach_the_series_and_never_as_empty_ones() {
+fn service_and_pod_labels_are_copied_unless_empty() {
     let spec = json!({
         "selector": {}, "jobLabel": "team.io/name", "targetLabels": ["team.io/name", "missing"],
         "podTargetLabels": ["tier", "missing"],
         "endpoints": [{"port": "metrics", "relabelings": [
-            {"sourceLabels": ["__meta_kubernetes_endpointslice_port_name", "__meta_kubernetes_endpoint_port_name"], "targetLabel": "both"},
+            {"sourceLabels": ["__meta_kubernetes_endpointslice_port_name", "__meta_kubernetes_endpoint_port_name"],
+             "targetLabel": "both"},
             {"targetLabel": "service", "replacement": ""},
         ]}],
     });
@@ -100,13 +103,14 @@ fn labels_of_service_and_pod_reach_the_series_and_never_as_empty_ones() {
 }
 
 #[test]
-fn labels_of_the_node_are_there_when_requested() {
+fn node_labels_are_attached_on_request() {
     for (node, zone) in [(true, "z1"), (false, "")] {
         let rule = json!({"sourceLabels": ["__meta_kubernetes_node_label_zone"], "targetLabel": "zone"});
         let endpoints = json!([{"port": "metrics", "relabelings": [rule]}]);
         let mut cluster =
             with(json!({"selector": {}, "attachMetadata": {"node": node}, "endpoints": endpoints.clone()}));
-        let spec = json!({"selector": {}, "attachMetadata": {"node": node}, "podMetricsEndpoints": [{"port": "web", "relabelings": [rule]}]});
+        let spec = json!({"selector": {}, "attachMetadata": {"node": node},
+            "podMetricsEndpoints": [{"port": "web", "relabelings": [rule]}]});
         cluster.pod_monitors.put(pod_monitor(spec));
         let jobs = jobs(&cluster);
         for id in [ID, "podMonitor/shop/m/0"] {
@@ -116,12 +120,12 @@ fn labels_of_the_node_are_there_when_requested() {
 }
 
 #[test]
-fn pods_that_have_ended_are_left_out_unless_wanted() {
+fn terminated_pods_are_skipped_unless_filter_running_is_false() {
     for (filter, count) in [(Value::Null, 1), (json!(true), 1), (json!(false), 2)] {
         let mut cluster = with(json!({"selector": {}, "endpoints": [{"port": "metrics", "filterRunning": filter}]}));
-        let mut ended = pod("shop", "web-2", "10.0.0.2", &[]);
-        ended.phase = "Succeeded".to_owned();
-        cluster.pods.put(ended.into());
+        let mut terminated = pod("shop", "web-2", "10.0.0.2", &[]);
+        terminated.phase = "Succeeded".to_owned();
+        cluster.pods.put(terminated.into());
         assert_eq!(addresses(&jobs(&cluster), ID).len(), count);
     }
 }
@@ -132,7 +136,9 @@ fn a_pod_monitor_finds_ports_of_pods() {
     let spec = json!({
         "selector": {"matchExpressions": [{"key": "app", "operator": "In", "values": ["web", "api"]}]},
         "jobLabel": "tier",
-        "podMetricsEndpoints": [{"port": "admin", "path": "/m", "params": {"a": ["1", "2"]}}, {"portNumber": 15000}, {"targetPort": "web"}],
+        "podMetricsEndpoints": [
+            {"port": "admin", "path": "/m", "params": {"a": ["1", "2"]}}, {"portNumber": 15000}, {"targetPort": "web"},
+        ],
     });
     cluster.pod_monitors.put(pod_monitor(spec));
     let jobs = jobs(&cluster);
@@ -200,9 +206,9 @@ fn a_rotated_secret_changes_the_settings_and_no_target() {
 }
 
 /// Denies access to all local files.
-struct Closed;
+struct NoFiles;
 
-impl Secrets for Closed {
+impl Secrets for NoFiles {
     fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, String> {
         Err("none".to_owned())
     }
@@ -225,12 +231,16 @@ fn endpoint_that_names_a_forbidden_file_is_rejected_alone() {
         let mut monitors = Monitors::new(Settings::default());
         assert!(
             monitors.jobs(&cluster, &FakeSecrets::default())[ID].problem.is_none(),
-            "allowed unless an operator forbids it"
+            "files must be allowed by default"
         );
         let mut monitors = Monitors::new(Settings::default());
-        let jobs = monitors.jobs(&cluster, &Closed);
+        let jobs = monitors.jobs(&cluster, &NoFiles);
         let first = &jobs[ID];
         assert!(first.targets.is_empty() && first.problem.as_deref().is_some_and(|why| why.contains("closed")));
-        assert_eq!(jobs.values().filter(|job| !job.targets.is_empty()).count(), 1, "the other endpoint is served");
+        assert_eq!(
+            jobs.values().filter(|job| !job.targets.is_empty()).count(),
+            1,
+            "the other endpoint must still have targets"
+        );
     }
 }

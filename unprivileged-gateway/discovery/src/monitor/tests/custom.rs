@@ -1,4 +1,4 @@
-//! The jobs of Probes and ScrapeConfigs.
+//! Tests the jobs of Probes and ScrapeConfigs.
 
 use super::super::fixtures::*;
 use crate::kubernetes::kubectl_output::add;
@@ -10,8 +10,8 @@ fn job(kind: &str, spec: Value) -> Arc<Job> {
     let mut cluster = cluster_of(include_str!("../../role/objects.yaml"));
     let object = json!({ "kind": kind, "metadata": { "namespace": "shop", "name": "o" }, "spec": spec });
     assert_eq!(add(&mut cluster, object), Ok(true));
-    let scrape = serde_json::from_value(json!({ "probes": {}, "scrapeconfigs": {} })).expect("a section");
-    dry_run::jobs(&scrape, &[], &cluster).expect("no rules").into_values().next().expect("one job")
+    let scrape = serde_json::from_value(json!({ "probes": {}, "scrapeconfigs": {} })).expect("the section is valid");
+    dry_run::jobs(&scrape, &[], &cluster).expect("the rules are valid").into_values().next().expect("there is one job")
 }
 
 fn targets(job: &Job) -> Vec<String> {
@@ -32,7 +32,8 @@ fn a_probe_sends_listed_targets_to_its_prober() {
         }),
     );
     let wanted = "http://blackbox:9115/probe?debug=1&module=http_2xx&target=https%3A%2F%2Fa.example.org \
-        {env=\"prod\", instance=\"https://a.example.org\", job=\"probe/shop/o\", module=\"http_2xx\", namespace=\"shop\"}";
+        {env=\"prod\", instance=\"https://a.example.org\", job=\"probe/shop/o\", module=\"http_2xx\", \
+        namespace=\"shop\"}";
     assert_eq!(targets(&job), [wanted]);
     assert_eq!((job.settings.interval.as_secs(), job.settings.limits.samples, &job.notice), (5, 9, &None));
 }
@@ -83,9 +84,9 @@ fn an_invalid_object_is_a_job_with_its_reason() {
         ("ScrapeConfig", json!({ "staticConfigs": [wide, wide] }), "more than 128 MiB"),
         ("Probe", json!({ "prober": { "url": "http://b:1" } }), "`prober.url` is not HOST:PORT"),
         ("Probe", json!({ "prober": { "url": "b:1" } }), "neither `staticConfig` nor `ingress`"),
-        ("Probe", json!({ "targets": 5 }), "its spec cannot be read"),
+        ("Probe", json!({ "targets": 5 }), "cannot parse the object's spec"),
         ("ScrapeConfig", json!({ "relabelings": [{ "regex": "(", "targetLabel": "a" }] }), "`relabelings`: rule 1:"),
-        ("ScrapeConfig", json!({ "kubernetesSDConfigs": [{ "role": "Job" }] }), "`Job` is no role"),
+        ("ScrapeConfig", json!({ "kubernetesSDConfigs": [{ "role": "Job" }] }), "`Job` is not a valid role"),
         (
             "ScrapeConfig",
             json!({ "kubernetesSDConfigs": [{ "role": "Node", "selectors": selectors }] }),

@@ -1,4 +1,4 @@
-//! Which endpoints of a service a monitor means, and what a monitor without targets says.
+//! Tests which endpoints of a service a monitor selects, and the reasons given for a monitor without targets.
 
 use super::super::fixtures::*;
 use crate::Job;
@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 /// The service `shop/cart` with these slices, and the pod `cart-0`, whose native sidecar has the port `stats`.
 fn cart(service: Value, slices: &[(&str, Value)]) -> Cluster {
-    let meta = |name: &str| json!({ "namespace": "shop", "name": name, "labels": { "app": "cart", "kubernetes.io/service-name": "cart" } });
+    let labels = json!({ "app": "cart", "kubernetes.io/service-name": "cart" });
+    let meta = |name: &str| json!({ "namespace": "shop", "name": name, "labels": labels });
     let sidecar = json!({ "name": "mesh", "ports": [{ "name": "stats", "containerPort": 9100 }] });
     let mut objects = vec![
         json!({ "kind": "Service", "metadata": meta("cart"), "spec": service }),
@@ -35,7 +36,7 @@ fn job(cluster: &Cluster, spec: Value) -> Arc<Job> {
         Some(_) => drop(cluster.pod_monitors.put(pod_monitor(spec))),
         None => drop(cluster.service_monitors.put(service_monitor(spec))),
     }
-    jobs(&cluster).into_values().next().expect("one job")
+    jobs(&cluster).into_values().next().expect("there is one job")
 }
 
 fn scraped(cluster: &Cluster, role: &str) -> Vec<String> {
@@ -58,14 +59,14 @@ fn a_native_sidecar_is_found_by_either_port() {
 fn a_terminating_pod_is_a_target_only_where_prometheus_would_see_it() {
     let slices =
         [("IPv4", json!({ "addresses": ["10.0.0.1"], "conditions": { "ready": false, "terminating": true } }))];
-    let (usual, publishing) = (cart(json!({}), &slices), cart(json!({ "publishNotReadyAddresses": true }), &slices));
-    assert!(scraped(&usual, "Endpoints").is_empty());
-    assert_eq!(scraped(&usual, "EndpointSlice"), ["10.0.0.1:9100"]);
+    let (regular, publishing) = (cart(json!({}), &slices), cart(json!({ "publishNotReadyAddresses": true }), &slices));
+    assert!(scraped(&regular, "Endpoints").is_empty());
+    assert_eq!(scraped(&regular, "EndpointSlice"), ["10.0.0.1:9100"]);
     assert_eq!(scraped(&publishing, "Endpoints"), ["10.0.0.1:9100"]);
 }
 
 #[test]
-fn an_address_family_is_left_out_only_for_the_pods_of_a_dual_stack_service() {
+fn an_address_family_is_skipped_only_for_the_pods_of_a_dual_stack_service() {
     let dual = json!({ "ipFamilyPolicy": "RequireDualStack", "ipFamilies": ["IPv6", "IPv4"] });
     let pods = [("IPv4", of_pod("10.0.0.1")), ("IPv6", of_pod("fd00::1"))];
     assert_eq!(scraped(&cart(dual.clone(), &pods), "Endpoints"), ["[fd00::1]:9100"]);
@@ -77,7 +78,7 @@ fn an_address_family_is_left_out_only_for_the_pods_of_a_dual_stack_service() {
 }
 
 #[test]
-fn every_field_that_is_not_obeyed_gets_a_notice_without_its_value() {
+fn every_ignored_field_gets_a_notice_without_its_value() {
     let cluster = cart(json!({}), &[("IPv4", of_pod("10.0.0.1"))]);
     let spec = json!({
         "scrapeClass": "hunter2", "convertClassicHistogramsToNHCB": true, "nativeHistogramMinBucketFactor": "1.1",
@@ -91,18 +92,18 @@ fn every_field_that_is_not_obeyed_gets_a_notice_without_its_value() {
     let fields = "scrapeClass convertClassicHistogramsToNHCB nativeHistogramMinBucketFactor \
                   ofTheFuture tlsConfig.cipherSuites";
     for field in fields.split(' ') {
-        assert!(notice.contains(&format!("`{field}` is not obeyed")), "{field}: {notice}");
+        assert!(notice.contains(&format!("`{field}` is ignored")), "{field}: {notice}");
     }
-    assert_eq!((notice.matches("not obeyed").count(), noticed.targets.len()), (5, 1), "{notice}");
+    assert_eq!((notice.matches("is ignored").count(), noticed.targets.len()), (5, 1), "{notice}");
     assert!(!notice.contains("hunter2"));
 
     let spec = json!({
         "scrapeNativeHistograms": false, "selectorMechanism": "RoleSelector", "sampleLimit": 5, "scrapeClass": "",
         "endpoints": [{ "port": "metrics", "enableHttp2": false, "proxyUrl": "http://p:1", "noProxy": ".svc" }],
     });
-    let obeyed = job(&cluster, spec);
-    assert_eq!((&obeyed.notice, obeyed.settings.native_histograms), (&None, false));
-    assert_eq!(obeyed.settings.access.connection.proxy.no_proxy.as_deref(), Some(".svc"));
+    let supported = job(&cluster, spec);
+    assert_eq!((&supported.notice, supported.settings.native_histograms), (&None, false));
+    assert_eq!(supported.settings.access.connection.proxy.no_proxy.as_deref(), Some(".svc"));
 }
 
 #[test]
@@ -117,7 +118,7 @@ fn an_endpoint_and_its_token_server_each_have_their_own_tls_and_proxy() {
     cluster.service_monitors.put(service_monitor(json!({ "endpoints": [endpoint] })));
     let secrets = FakeSecrets([("login/password", "hunter2")].into());
     let jobs = crate::monitor::Monitors::new(Default::default()).jobs(&cluster, &secrets);
-    let job = jobs.values().next().expect("one job");
+    let job = jobs.values().next().expect("there is one job");
     let crate::Access { credential: crate::Credential::OAuth2(login), connection } = &*job.settings.access else {
         panic!("{:?}", job.problem)
     };
@@ -129,11 +130,11 @@ fn an_endpoint_and_its_token_server_each_have_their_own_tls_and_proxy() {
 }
 
 #[test]
-fn a_monitor_without_targets_says_where_the_search_ended() {
+fn a_monitor_without_targets_explains_why() {
     let selecting =
         json!({ "selector": { "tier": "back" }, "ports": [{ "name": "metrics", "port": 80 }, { "port": 81 }] });
     let (served, idle) = (cart(selecting.clone(), &[("IPv4", of_pod("10.0.0.1"))]), cart(selecting, &[]));
-    let ending =
+    let terminating_pods =
         cart(json!({}), &[("IPv4", json!({ "addresses": ["10.0.0.1"], "conditions": { "terminating": true } }))]);
     let port = json!([{ "port": "metrics" }]);
     let cases = [
@@ -164,7 +165,7 @@ fn a_monitor_without_targets_says_where_the_search_ended() {
             "rules drop the only target",
         ),
         (&idle, json!({ "endpoints": port }), "has no endpoints: no running pod has the labels `tier=back`"),
-        (&ending, json!({ "endpoints": port }), "all its pods are terminating"),
+        (&terminating_pods, json!({ "endpoints": port }), "all its pods are terminating"),
         (
             &served,
             json!({ "podMetricsEndpoints": port }),

@@ -15,25 +15,25 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// `BULKHEAD_PROMETHEUS_BIN`, or the program next to `BULKHEAD_PROMTOOL`: one package holds both.
+/// Returns `BULKHEAD_PROMETHEUS_BIN`, or the binary next to `BULKHEAD_PROMTOOL`, since one package holds both.
 fn program() -> Option<PathBuf> {
     let named = std::env::var_os("BULKHEAD_PROMETHEUS_BIN").map(PathBuf::from);
     let beside = std::env::var_os("BULKHEAD_PROMTOOL").map(|path| PathBuf::from(path).with_file_name("prometheus"));
     named.or(beside).filter(|path| path.exists())
 }
 
-/// Every target of the cluster, whatever the monitor selects, as a job with all generated rules.
+/// Returns a Prometheus job with all generated rules and every target of the cluster, whatever the monitor selects.
 fn job<E: Kind + Clone + DeserializeOwned>(
     id: &str,
     cluster: &Cluster,
     monitor: &Monitor<E>,
-    open: &Arc<Monitor<E>>,
+    unfiltered: &Arc<Monitor<E>>,
 ) -> Value {
-    let endpoint = |monitor: &'_ Monitor<E>| monitor.spec.endpoints[0].clone().expect("the endpoint is sound");
-    let plan =
-        CompiledEndpoint::new(id, open, &endpoint(open), &Settings::default()).expect("the open monitor is sound");
+    let endpoint = |monitor: &'_ Monitor<E>| monitor.spec.endpoints[0].clone().expect("the endpoint is valid");
+    let plan = CompiledEndpoint::new(id, unfiltered, &endpoint(unfiltered), &Settings::default())
+        .expect("the unfiltered monitor is valid");
     let group = |source| {
-        let labels = DiscoveredTarget { preset: plan.preset.clone(), source: Arc::new(source) }.labels();
+        let labels = DiscoveredTarget { defaults: plan.defaults.clone(), source: Arc::new(source) }.labels();
         let others: BTreeMap<_, _> = labels.iter().filter(|(name, _)| *name != "__address__").collect();
         json!({"targets": [labels.get("__address__")], "labels": others})
     };
@@ -43,11 +43,11 @@ fn job<E: Kind + Clone + DeserializeOwned>(
             "target_label": rule.target_label, "replacement": rule.replacement, "action": rule.action.name(),
         })
     };
-    let steps = endpoint(monitor).steps(monitor).expect("the rules are sound");
+    let steps = endpoint(monitor).steps(monitor).expect("the rules are valid");
     json!({
         "job_name": id,
         "relabel_configs": steps.into_iter().map(|step| rule(step.rule)).collect::<Vec<_>>(),
-        "static_configs": E::found(open, &plan, cluster).into_iter().map(group).collect::<Vec<_>>(),
+        "static_configs": E::found(unfiltered, &plan, cluster).into_iter().map(group).collect::<Vec<_>>(),
     })
 }
 
@@ -63,33 +63,36 @@ impl Drop for Server {
 fn get(address: &str, path: &str) -> Option<Value> {
     let mut stream = TcpStream::connect(address).ok()?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
 }
 
-/// Labels of the targets that Prometheus keeps, by job. It applies a configuration some seconds after reading it.
+/// Returns the labels of the targets that Prometheus keeps, by job. It needs some seconds to apply a configuration.
 fn kept(program: &Path, jobs: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
-    let folder = tempfile::tempdir().expect("a folder");
-    let config = folder.path().join("prometheus.yml");
-    let usual = json!({"scrape_interval": "1d", "scrape_timeout": "1d"});
-    std::fs::write(&config, json!({"global": usual, "scrape_configs": jobs}).to_string()).expect("it is written");
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port");
+    let directory = tempfile::tempdir().expect("failed to create a temporary directory");
+    let config = directory.path().join("prometheus.yml");
+    let global = json!({"scrape_interval": "1d", "scrape_timeout": "1d"});
+    std::fs::write(&config, json!({"global": global, "scrape_configs": jobs}).to_string())
+        .expect("failed to write the configuration");
+    let free = TcpListener::bind("127.0.0.1:0")
+        .and_then(|listener| listener.local_addr())
+        .expect("failed to find a free port");
     let address = free.to_string();
     let command = Command::new(program)
         .arg(format!("--config.file={}", config.display()))
-        .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
+        .arg(format!("--storage.tsdb.path={}", directory.path().join("data").display()))
         .arg(format!("--web.listen-address={address}"))
         .stderr(Stdio::null())
         .spawn();
-    let mut server = Server(command.expect("prometheus starts"));
+    let mut server = Server(command.expect("failed to start prometheus"));
     let wanted: usize = jobs.iter().filter_map(|job| Some(job["static_configs"].as_array()?.len())).sum();
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
-        assert!(server.0.try_wait().is_ok_and(|ended| ended.is_none()), "prometheus ended: {}", json!(jobs));
-        assert!(begun.elapsed() < Duration::from_secs(60), "prometheus shows no targets");
-        let answer = get(&address, "/api/v1/targets").unwrap_or_default();
-        let list = |key: &str| answer["data"][key].as_array().cloned().unwrap_or_default();
+        assert!(server.0.try_wait().is_ok_and(|status| status.is_none()), "prometheus exited: {}", json!(jobs));
+        assert!(started.elapsed() < Duration::from_secs(60), "timed out waiting for prometheus to list all targets");
+        let response = get(&address, "/api/v1/targets").unwrap_or_default();
+        let list = |key: &str| response["data"][key].as_array().cloned().unwrap_or_default();
         let (active, dropped) = (list("activeTargets"), list("droppedTargets"));
         if active.len() + dropped.len() == wanted {
             let mut kept = BTreeMap::<String, BTreeSet<String>>::new();
@@ -113,7 +116,7 @@ fn ours(jobs: &Jobs) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn a_real_prometheus_with_the_generated_rules_keeps_the_same_targets_with_the_same_labels() {
     let Some(program) = program() else {
-        eprintln!("\nSKIP monitors beside a real Prometheus: set BULKHEAD_PROMETHEUS_BIN to run it\n");
+        eprintln!("\nSKIP comparing monitors with a real Prometheus: set BULKHEAD_PROMETHEUS_BIN to run it\n");
         return;
     };
     let own = json!([
@@ -124,36 +127,42 @@ fn a_real_prometheus_with_the_generated_rules_keeps_the_same_targets_with_the_sa
     let services = [
         json!({"selector": {"matchLabels": {"app": "web"}}, "endpoints": [{"port": "metrics"}]}),
         json!({"selector": {"matchLabels": {"app": "w.b"}}, "endpoints": [{"port": "http|metrics"}]}),
-        json!({"selector": {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["db", "x"]}]}, "endpoints": [{"targetPort": "admin"}]}),
-        json!({"selector": {"matchExpressions": [{"key": "app", "operator": "Exists"}]}, "endpoints": [{"targetPort": 15000}]}),
+        json!({"selector": {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["db", "x"]}]},
+            "endpoints": [{"targetPort": "admin"}]}),
+        json!({"selector": {"matchExpressions": [{"key": "app", "operator": "Exists"}]},
+            "endpoints": [{"targetPort": 15000}]}),
         json!({"selector": {"matchExpressions": [{"key": "none", "operator": "DoesNotExist"}]}, "endpoints": [{}]}),
-        json!({"selector": {}, "jobLabel": "team.io/name", "targetLabels": ["team.io/name", "none"], "podTargetLabels": ["tier"],
-            "attachMetadata": {"node": true}, "endpoints": [{"port": "metrics", "filterRunning": false, "relabelings": own}]}),
+        json!({"selector": {}, "jobLabel": "team.io/name", "targetLabels": ["team.io/name", "none"],
+            "podTargetLabels": ["tier"],
+            "attachMetadata": {"node": true},
+            "endpoints": [{"port": "metrics", "filterRunning": false, "relabelings": own}]}),
     ];
     let pods = [
         json!({"selector": {"matchLabels": {"app": "web"}}, "podMetricsEndpoints": [{"port": "web"}]}),
-        json!({"selector": {}, "jobLabel": "tier", "podTargetLabels": ["app"], "podMetricsEndpoints": [{"targetPort": 9090, "relabelings": own}]}),
+        json!({"selector": {}, "jobLabel": "tier", "podTargetLabels": ["app"],
+            "podMetricsEndpoints": [{"targetPort": 9090, "relabelings": own}]}),
     ];
     let mut cluster = cluster();
-    let mut ended = pod("shop", "web-3", "10.0.0.4", &[("app", "web")]);
-    ended.phase = "Succeeded".to_owned();
-    cluster.endpoints.put(piece("old", &[("metrics", 9090)], &[&ended]).into());
+    let mut terminated = pod("shop", "web-3", "10.0.0.4", &[("app", "web")]);
+    terminated.phase = "Succeeded".to_owned();
+    cluster.endpoints.put(endpoint_slice("old", &[("metrics", 9090)], &[&terminated]).into());
     cluster.services.put(service("shop", "old", &[("app", "web")]).into());
-    cluster.pods.put(ended.into());
+    cluster.pods.put(terminated.into());
     let mut configs = Vec::new();
     let all = json!({"node": true});
     for (at, spec) in services.into_iter().enumerate() {
         let (name, id) = (format!("m{at}"), format!("serviceMonitor/shop/m{at}/0"));
         let of = monitor("shop", &name, spec);
-        let open = json!({"selector": {}, "attachMetadata": all, "endpoints": [{"filterRunning": false}]});
-        configs.push(job(&id, &cluster, &of, &monitor("shop", &name, open)));
+        let unfiltered = json!({"selector": {}, "attachMetadata": all, "endpoints": [{"filterRunning": false}]});
+        configs.push(job(&id, &cluster, &of, &monitor("shop", &name, unfiltered)));
         cluster.service_monitors.put(of);
     }
     for (at, spec) in pods.into_iter().enumerate() {
         let (name, id) = (format!("m{at}"), format!("podMonitor/shop/m{at}/0"));
         let of = monitor("shop", &name, spec);
-        let open = json!({"selector": {}, "attachMetadata": all, "podMetricsEndpoints": [{"filterRunning": false}]});
-        configs.push(job(&id, &cluster, &of, &monitor("shop", &name, open)));
+        let unfiltered =
+            json!({"selector": {}, "attachMetadata": all, "podMetricsEndpoints": [{"filterRunning": false}]});
+        configs.push(job(&id, &cluster, &of, &monitor("shop", &name, unfiltered)));
         cluster.pod_monitors.put(of);
     }
     let ours = ours(&jobs(&cluster));

@@ -10,21 +10,22 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Every target of the cluster through every generated rule, including the prechecked ones.
-fn long_way<E: Kind + Clone + serde::de::DeserializeOwned>(
+/// Runs every target of the cluster through every generated rule, including the prechecked ones.
+fn by_all_rules<E: Kind + Clone + serde::de::DeserializeOwned>(
     cluster: &Cluster,
     monitor: &Arc<Monitor<E>>,
-    open: &Arc<Monitor<E>>,
+    unfiltered: &Arc<Monitor<E>>,
 ) -> Vec<String> {
-    let endpoint = |monitor: &'_ Monitor<E>| monitor.spec.endpoints[0].clone().expect("the endpoint is sound");
-    let (wanted, all) = (endpoint(monitor), endpoint(open));
-    let steps = wanted.steps(monitor).expect("the rules are sound");
+    let endpoint = |monitor: &'_ Monitor<E>| monitor.spec.endpoints[0].clone().expect("the endpoint is valid");
+    let (wanted, all) = (endpoint(monitor), endpoint(unfiltered));
+    let steps = wanted.steps(monitor).expect("the rules are valid");
     let rules: Vec<Rule> = steps.into_iter().map(|step| step.rule).collect();
-    let rules = Rules::new(&rules).expect("the rules are sound");
-    let plan = CompiledEndpoint::new("x", open, &all, &Settings::default()).expect("the open monitor is sound");
+    let rules = Rules::new(&rules).expect("the rules are valid");
+    let plan =
+        CompiledEndpoint::new("x", unfiltered, &all, &Settings::default()).expect("the unfiltered monitor is valid");
     let mut found = Vec::new();
-    for source in E::found(open, &plan, cluster) {
-        let discovered = DiscoveredTarget { preset: plan.preset.clone(), source: Arc::new(source) };
+    for source in E::found(unfiltered, &plan, cluster) {
+        let discovered = DiscoveredTarget { defaults: plan.defaults.clone(), source: Arc::new(source) };
         if let Outcome::Target(target) = target(discovered, &rules) {
             found.push(format!("{} {}", target.address, target.labels));
         }
@@ -75,26 +76,27 @@ proptest! {
             let mut one = pod("shop", &format!("p{at}"), &format!("10.1.0.{at}"), labels);
             one.phase = (*phase).to_owned();
             let name = format!("s{at}");
-            cluster.slices.put(piece(&name, &[("http", 8080), ("metrics", 9090)], &[&one]).into());
+            cluster.slices.put(endpoint_slice(&name, &[("http", 8080), ("metrics", 9090)], &[&one]).into());
             cluster.services.put(service("shop", &name, labels).into());
             cluster.pods.put(one.into());
         }
         let mut endpoint = port;
         endpoint["filterRunning"] = filter.into();
         let selector = json!({"matchLabels": map(&exact), "matchExpressions": expressions});
-        let open = json!({"selector": {}, "endpoints": [{"filterRunning": false}]});
+        let unfiltered = json!({"selector": {}, "endpoints": [{"filterRunning": false}]});
         let monitor = service_monitor(json!({"selector": selector, "endpoints": [endpoint]}));
         cluster.service_monitors.put(monitor.clone());
         endpoint["port"] = Value::Null;
         let of_pods = pod_monitor(json!({"selector": selector, "podMetricsEndpoints": [endpoint]}));
         cluster.pod_monitors.put(of_pods.clone());
         let jobs = jobs(&cluster);
-        let short = |id: &str| {
+        let preselected = |id: &str| {
             let mut found = shown(&jobs, id);
             found.sort();
             found
         };
-        prop_assert_eq!(short("serviceMonitor/shop/m/0"), long_way::<ServiceEndpoint>(&cluster, &monitor, &service_monitor(open.clone())));
-        prop_assert_eq!(short("podMonitor/shop/m/0"), long_way(&cluster, &of_pods, &pod_monitor(open)));
+        let expected = by_all_rules::<ServiceEndpoint>(&cluster, &monitor, &service_monitor(unfiltered.clone()));
+        prop_assert_eq!(preselected("serviceMonitor/shop/m/0"), expected);
+        prop_assert_eq!(preselected("podMonitor/shop/m/0"), by_all_rules(&cluster, &of_pods, &pod_monitor(unfiltered)));
     }
 }
