@@ -1,4 +1,4 @@
-//! A certificate authority for tests: writes valid, expired and untrusted certificates as PEM files. Its keys are not protected.
+//! A CA for tests, which writes valid, expired and untrusted certificates as PEM files. Its keys are not protected.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair, date_time_ymd,
@@ -6,13 +6,13 @@ use rcgen::{
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Issues certificates into one folder.
+/// Issues certificates into one directory.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
-/// Where a certificate and its key are stored.
+/// The paths of a certificate and its key.
 #[derive(Clone, Debug)]
 pub struct Pair {
     pub cert: PathBuf,
@@ -20,27 +20,27 @@ pub struct Pair {
 }
 
 impl Authority {
-    /// Writes `ca.pem` into `folder`.
-    pub fn new(folder: &Path) -> io::Result<Authority> {
+    /// Writes `ca.pem` into `directory`.
+    pub fn new(directory: &Path) -> io::Result<Authority> {
         let mut params = CertificateParams::new(Vec::new()).map_err(io::Error::other)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().map_err(io::Error::other)?;
         let issuer = CertifiedIssuer::self_signed(params, key).map_err(io::Error::other)?;
-        std::fs::create_dir_all(folder)?;
-        std::fs::write(folder.join("ca.pem"), issuer.pem())?;
-        Ok(Authority { issuer, folder: folder.to_owned() })
+        std::fs::create_dir_all(directory)?;
+        std::fs::write(directory.join("ca.pem"), issuer.pem())?;
+        Ok(Authority { issuer, directory: directory.to_owned() })
     }
 
     pub fn ca(&self) -> PathBuf {
-        self.folder.join("ca.pem")
+        self.directory.join("ca.pem")
     }
 
-    /// Writes `NAME.pem` and `NAME.key` for clients and servers called `names` (DNS names and addresses).
+    /// Writes `NAME.pem` and `NAME.key` for clients and servers with these `names` (DNS names and addresses).
     pub fn issue(&self, file: &str, names: &[&str]) -> io::Result<Pair> {
         self.sign(file, names, false)
     }
 
-    /// The same, but expired years ago.
+    /// Like [`Authority::issue`], but the certificate expired years ago.
     pub fn issue_expired(&self, file: &str, names: &[&str]) -> io::Result<Pair> {
         self.sign(file, names, true)
     }
@@ -54,7 +54,8 @@ impl Authority {
         }
         let key = KeyPair::generate().map_err(io::Error::other)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
-        let pair = Pair { cert: self.folder.join(format!("{file}.pem")), key: self.folder.join(format!("{file}.key")) };
+        let pair =
+            Pair { cert: self.directory.join(format!("{file}.pem")), key: self.directory.join(format!("{file}.key")) };
         std::fs::write(&pair.key, key.serialize_pem())?;
         std::fs::write(&pair.cert, certificate.pem())?;
         Ok(pair)

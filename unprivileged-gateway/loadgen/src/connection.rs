@@ -1,7 +1,7 @@
-//! The sending end of an OTLP connection, on hyper alone: gRPC over HTTP/2 with prior knowledge, or OTLP/HTTP over HTTP/1.1.
+//! The client side of an OTLP connection on plain hyper: gRPC over HTTP/2 with prior knowledge, or OTLP over HTTP/1.1.
 //!
-//! A request is a ready-made byte string and a response has one of three outcomes; nothing is decoded but the status. A connection that broke is
-//! opened again by its next user. Limitation: no TLS, because the load tool only connects to loopback.
+//! Requests are already encoded, and only the status of a response is decoded. A broken connection is reopened by its
+//! next user. There is no TLS, because the load generator only connects to loopback.
 
 use crate::send_log::{Outcome, Refusal};
 use crate::wire::{self, Value, messages};
@@ -18,22 +18,21 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Mutex;
 
-/// An answer's body, bytes: a status message, never more.
-const ANSWER_MAX: usize = 64 << 10;
-/// Between two attempts to connect.
-const RECONNECT: Duration = Duration::from_millis(50);
+/// The maximum size of a response's body, which holds only a status message.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
     pub protocol: Protocol,
     pub address: SocketAddr,
-    /// The address to connect from; None: any.
+    /// The local address to bind. With `None`, the kernel chooses one.
     pub source: Option<Ipv4Addr>,
     pub signal: Signal,
     pub compression: Compression,
 }
 
-/// One connection that comes back when it breaks. Calls over gRPC share it, calls over HTTP/1.1 take turns.
+/// A connection that is reopened when it breaks. gRPC requests share it, and HTTP/1.1 requests take turns.
 pub(crate) struct Connection {
     target: Target,
     held: Mutex<Option<Channel>>,
@@ -49,7 +48,7 @@ impl Connection {
         Connection { target, held: Mutex::new(None) }
     }
 
-    /// An open channel; connects for as long as it takes, so the caller sets the timeout.
+    /// Returns an open channel. It retries connecting forever, so the caller must set a timeout.
     pub(crate) async fn channel(&self, failed: impl Fn(&io::Error)) -> Channel {
         loop {
             let mut held = self.held.lock().await;
@@ -64,11 +63,11 @@ impl Connection {
                 }
                 Err(e) => failed(&e),
             }
-            tokio::time::sleep(RECONNECT).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 
-    /// Hands an HTTP/1.1 channel back after its call.
+    /// Makes an HTTP/1.1 channel available again after its request.
     pub(crate) async fn put_back(&self, channel: Channel) {
         if matches!(channel, Channel::Http(_)) {
             *self.held.lock().await = Some(channel);
@@ -76,7 +75,7 @@ impl Connection {
     }
 }
 
-/// The channel, if its connection still takes calls.
+/// Returns the channel if its connection still accepts requests.
 async fn alive(channel: Option<Channel>) -> Option<Channel> {
     let mut channel = channel?;
     let ready = match &mut channel {
@@ -114,7 +113,7 @@ async fn connect(target: &Target) -> io::Result<Channel> {
 }
 
 impl Channel {
-    /// A handle for the next caller while this call is in flight; HTTP/1.1 has none.
+    /// Returns a handle for concurrent requests, which HTTP/1.1 does not support.
     fn share(&self) -> Option<Channel> {
         match self {
             Channel::Grpc(send) => Some(Channel::Grpc(send.clone())),
@@ -122,7 +121,7 @@ impl Channel {
         }
     }
 
-    /// One export call. `body` holds the gRPC frame, or the HTTP body.
+    /// Sends one export request. `body` holds the gRPC frame or the HTTP body.
     pub(crate) async fn export(&mut self, target: &Target, body: Bytes, timeout: Duration) -> Outcome {
         let request = request(target, body);
         let call = async {
@@ -131,20 +130,20 @@ impl Channel {
                 Channel::Http(send) => send.send_request(request).await,
             }
         };
-        let answered = async {
+        let exchange = async {
             match call.await {
                 Ok(response) => read(target.protocol, response).await,
-                Err(e) => Outcome::Unanswered(chain(&e)),
+                Err(e) => Outcome::Unanswered(error_chain(&e)),
             }
         };
-        match tokio::time::timeout(timeout, answered).await {
+        match tokio::time::timeout(timeout, exchange).await {
             Ok(outcome) => outcome,
             Err(_) => Outcome::Unanswered("deadline".into()),
         }
     }
 }
 
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(inner) = source {
@@ -189,9 +188,9 @@ fn request(target: &Target, body: Bytes) -> Request<Full<Bytes>> {
 
 async fn read(protocol: Protocol, response: Response<Incoming>) -> Outcome {
     let (parts, body) = response.into_parts();
-    let collected = match Limited::new(body, ANSWER_MAX).collect().await {
+    let collected = match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
         Ok(collected) => collected,
-        Err(e) => return Outcome::Unanswered(format!("the answer broke off: {e}")),
+        Err(e) => return Outcome::Unanswered(format!("failed to read the response: {e}")),
     };
     match protocol {
         Protocol::Grpc => {
@@ -229,7 +228,7 @@ fn grpc_outcome(status: StatusCode, headers: &HeaderMap, trailers: &HeaderMap) -
     })
 }
 
-/// The delay of the `RetryInfo` among the details of a `google.rpc.Status`.
+/// Returns the delay of the `RetryInfo` in the details of a `google.rpc.Status`.
 fn retry_delay_ms(status: &[u8]) -> Option<u64> {
     messages(status, 3).filter_map(Result::ok).find_map(|any| {
         let url = messages(any, 1).next()?.ok()?;

@@ -1,10 +1,11 @@
 #![forbid(unsafe_code)]
-//! The load generator and the test servers: sends numbered OTLP, receives it behind the system under test, and compares.
+//! The load generator and the test servers. It sends numbered OTLP records, receives them behind the system under test,
+//! and verifies that none is lost.
 //!
-//! [`payload`] builds requests, [`run`] sends them and writes the [`send_log`], [`sink`] acts as every backend, [`verify`] compares.
-//! [`report`] does all of it at rising rates and draws the result; [`pod_logs`] writes files instead of sending.
-//! [`targets`] are scrape targets, [`kube`] an API server, [`link_emulation`] a lossy network. It shares no code with the gateway, so
-//! they share no mistakes.
+//! [`payload`] builds requests, [`run`] sends them and writes the [`send_log`] (the "ledger"), [`sink`] simulates every
+//! backend, and [`verify`] compares both sides. [`report`] does all this at increasing rates and charts the result.
+//! [`pod_logs`] writes files instead of sending. [`targets`] simulates scrape targets, [`kube`] an API server, and
+//! [`link_emulation`] a lossy network. The crate shares no code with the gateway, so they cannot share a bug.
 
 pub mod certificates;
 pub mod kube;
@@ -29,8 +30,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// An HTTP answer read by [`http_get`], bytes.
-const ANSWER_MAX: u64 = 256 << 20;
+const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
@@ -53,7 +53,7 @@ pub enum Protocol {
     Http,
 }
 
-/// `grpc://127.0.0.1:4317` or `http://127.0.0.1:4318`; a literal loopback address, nothing else.
+/// An endpoint such as `grpc://127.0.0.1:4317` or `http://127.0.0.1:4318`. Only loopback addresses are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub protocol: Protocol,
@@ -67,12 +67,16 @@ impl FromStr for Endpoint {
         let (protocol, rest) = match text.split_once("://") {
             Some(("grpc", rest)) => (Protocol::Grpc, rest),
             Some(("http", rest)) => (Protocol::Http, rest),
-            _ => return Err(format!("`{text}` is no endpoint: write grpc://127.0.0.1:4317 or http://127.0.0.1:4318")),
+            _ => {
+                return Err(format!(
+                    "`{text}` is not a valid endpoint; write grpc://127.0.0.1:4317 or http://127.0.0.1:4318"
+                ));
+            }
         };
         let rest = rest.trim_end_matches('/').replace("localhost", "127.0.0.1");
         let address: SocketAddr = rest.parse().map_err(|_| format!("`{text}`: `{rest}` is not ADDRESS:PORT"))?;
         if !address.ip().is_loopback() {
-            return Err(format!("`{text}` is not on loopback: load on other machines' networks is refused"));
+            return Err(format!("`{text}` is not a loopback address; loadgen does not send to other machines"));
         }
         Ok(Endpoint { protocol, address })
     }
@@ -85,17 +89,17 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// One blocking GET to a control port: enough HTTP to read an answer with a length. Errors: the socket, or a status that is not 200.
+/// Sends a blocking GET to a control port and returns the body. Fails on an I/O error or a status other than 200.
 pub fn http_get(at: SocketAddr, path: &str) -> io::Result<Vec<u8>> {
     let mut socket = TcpStream::connect_timeout(&at, Duration::from_secs(5))?;
     socket.set_read_timeout(Some(Duration::from_secs(30)))?;
     write!(socket, "GET {path} HTTP/1.1\r\nhost: {at}\r\nconnection: close\r\n\r\n")?;
-    let mut answer = Vec::new();
-    socket.take(ANSWER_MAX).read_to_end(&mut answer)?;
-    let end = answer.windows(4).position(|w| w == b"\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
-    if !answer.starts_with(b"HTTP/1.1 200") {
-        let first = answer.split(|b| *b == b'\r').next().unwrap_or(&[]);
+    let mut response = Vec::new();
+    socket.take(RESPONSE_BYTES_MAX).read_to_end(&mut response)?;
+    let end = response.windows(4).position(|w| w == b"\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+    if !response.starts_with(b"HTTP/1.1 200") {
+        let first = response.split(|b| *b == b'\r').next().unwrap_or(&[]);
         return Err(io::Error::other(String::from_utf8_lossy(first).into_owned()));
     }
-    Ok(answer.split_off(end + 4))
+    Ok(response.split_off(end + 4))
 }

@@ -1,7 +1,7 @@
 //! Forwards frames between two network devices with seeded delay, loss, reordering and a rate limit.
 //!
-//! One thread a direction, packet sockets at both ends. Frames above [`FRAME_MAX`] are refused, so the devices must not merge packets
-//! (`gso_max_segs 1`).
+//! Each direction has a thread with packet sockets at both ends. Frames above [`FRAME_MAX`] are dropped, so the devices
+//! must not merge packets (`gso_max_segs 1`).
 
 use fastrand::Rng;
 use hdrhistogram::Histogram;
@@ -21,47 +21,46 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// Longest frame: an Ethernet header and what follows it.
+/// The maximum size of a frame, including its Ethernet header.
 const FRAME_MAX: usize = 1514;
-/// How often a thread looks whether it is to end.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Frames read before due ones are sent again.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum number of frames that are read before due frames are sent.
 const BURST: usize = 32;
 const SOCKET_BYTES: usize = 32 << 20;
 
-/// What happens to frames, in each direction.
+/// The conditions that apply in each direction.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkConditions {
-    /// One way.
+    /// The one-way delay.
     pub delay: Duration,
-    /// Share of frames that never arrive.
+    /// The fraction of frames that are dropped.
     pub loss: f64,
-    /// Share of frames that take half as long again, so that those behind them overtake.
+    /// The fraction of frames that get 1.5 times the delay, so that later frames overtake them.
     pub reorder: f64,
-    /// Bytes a second; 0: as many as come.
+    /// The rate limit in bytes per second. 0 means no limit.
     pub rate: f64,
-    /// How long a frame may wait for its turn where there is a rate; then it is lost.
+    /// The maximum time that a frame is queued by the rate limit. Frames that would wait longer are dropped.
     pub queue: Duration,
     pub seed: u64,
 }
 
-/// What became of one direction's frames.
+/// The counters of one direction.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
     pub carried: u64,
     pub lost: u64,
     pub reordered: u64,
-    /// Lost because the queue was full.
+    /// The frames that were dropped because the queue was full.
     pub overflowed: u64,
     pub too_long: u64,
-    /// Behind the moment at which a frame was due. Unit: microseconds.
+    /// The time by which frames were sent later than they were due.
     pub late_p99_us: u64,
     pub late_max_us: u64,
-    /// Frames that one processor could forward in a second, estimated from this run.
+    /// The estimated number of frames per second that one CPU could forward.
     pub ceiling: u64,
 }
 
-/// Carries frames both ways until `stop`. Errors: no such device, or not root.
+/// Forwards frames both ways until `stop` is set. Fails if a device does not exist, or without root privileges.
 pub fn forward_frames(near: &str, far: &str, conditions: LinkConditions, stop: &AtomicBool) -> io::Result<[Report; 2]> {
     let ends = [open(near)?, open(far)?];
     let [near, far] = &ends;
@@ -69,12 +68,12 @@ pub fn forward_frames(near: &str, far: &str, conditions: LinkConditions, stop: &
         let back = threads
             .spawn(|| one_way(far, near, LinkConditions { seed: conditions.seed ^ u64::MAX, ..conditions }, stop));
         let forth = one_way(near, far, conditions, stop);
-        Ok([forth?, back.join().map_err(|_| io::Error::other("the way back has ended in a panic"))??])
+        Ok([forth?, back.join().map_err(|_| io::Error::other("the thread of the reverse direction panicked"))??])
     })
 }
 
 fn open(device: &str) -> io::Result<OwnedFd> {
-    let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("there is no network device {device} here"));
+    let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("the network device {device} does not exist"));
     let address = getifaddrs()?
         .filter(|entry| entry.interface_name == device)
         .find_map(|entry| entry.address?.as_link_addr().copied())
@@ -83,22 +82,22 @@ fn open(device: &str) -> io::Result<OwnedFd> {
     let fd = socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll)?;
     bind(fd.as_raw_fd(), &address)?;
     setsockopt(&fd, sockopt::RcvBufForce, &SOCKET_BYTES)?;
-    // Discards what it received from all devices before it was bound.
+    // Discard the frames that the socket received from all devices before it was bound.
     while recv(fd.as_raw_fd(), &mut [0; 1], MsgFlags::empty()).is_ok() {}
     Ok(fd)
 }
 
-/// By moment, and of one moment in their order.
+/// Frames ordered by their due time, and then by arrival.
 type DelayQueue = BinaryHeap<Reverse<(Instant, u64, Vec<u8>)>>;
 
 fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &AtomicBool) -> io::Result<Report> {
     let mut delayed = DelayQueue::new();
     let (mut report, mut rng, mut number) = (Report::default(), Rng::with_seed(conditions.seed), 0);
     let mut late = Histogram::<u64>::new(3).map_err(io::Error::other)?;
-    let mut free = Instant::now();
+    let mut link_free_at = Instant::now();
     let mut buffer = [0; FRAME_MAX + 1];
     while !stop.load(Relaxed) {
-        let mut wait = LOOK_EVERY;
+        let mut wait = STOP_CHECK_INTERVAL;
         while let Some(Reverse((due, ..))) = delayed.peek() {
             let now = Instant::now();
             if *due > now {
@@ -133,21 +132,21 @@ fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &Atom
                 continue;
             }
             let now = Instant::now();
-            free = free.max(now);
+            link_free_at = link_free_at.max(now);
             if conditions.rate > 0.0 {
-                if free - now > conditions.queue {
+                if link_free_at - now > conditions.queue {
                     report.overflowed += 1;
                     continue;
                 }
-                free += Duration::from_secs_f64(length as f64 / conditions.rate);
+                link_free_at += Duration::from_secs_f64(length as f64 / conditions.rate);
             }
-            let mut due = free + conditions.delay;
+            let mut due = link_free_at + conditions.delay;
             if rng.f64() < conditions.reorder {
                 report.reordered += 1;
                 due += conditions.delay / 2;
             }
             let mut frame = buffer[..length].to_vec();
-            seal(&mut frame);
+            write_checksum(&mut frame);
             number += 1;
             delayed.push(Reverse((due, number, frame)));
         }
@@ -159,21 +158,21 @@ fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &Atom
     Ok(report)
 }
 
-/// Writes the checksum of TCP and UDP over IPv4: between virtual devices the kernel leaves it to hardware that is not there.
-fn seal(frame: &mut [u8]) {
+/// Writes the checksum of TCP and UDP over IPv4. The kernel offloads it to hardware, which virtual devices lack.
+fn write_checksum(frame: &mut [u8]) {
     const ETHERNET: usize = 14;
     let Some(packet) = frame.get_mut(ETHERNET..).filter(|p| p.len() >= 20) else { return };
     let (head, total) = (usize::from(packet[0] & 15) * 4, usize::from(u16::from_be_bytes([packet[2], packet[3]])));
-    let place = match packet[9] {
+    let checksum_offset = match packet[9] {
         6 => 16,
         17 => 6,
         _ => return,
     };
-    let is_part = u16::from_be_bytes([packet[6], packet[7]]) & 0x3fff != 0;
-    if packet[0] >> 4 != 4 || is_part || head + place + 2 > total || total > packet.len() {
+    let is_fragment = u16::from_be_bytes([packet[6], packet[7]]) & 0x3fff != 0;
+    if packet[0] >> 4 != 4 || is_fragment || head + checksum_offset + 2 > total || total > packet.len() {
         return;
     }
-    packet[head + place..][..2].fill(0);
+    packet[head + checksum_offset..][..2].fill(0);
     let pairs = |bytes: &[u8]| -> u64 {
         bytes.chunks(2).map(|pair| u64::from(u16::from_be_bytes([pair[0], pair.get(1).copied().unwrap_or(0)]))).sum()
     };
@@ -181,29 +180,29 @@ fn seal(frame: &mut [u8]) {
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
-    // UDP: 0 would mean that there is none.
+    // In UDP, 0 would mean that there is no checksum.
     let sum = if sum == 0xffff && packet[9] == 17 { 0xffff } else { !(sum as u16) };
-    packet[head + place..][..2].copy_from_slice(&sum.to_be_bytes());
+    packet[head + checksum_offset..][..2].copy_from_slice(&sum.to_be_bytes());
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A datagram from 10.0.0.1:1000 to 10.0.0.2:2000 with the payload "abc", worked out by hand.
+    /// A datagram from 10.0.0.1:1000 to 10.0.0.2:2000 with the payload "abc".
     #[test]
-    fn checksums_are_written_and_all_else_is_left_alone() {
+    fn only_the_checksum_is_changed() {
         let mut frame = vec![0; 14];
         frame.extend([0x45, 0, 0, 31, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2]);
         frame.extend([0x03, 0xe8, 0x07, 0xd0, 0, 11, 0xaa, 0xaa, b'a', b'b', b'c']);
         let before = frame.clone();
-        seal(&mut frame);
+        write_checksum(&mut frame);
         // 0a00 + 0001 + 0a00 + 0002 + 0011 + 000b + 03e8 + 07d0 + 000b + 6162 + 6300 = e444
         assert_eq!(frame[40..42], (!0xe444_u16).to_be_bytes());
         frame[40..42].copy_from_slice(&before[40..42]);
         assert_eq!(frame, before);
         for length in 0..before.len() {
-            seal(&mut before[..length].to_vec());
+            write_checksum(&mut before[..length].to_vec());
         }
     }
 }

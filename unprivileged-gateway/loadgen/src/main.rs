@@ -1,5 +1,5 @@
 #![forbid(unsafe_code)]
-//! `loadgen report | sink | run | pod-logs | verify | targets | kube | certificates | emulate-link`: the parts of a measurement, a process each.
+//! The command line of `loadgen`. Each subcommand runs one part of a measurement as a separate process.
 
 use clap::{Args, Parser, Subcommand};
 use loadgen::certificates::Authority;
@@ -19,11 +19,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 
-/// `verify` found lost records.
+/// The exit code when records were lost.
 const EXIT_LOST: u8 = 3;
 
 #[derive(Parser)]
-#[command(version, about = "OTLP load, recording sinks with faults, and verification. Loopback only.")]
+#[command(version, about = "Generates OTLP load, simulates backends and verifies delivery, on loopback only.")]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -31,46 +31,48 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Load a gateway at rising rates; write a page with charts, CSV and JSON. Exit 3 if anything is lost.
+    /// Load-test a gateway at increasing rates, and write an HTML report, CSV and JSON. Exits with 3 if records are
+    /// lost.
     Report(report::Options),
     /// Write numbered lines to pod log files, and rotate them as the kubelet does.
     PodLogs(pod_logs::Options),
-    /// Be a Loki, an OTLP gRPC, an OTLP HTTP, a Pyroscope and a remote-write backend that count unique records.
+    /// Simulate Loki, OTLP, Pyroscope and remote-write backends that count unique records.
     Sink(SinkArgs),
-    /// Send numbered records and record the result of each.
+    /// Send numbered records and write the result of each request to a ledger.
     Run(RunArgs),
-    /// Compare a ledger with a sink's report: lost and duplicated, as integers. Exit 3 if anything is lost.
+    /// Count lost and duplicated records by comparing a ledger with a sink's report. Exits with 3 if records are lost.
     #[command(visible_alias = "verify")]
     Judge(VerifyArgs),
-    /// Be thousands of Prometheus targets: generated ones, and scripts that replay recorded answers.
+    /// Simulate Prometheus targets with generated or scripted responses.
     Targets(TargetsArgs),
-    /// Be a Kubernetes API server without a cluster: objects from files or made by the thousand.
+    /// Simulate a Kubernetes API server with objects that are loaded from files or generated.
     Kube(KubeArgs),
-    /// Write an authority (ca.pem) and certificates for trials: NAME.pem and NAME.key, good for NAME, localhost and 127.0.0.1.
+    /// Write a test CA (ca.pem), and NAME.pem and NAME.key, which are valid for NAME, localhost and 127.0.0.1.
     Certificates(CertificatesArgs),
-    /// Carry frames between two network devices with delay, loss and reordering, and print at the end what became of them.
+    /// Forward frames between two network devices with delay, loss and reordering, and print statistics on exit.
     #[command(name = "weather", visible_alias = "emulate-link")]
     EmulateLink(LinkArgs),
 }
 
 #[derive(Args)]
 struct LinkArgs {
-    /// The devices, as `ip link` names them here.
+    /// The first network device, as listed by `ip link`.
     near: String,
+    /// The second network device.
     far: String,
-    /// One way, milliseconds.
+    /// The one-way delay in milliseconds.
     #[arg(long, default_value_t = 25.0, value_parser = not_negative)]
     delay_ms: f64,
-    /// Share of frames that are lost.
+    /// The fraction of frames that are dropped, from 0 to 1.
     #[arg(long, default_value_t = 0.01, value_parser = not_negative)]
     loss: f64,
-    /// Share of frames that take half as long again.
+    /// The fraction of frames that get 1.5 times the delay, so that later frames overtake them.
     #[arg(long, default_value_t = 0.0, value_parser = not_negative)]
     reorder: f64,
-    /// Megabits a second, each way; 0: no limit.
+    /// The rate limit of each direction in megabits per second. 0 means no limit.
     #[arg(long, default_value_t = 0.0, value_parser = not_negative)]
     rate_mbit: f64,
-    /// How long a frame may queue where there is a rate, milliseconds.
+    /// The maximum time in milliseconds that a frame is queued by the rate limit.
     #[arg(long, default_value_t = 50.0, value_parser = not_negative)]
     queue_ms: f64,
     #[arg(long, default_value_t = 1)]
@@ -79,6 +81,8 @@ struct LinkArgs {
 
 #[derive(Args)]
 struct CertificatesArgs {
+    /// The directory to write to.
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
     #[arg(required = true)]
     names: Vec<String>,
@@ -86,29 +90,29 @@ struct CertificatesArgs {
 
 #[derive(Args)]
 struct SinkArgs {
-    /// Loki push, HTTP/1.1.
+    /// Listen for Loki pushes over HTTP/1.1.
     #[arg(long, value_name = "ADDR")]
     loki: Option<SocketAddr>,
     #[arg(long, value_name = "ADDR")]
     otlp_grpc: Option<SocketAddr>,
     #[arg(long, value_name = "ADDR")]
     otlp_http: Option<SocketAddr>,
-    /// Pyroscope push, Connect over HTTP/1.1.
+    /// Listen for Pyroscope pushes (Connect over HTTP/1.1).
     #[arg(long, value_name = "ADDR")]
     pyroscope: Option<SocketAddr>,
-    /// Prometheus remote write, 1.0 and 2.0, at /api/v1/write and /api/v1/push.
+    /// Listen for Prometheus remote write 1.0 and 2.0, at /api/v1/write and /api/v1/push.
     #[arg(long, value_name = "ADDR")]
     remote_write: Option<SocketAddr>,
-    /// What that receiver does with samples out of order.
+    /// How the remote-write listener treats out-of-order samples.
     #[arg(long, value_enum, default_value = "any")]
     order: sink::series::OrderingRules,
-    /// POST /fault, POST /settings, GET /report, GET /missing, GET /recent, POST /reset.
+    /// Serve POST /fault, POST /settings, GET /report, GET /missing, GET /recent and POST /reset.
     #[arg(long, value_name = "ADDR")]
     control: Option<SocketAddr>,
-    /// The first fault, as JSON: {"status":503,"ratio":0.5,"delay_ms":10,"stall":true,"for_s":20,...}.
+    /// The initial fault, as JSON: {"status":503,"ratio":0.5,"delay_ms":10,"stall":true,"for_s":20,...}.
     #[arg(long, value_name = "JSON", default_value = "{}")]
     fault: String,
-    /// Limits of the simulated servers, as JSON: {"loki":{"max_line_size":1024}}; {"accept_all":true} turns all of them off.
+    /// The limits of the simulated servers, as JSON: {"loki":{"max_line_size":1024}}. {"accept_all":true} disables all.
     #[arg(long, value_name = "JSON", default_value = "{}")]
     settings: String,
     /// Keep this many records in full for GET /recent.
@@ -118,32 +122,32 @@ struct SinkArgs {
 
 #[derive(Args)]
 struct RunArgs {
-    /// grpc://127.0.0.1:4317 or http://127.0.0.1:4318.
+    /// The receiver, such as grpc://127.0.0.1:4317 or http://127.0.0.1:4318.
     #[arg(long)]
     endpoint: Endpoint,
     #[arg(long, value_enum, default_value = "logs")]
     signal: Signal,
-    /// Records a request.
+    /// The number of records per request.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     batch: u32,
-    /// Length of a log body, bytes.
+    /// The length of a log body in bytes.
     #[arg(long, default_value_t = 95)]
     body_bytes: usize,
-    /// Records a second, open loop: latency counts from the time a batch was due.
+    /// Send this many records per second (open loop). Latency is measured from the time at which a request was due.
     #[arg(long, required_unless_present = "saturate", value_parser = positive)]
     rate: Option<f64>,
-    /// Closed loop: as fast as answers come.
+    /// Send the next request as soon as a response arrives (closed loop).
     #[arg(long, conflicts_with = "rate")]
     saturate: bool,
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     connections: u16,
-    /// Connects from 127.0.0.1, 127.0.0.2 and so on, so that a gateway on this machine sees a sender for each connection.
+    /// Connect from 127.0.0.1, 127.0.0.2 and so on, so that the gateway sees each connection as a separate sender.
     #[arg(long)]
     own_addresses: bool,
-    /// Calls in flight a connection, gRPC only.
+    /// The maximum number of concurrent requests per connection (gRPC only).
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     in_flight: u16,
-    /// Seconds.
+    /// The duration of the run in seconds.
     #[arg(long, default_value_t = 10.0, value_parser = positive)]
     duration: f64,
     /// Stop after this many records.
@@ -151,13 +155,13 @@ struct RunArgs {
     records: Option<u64>,
     #[arg(long, value_enum, default_value = "none")]
     compression: Compression,
-    /// Deadline of a call, seconds.
+    /// The timeout of a request in seconds.
     #[arg(long, default_value_t = 10.0, value_parser = positive)]
     timeout: f64,
-    /// Sender number of the first connection. Give each run against one sink its own.
+    /// The sender number of the first connection. Runs against the same sink must use different numbers.
     #[arg(long, default_value_t = 1)]
     first_sender: u32,
-    /// The ledger.
+    /// Write the ledger, which records the result of each request, to this file.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -166,57 +170,57 @@ struct RunArgs {
 struct VerifyArgs {
     #[arg(long, value_name = "FILE")]
     ledger: PathBuf,
-    /// A report file (from GET /report?runs=1) or a control port: http://127.0.0.1:PORT.
+    /// The sink's report: a file saved from GET /report?runs=1, or its control port as http://127.0.0.1:PORT.
     #[arg(long)]
     report: String,
-    /// Look again until nothing is missing, or nothing new has come for this many seconds.
+    /// Poll the report until no record is missing, or none has arrived for this many seconds.
     #[arg(long, default_value_t = 0.0, value_parser = not_negative)]
     wait: f64,
 }
 
 #[derive(Args)]
 struct TargetsArgs {
-    /// One port on every loopback address; 0 picks a free one.
+    /// The port to listen on at every loopback address. 0 picks a free port.
     #[arg(long, default_value_t = 0)]
     port: u16,
-    /// Generated targets.
+    /// The number of generated targets.
     #[arg(long, default_value_t = 0)]
     count: usize,
-    /// Series of each generated target.
+    /// The number of series per generated target.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     series: u32,
-    /// Send generated bodies as they are, even to clients that accept gzip.
+    /// Send generated bodies uncompressed, even to clients that accept gzip.
     #[arg(long)]
     no_gzip: bool,
-    /// A target that runs this script; its form is described in the library, module `targets::script`.
+    /// Add a target that runs this script. The module `targets::script` describes the format.
     #[arg(long, value_name = "FILE")]
     script: Vec<PathBuf>,
     /// Write all targets as a `file_sd` list for the scrapers.
     #[arg(long, value_name = "FILE")]
     file_sd: Option<PathBuf>,
-    /// GET /report?interval_ms=10000: who came, and how late. POST /reset.
+    /// Serve GET /report?interval_ms=10000, which shows each scraper's requests and lateness, and POST /reset.
     #[arg(long, value_name = "ADDR")]
     control: Option<SocketAddr>,
 }
 
 #[derive(Args)]
 struct KubeArgs {
-    /// POST /control/fault, /control/cut, /control/forget and GET /control/requests are served here, too.
+    /// The address of the API. It also serves POST /control/{fault,cut,forget} and GET /control/requests.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
     listen: SocketAddr,
-    /// A YAML or JSON file, or a folder of them.
+    /// Load objects from a YAML or JSON file, or from a directory of such files.
     #[arg(long, value_name = "PATH")]
     objects: Vec<PathBuf>,
-    /// Make this many running pods, with a service for every ten.
+    /// Generate this many running pods, with one service for every ten.
     #[arg(long, default_value_t = 0)]
     pods: usize,
-    /// Serve the four kinds of the Prometheus operator from the start; otherwise apply their definitions.
+    /// Install the CustomResourceDefinitions of ServiceMonitor, PodMonitor, Probe and ScrapeConfig.
     #[arg(long)]
     monitors: bool,
 }
 
 fn positive(text: &str) -> Result<f64, String> {
-    not_negative(text).and_then(|v| if v > 0.0 { Ok(v) } else { Err("must be above 0".into()) })
+    not_negative(text).and_then(|v| if v > 0.0 { Ok(v) } else { Err("must be greater than 0".into()) })
 }
 
 fn not_negative(text: &str) -> Result<f64, String> {
@@ -232,18 +236,18 @@ fn main() -> ExitCode {
     match Cli::parse().verb {
         Verb::Report(options) => match runtime.block_on(report::run(&options, stopped())) {
             Ok(0) => ExitCode::SUCCESS,
-            Ok(lost) => failed(EXIT_LOST, &format!("{lost} acknowledged records did not reach the sink")),
+            Ok(lost) => failed(EXIT_LOST, &format!("acknowledged records that did not reach the sink: {lost}")),
             Err(e) => failed(1, &format!("{e:#}")),
         },
         Verb::PodLogs(options) => match pod_logs::write(&options) {
             Ok(summary) => print_json(&summary),
             Err(e) => failed(74, &format!("{e:#}")),
         },
-        Verb::Sink(args) => runtime.block_on(sink_verb(args)),
-        Verb::Run(args) => runtime.block_on(run_verb(args)),
+        Verb::Sink(args) => runtime.block_on(sink_command(args)),
+        Verb::Run(args) => runtime.block_on(run_command(args)),
         Verb::Judge(args) => verify_command(&args),
-        Verb::Targets(args) => runtime.block_on(targets_verb(args)),
-        Verb::Kube(args) => runtime.block_on(kube_verb(args)),
+        Verb::Targets(args) => runtime.block_on(targets_command(args)),
+        Verb::Kube(args) => runtime.block_on(kube_command(args)),
         Verb::Certificates(args) => match certificates(&args) {
             Ok(()) => ExitCode::SUCCESS,
             Err(e) => failed(1, &format!("{}: {e}", args.folder.display())),
@@ -268,14 +272,14 @@ async fn emulate_link_command(args: LinkArgs) -> ExitCode {
         tokio::task::spawn_blocking(move || link_emulation::forward_frames(&args.near, &args.far, conditions, &stop))
     };
     tokio::pin!(forwarder);
-    let ended = tokio::select! {
-        ended = &mut forwarder => ended,
+    let result = tokio::select! {
+        result = &mut forwarder => result,
         () = stopped() => {
             stop.store(true, Relaxed);
             forwarder.await
         }
     };
-    match ended.map_err(std::io::Error::other).flatten() {
+    match result.map_err(std::io::Error::other).flatten() {
         Ok([forth, back]) => print_json(&serde_json::json!({ "forth": forth, "back": back })),
         Err(e) => failed(1, &e.to_string()),
     }
@@ -291,7 +295,7 @@ fn failed(code: u8, why: &str) -> ExitCode {
     ExitCode::from(code)
 }
 
-async fn sink_verb(args: SinkArgs) -> ExitCode {
+async fn sink_command(args: SinkArgs) -> ExitCode {
     let fault: Fault = match serde_json::from_str(&args.fault) {
         Ok(fault) => fault,
         Err(e) => return failed(2, &format!("--fault: {e}")),
@@ -329,7 +333,7 @@ async fn sink_verb(args: SinkArgs) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-async fn targets_verb(args: TargetsArgs) -> ExitCode {
+async fn targets_command(args: TargetsArgs) -> ExitCode {
     let start_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_millis() as i64);
     let mut scripts = Vec::new();
     for path in &args.script {
@@ -359,7 +363,7 @@ async fn targets_verb(args: TargetsArgs) -> ExitCode {
     print_json(&targets.report(Duration::ZERO))
 }
 
-async fn kube_verb(args: KubeArgs) -> ExitCode {
+async fn kube_command(args: KubeArgs) -> ExitCode {
     let mut objects = Vec::new();
     if args.monitors {
         objects.extend(["ServiceMonitor", "PodMonitor", "Probe", "ScrapeConfig"].map(kube::generate::definition));
@@ -399,7 +403,7 @@ async fn stopped() {
     }
 }
 
-async fn run_verb(args: RunArgs) -> ExitCode {
+async fn run_command(args: RunArgs) -> ExitCode {
     let options = run::Options {
         endpoint: args.endpoint,
         signal: args.signal,
@@ -421,7 +425,7 @@ async fn run_verb(args: RunArgs) -> ExitCode {
     let (stop, stopping) = watch::channel(false);
     tokio::spawn(async move {
         stopped().await;
-        eprintln!("loadgen: stopping; what is in flight gets its answer. Once more to give up");
+        eprintln!("loadgen: waiting for requests in flight; interrupt again to exit immediately");
         let _ = stop.send(true);
         stopped().await;
         std::process::exit(130);

@@ -1,9 +1,9 @@
 //! Export requests that are encoded once and numbered in place.
 //!
-//! A request is built with the OTLP structs, encoded, and searched for its placeholders; what is left per send is overwriting a few
-//! fixed-width places: the sender and sequence in the body (or in a span's attribute), the time, the trace and span id. So the
-//! generator costs little beside the system it measures. Limitation: the texts repeat after [`VARIANTS`] requests, which flatters
-//! compressors a little, equally for all systems.
+//! A request is built with the OTLP structs, encoded, and searched for its placeholders. Each send only overwrites a
+//! few fixed-width fields: the sender and sequence number in the body (or in a span's attribute), the time, and the
+//! trace and span IDs. The generator therefore costs little compared with the system that it measures. The texts repeat
+//! after [`VARIANTS`] requests, which slightly favours compression, equally for all systems.
 
 use crate::Signal;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -14,15 +14,13 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use prost::Message;
 
-/// Different texts before they repeat.
+/// The number of distinct requests before the texts repeat.
 pub const VARIANTS: usize = 16;
-/// Resources in a request, as in performance.md 3.
-const RESOURCES: usize = 4;
-/// Spans that share a trace.
-const SPANS_A_TRACE: u64 = 4;
+const RESOURCES_PER_REQUEST: usize = 4;
+const SPANS_PER_TRACE: u64 = 4;
 
-/// `bh:` + 8 hex digits of sender + `:` + 12 hex digits of sequence.
-const MARK: &[u8; 3] = b"bh:";
+/// A record's ID is this prefix, 8 hex digits of the sender, `:`, and 12 hex digits of the sequence number.
+const ID_PREFIX: &[u8; 3] = b"bh:";
 pub const ID_LEN: usize = 3 + 8 + 1 + 12;
 const BLANK_ID: &str = "bh:ffffffff:ffffffffffff";
 const BLANK_START: u64 = 0x7e57_0001_7e57_0001;
@@ -35,13 +33,13 @@ pub fn find_id(text: &[u8]) -> Option<(u32, u64)> {
     if let Some(id) = read_id(text) {
         return Some(id);
     }
-    let marks = text.windows(MARK.len()).enumerate().filter(|(_, w)| w == MARK);
+    let marks = text.windows(ID_PREFIX.len()).enumerate().filter(|(_, w)| w == ID_PREFIX);
     marks.map(|(at, _)| at).find_map(|at| read_id(&text[at..]))
 }
 
 fn read_id(text: &[u8]) -> Option<(u32, u64)> {
     let id = text.get(..ID_LEN)?;
-    if &id[..3] != MARK || id[11] != b':' {
+    if &id[..3] != ID_PREFIX || id[11] != b':' {
         return None;
     }
     Some((hex(&id[3..11])? as u32, hex(&id[12..])?))
@@ -49,16 +47,16 @@ fn read_id(text: &[u8]) -> Option<(u32, u64)> {
 
 fn hex(digits: &[u8]) -> Option<u64> {
     digits.iter().try_fold(0u64, |v, d| {
-        let four = match d {
+        let nibble = match d {
             b'0'..=b'9' => d - b'0',
             b'a'..=b'f' => d - b'a' + 10,
             _ => return None,
         };
-        Some(v << 4 | u64::from(four))
+        Some(v << 4 | u64::from(nibble))
     })
 }
 
-/// Numbers a text of [`body`].
+/// Writes the ID into a text that [`body`] returned.
 pub(crate) fn put_id(text: &mut [u8], sender: u32, seq: u64) {
     put_hex(&mut text[3..11], u64::from(sender));
     put_hex(&mut text[12..ID_LEN], seq);
@@ -71,19 +69,19 @@ fn put_hex(slot: &mut [u8], mut value: u64) {
     }
 }
 
-/// What a request should look like.
+/// The signal and size of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub signal: Signal,
-    /// Records a request, at least 1.
+    /// The number of records per request, at least 1.
     pub batch: usize,
     /// Length of a log body in bytes, at least [`ID_LEN`].
     pub body_bytes: usize,
 }
 
-/// Where the placeholders of one record are.
+/// The offsets of one record's placeholders.
 #[derive(Clone, Copy, Debug, Default)]
-struct Places {
+struct Offsets {
     id: usize,
     start: usize,
     end: Option<usize>,
@@ -91,11 +89,11 @@ struct Places {
     span: Option<usize>,
 }
 
-/// One encoded request and its places.
+/// One encoded request and the offsets of its placeholders.
 #[derive(Clone, Debug)]
 pub struct Template {
     pub bytes: Vec<u8>,
-    places: Vec<Places>,
+    offsets: Vec<Offsets>,
 }
 
 impl Template {
@@ -110,39 +108,40 @@ impl Template {
         let (traces, spans) = (found(&BLANK_TRACE), found(&BLANK_SPAN));
         assert!(
             ids.len() == shape.batch && starts.len() == shape.batch,
-            "placeholders of our own making are all found"
+            "the encoded request must have one placeholder per record"
         );
-        let places = ids.into_iter().zip(starts).enumerate().map(|(i, (id, start))| Places {
+        let offsets = ids.into_iter().zip(starts).enumerate().map(|(i, (id, start))| Offsets {
             id,
             start,
             end: ends.get(i).copied(),
             trace: traces.get(i).copied(),
             span: spans.get(i).copied(),
         });
-        Template { places: places.collect(), bytes }
+        Template { offsets: offsets.collect(), bytes }
     }
 
     pub fn records(&self) -> u64 {
-        self.places.len() as u64
+        self.offsets.len() as u64
     }
 
-    /// Stamps `from, from + 1, ...` and the time, in Unix nanoseconds, into `target`: `bytes` behind `offset` bytes of framing.
+    /// Writes the sequence numbers from `from` on, and the time, into `target`, which holds `offset` bytes of framing
+    /// followed by `bytes`.
     pub fn stamp(&self, target: &mut [u8], offset: usize, sender: u32, from: u64, now_ns: u64) {
-        for (i, place) in self.places.iter().enumerate() {
+        for (i, record) in self.offsets.iter().enumerate() {
             let seq = from + i as u64;
-            let id = offset + place.id;
+            let id = offset + record.id;
             put_id(&mut target[id..], sender, seq);
             let mut put =
                 |at: usize, bytes: &[u8]| target[offset + at..offset + at + bytes.len()].copy_from_slice(bytes);
-            put(place.start, &(now_ns + i as u64).to_le_bytes());
-            if let Some(at) = place.end {
+            put(record.start, &(now_ns + i as u64).to_le_bytes());
+            if let Some(at) = record.end {
                 put(at, &(now_ns + 1_000_000 + (seq % 50) * 200_000).to_le_bytes());
             }
-            if let Some(at) = place.trace {
+            if let Some(at) = record.trace {
                 put(at, &u64::from(sender).to_be_bytes());
-                put(at + 8, &(seq / SPANS_A_TRACE + 1).to_be_bytes());
+                put(at + 8, &(seq / SPANS_PER_TRACE + 1).to_be_bytes());
             }
-            if let Some(at) = place.span {
+            if let Some(at) = record.span {
                 put(at, &(u64::from(sender) << 40 | (seq + 1) & 0xff_ffff_ffff).to_be_bytes());
             }
         }
@@ -178,13 +177,13 @@ fn scope() -> Option<InstrumentationScope> {
     })
 }
 
-/// Splits `batch` records over the resources, the first ones taking what does not divide.
+/// Splits `batch` records over the resources. The first resources get the remainder.
 fn shares(batch: usize) -> Vec<usize> {
-    let resources = RESOURCES.min(batch).max(1);
+    let resources = RESOURCES_PER_REQUEST.min(batch).max(1);
     (0..resources).map(|r| batch / resources + usize::from(r < batch % resources)).collect()
 }
 
-/// A text like an access log's, different from record to record and from variant to variant.
+/// Returns a line that resembles an access log, and differs for each record and variant.
 pub(crate) fn body(shape: Shape, variant: usize, i: usize) -> String {
     const PATHS: [&str; 5] = ["/api/v1/cart", "/api/v1/orders", "/healthz", "/static/app.js", "/api/v1/search?q=lamp"];
     let mix = (variant * 7919 + i * 104_729) % 65_521;
@@ -270,7 +269,7 @@ mod tests {
             let template = Template::build(Shape { signal: Signal::Logs, batch, body_bytes }, 3);
             let mut bytes = template.bytes.clone();
             template.stamp(&mut bytes, 0, 0xabc, 5_000, 1);
-            let request = ExportLogsServiceRequest::decode(&bytes[..]).expect("our own encoding");
+            let request = ExportLogsServiceRequest::decode(&bytes[..]).expect("failed to decode the request");
             let lines = request.resource_logs.iter().flat_map(|r| &r.scope_logs).flat_map(|s| &s.log_records);
             let lines = lines.map(|r| match r.body.as_ref().and_then(|b| b.value.as_ref()) {
                 Some(any_value::Value::StringValue(s)) => (s.len(), find_id(s.as_bytes())),
@@ -287,7 +286,7 @@ mod tests {
         let mut framed = vec![0; 5];
         framed.extend_from_slice(&template.bytes);
         template.stamp(&mut framed, 5, 2, 0, 1);
-        let request = ExportTraceServiceRequest::decode(&framed[5..]).expect("our own encoding");
+        let request = ExportTraceServiceRequest::decode(&framed[5..]).expect("failed to decode the request");
         let spans: Vec<_> = request.resource_spans.iter().flat_map(|r| &r.scope_spans).flat_map(|s| &s.spans).collect();
         let ids: std::collections::BTreeSet<_> = spans.iter().map(|s| &s.span_id).collect();
         let traces: std::collections::BTreeSet<_> = spans.iter().map(|s| &s.trace_id).collect();

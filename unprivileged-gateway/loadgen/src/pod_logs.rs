@@ -1,7 +1,7 @@
-//! Writes numbered lines in the CRI format at a fixed rate, one file a pod.
+//! Writes numbered lines in the CRI format at a fixed rate, one file per pod.
 //!
-//! Files are rotated by renaming, and the oldest of [`FILES_KEPT`] is deleted, so a reader that falls behind loses lines. Unlike the kubelet it
-//! compresses nothing.
+//! Files are rotated by renaming, and the oldest of [`FILES_KEPT`] is deleted, so a reader that falls behind loses
+//! lines. Unlike the kubelet it compresses nothing.
 
 use crate::Signal;
 use crate::payload::{self, ID_LEN, Shape};
@@ -17,29 +17,30 @@ use std::time::{Duration, Instant};
 
 /// The kubelet's default for `containerLogMaxFiles`.
 const FILES_KEPT: usize = 5;
-const LINES_A_WRITE: u64 = 64;
-/// Different lines before they repeat.
+const LINES_PER_WRITE: u64 = 64;
+/// The number of distinct lines before they repeat.
 const TEXTS: usize = 4096;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
-    /// Takes the place of /var/log/pods.
+    /// The directory to write to, in place of /var/log/pods.
+    #[arg(value_name = "DIR")]
     pub folder: PathBuf,
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub pods: u32,
-    /// Lines a second, all pods together.
+    /// The number of lines per second over all pods.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: u32,
-    /// Lines in all, rounded up to a multiple of 64.
+    /// The total number of lines, rounded up to a multiple of 64.
     #[arg(long)]
     pub lines: u64,
-    /// Length of a line without the runtime's prefix.
+    /// The length of a line in bytes, without the runtime's prefix.
     #[arg(long, default_value_t = 216, value_parser = clap::value_parser!(u16).range(ID_LEN as i64..=16_384))]
     pub line_bytes: u16,
     /// A file is rotated at this size.
     #[arg(long, default_value_t = 10 << 20)]
     pub rotate_bytes: u64,
-    /// The ledger, for `loadgen verify`.
+    /// Write the ledger for `loadgen verify` to this file.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
 }
@@ -55,11 +56,11 @@ struct PodLog {
 
 impl PodLog {
     fn create(options: &Options, number: u32) -> anyhow::Result<PodLog> {
-        let folder = options.folder.join(format!("load_pod-{number}_00000000-0000-4000-8000-{number:012}/app"));
-        let path = folder.join("0.log");
-        let file = fs::create_dir_all(&folder)
+        let directory = options.folder.join(format!("load_pod-{number}_00000000-0000-4000-8000-{number:012}/app"));
+        let path = directory.join("0.log");
+        let file = fs::create_dir_all(&directory)
             .and_then(|()| File::create_new(&path))
-            .with_context(|| format!("cannot create {}; name an empty folder", path.display()))?;
+            .with_context(|| format!("cannot create {}; use an empty directory", path.display()))?;
         Ok(PodLog { path, file, bytes: 0, lines: 0, rotated: VecDeque::new(), rotated_at: Timestamp::UNIX_EPOCH })
     }
 
@@ -69,7 +70,7 @@ impl PodLog {
         if self.bytes < rotate_bytes {
             return Ok(());
         }
-        // Two rotations within a second must not get one name.
+        // Two rotations within a second must not get the same name.
         self.rotated_at = Timestamp::now().max(self.rotated_at + SignedDuration::from_secs(1));
         let rotated = self.path.with_extension(format!("log.{}", self.rotated_at.strftime("%Y%m%d-%H%M%S")));
         fs::rename(&self.path, &rotated)?;
@@ -80,33 +81,33 @@ impl PodLog {
     }
 }
 
-/// In the summary and the ledger a written line counts as acknowledged.
+/// Writes the lines. In the summary and the ledger, a written line counts as acknowledged.
 pub fn write(options: &Options) -> anyhow::Result<Summary> {
     let shape = Shape { signal: Signal::Logs, batch: 1, body_bytes: options.line_bytes.into() };
     let texts: Vec<String> = (0..TEXTS).map(|i| payload::body(shape, 0, i) + "\n").collect();
     let mut pods: Vec<PodLog> =
         (0..options.pods).map(|number| PodLog::create(options, number)).collect::<Result<_, _>>()?;
-    let mut ledger = Writer::create(options.out.as_deref()).context("cannot create the ledger of --out")?;
-    let (begun, mut written, mut buffer) = (Instant::now(), 0, Vec::new());
+    let mut ledger = Writer::create(options.out.as_deref()).context("cannot create the ledger named by --out")?;
+    let (started, mut written, mut buffer) = (Instant::now(), 0, Vec::new());
     while written < options.lines {
         let due = Duration::from_secs_f64(written as f64 / f64::from(options.rate));
-        std::thread::sleep(due.saturating_sub(begun.elapsed()));
-        let sender = (written / LINES_A_WRITE % u64::from(options.pods)) as u32;
+        std::thread::sleep(due.saturating_sub(started.elapsed()));
+        let sender = (written / LINES_PER_WRITE % u64::from(options.pods)) as u32;
         let (pod, prefix) = (&mut pods[sender as usize], format!("{:.9} stdout F ", Timestamp::now()));
         buffer.clear();
-        for seq in pod.lines..pod.lines + LINES_A_WRITE {
+        for seq in pod.lines..pod.lines + LINES_PER_WRITE {
             buffer.extend_from_slice(prefix.as_bytes());
             let start = buffer.len();
             buffer.extend_from_slice(texts[seq as usize % TEXTS].as_bytes());
             payload::put_id(&mut buffer[start..], sender, seq);
         }
         pod.append(&buffer, options.rotate_bytes).with_context(|| format!("cannot write {}", pod.path.display()))?;
-        ledger.account(sender, pod.lines, LINES_A_WRITE, &Outcome::Acked);
-        pod.lines += LINES_A_WRITE;
-        written += LINES_A_WRITE;
+        ledger.account(sender, pod.lines, LINES_PER_WRITE, &Outcome::Acked);
+        pod.lines += LINES_PER_WRITE;
+        written += LINES_PER_WRITE;
     }
     ledger.finish().context("the ledger is incomplete")?;
-    let elapsed_s = begun.elapsed().as_secs_f64();
+    let elapsed_s = started.elapsed().as_secs_f64();
     Ok(Summary { elapsed_s, acked: written, acked_rate: written as f64 / elapsed_s, ..Summary::default() })
 }
 
@@ -131,6 +132,6 @@ mod tests {
                 .map(|line| (line.len(), payload::find_id(line.as_bytes())))
                 .eq((384..640).map(|seq| (216, Some((1, seq)))))
         );
-        assert!(write(&options).is_err(), "files that exist are not overwritten");
+        assert!(write(&options).is_err(), "existing files must not be overwritten");
     }
 }

@@ -1,8 +1,8 @@
 //! Workers that send batches and record the responses.
 //!
-//! At a fixed rate batch i is due at i x batch / rate, and latency counts from then (no coordinated omission). At saturation a worker sends again as
-//! soon as it has its answer. Limitation: calls in flight are bounded by `connections` x `in_flight`; beyond that the timetable slips, which the
-//! summary reports as `late`.
+//! At a fixed rate, batch `i` is due at `i * batch / rate`, and latency is measured from then, which avoids coordinated
+//! omission. At saturation, a worker sends again as soon as it has its response. At most `connections * in_flight`
+//! requests are in flight. Beyond that the schedule slips, which the summary reports as `late`.
 
 use crate::connection::{Connection, Target};
 use crate::payload::{Shape, Template, VARIANTS};
@@ -22,43 +22,43 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Latencies above this are booked as this, microseconds.
+/// Higher latencies are recorded as this value.
 const LATENCY_US_MAX: u64 = 600_000_000;
-/// A refused worker at saturation waits what the receiver requests, at most this.
+/// At saturation, a refused worker waits for the delay that the receiver requests, up to this maximum.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
-/// Different messages of broken calls that are remembered.
+/// The maximum number of distinct errors in [`Summary::broken_by_reason`].
 const REASONS_MAX: usize = 50;
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub endpoint: Endpoint,
     pub signal: Signal,
-    /// Records a request.
+    /// The number of records per request.
     pub batch: usize,
     pub body_bytes: usize,
-    /// Records a second over all connections; `None`: as fast as answers come.
+    /// The records per second over all connections. `None` sends as fast as responses arrive.
     pub rate: Option<f64>,
     pub connections: usize,
-    /// Each connection comes from a loopback address of its own, as those of different pods do.
+    /// Whether each connection uses a separate loopback address, like connections from different pods.
     pub own_addresses: bool,
-    /// Calls in flight a connection (HTTP/1.1: always 1).
+    /// The maximum number of concurrent requests per connection. HTTP/1.1 always has one.
     pub in_flight: usize,
     pub duration: Duration,
     /// Stop after this many records have been sent.
     pub records: Option<u64>,
     pub compression: Compression,
-    /// Deadline of one call.
+    /// The timeout of one request.
     pub timeout: Duration,
-    /// Number of the first connection's sender; the others follow.
+    /// The sender number of the first connection. The others count up from it.
     pub first_sender: u32,
     pub out: Option<PathBuf>,
-    /// A line on stderr every five seconds.
+    /// Whether to print a progress line to standard error every five seconds.
     pub progress: bool,
     pub live: Option<Arc<Live>>,
 }
 
-/// The acknowledgements of a run, while it runs.
+/// The acknowledgements of a run in progress.
 #[derive(Debug)]
 pub struct Live(Mutex<(u64, Histogram<u64>)>);
 
@@ -67,7 +67,7 @@ impl Live {
         Ok(Live(Mutex::new((0, histogram()?))))
     }
 
-    /// Acknowledged records and their latency since the last call.
+    /// Returns the number of acknowledged records and their latency since the last call.
     pub fn take(&self) -> (u64, Latency) {
         let (records, latencies) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let latency = Latency::of(latencies);
@@ -109,7 +109,7 @@ impl Options {
     }
 }
 
-/// Microseconds.
+/// Latency quantiles in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latency {
     pub calls: u64,
@@ -127,7 +127,7 @@ impl Latency {
     }
 }
 
-/// Records a second, one row each.
+/// The records of one second by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Second {
     pub acked: u64,
@@ -138,26 +138,26 @@ pub struct Second {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     pub elapsed_s: f64,
-    /// Records by outcome.
+    /// The numbers of records by outcome.
     pub acked: u64,
     pub refused: u64,
     pub broken: u64,
-    /// Calls by outcome; connects that failed before anything was sent.
+    /// The numbers of requests by outcome, and of failed attempts to connect.
     pub calls_acked: u64,
     pub calls_refused: u64,
     pub calls_broken: u64,
     pub connects_failed: u64,
-    /// Refused calls that carried RetryInfo or Retry-After.
+    /// The refused requests whose response had RetryInfo or Retry-After.
     pub refused_with_retry: u64,
     pub refusals_by_code: BTreeMap<u16, u64>,
     pub broken_by_reason: BTreeMap<String, u64>,
-    /// Body bytes offered, after compression.
+    /// The total size of the request bodies after compression.
     pub bytes: u64,
     pub offered_rate: Option<f64>,
-    /// Records sent a second, whatever the answer.
+    /// The records sent per second, whatever the response.
     pub sent_rate: f64,
     pub acked_rate: f64,
-    /// Due batches that had not left when the time was over: the sender, or the receiver's answers, were too slow.
+    /// The batches that were due but not sent by the end of the run, because the sender or the receiver was too slow.
     pub late: u64,
     pub acked_latency_us: Latency,
     pub refused_latency_us: Latency,
@@ -175,34 +175,35 @@ struct Shared {
     options: Options,
     target: Target,
     stats: Mutex<RunStats>,
-    turns: AtomicU64,
-    turns_max: u64,
+    batches: AtomicU64,
+    batches_max: u64,
     start: Instant,
     stop: watch::Receiver<bool>,
 }
 
-/// Runs the load until its time, its records, or `stop` (turned true) end it. Errors: the ledger file.
+/// Sends load until the duration or the number of records is reached, or `stop` batches true. Fails if the ledger
+/// cannot be written.
 pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Summary> {
     let in_flight = if options.endpoint.protocol == Protocol::Http { 1 } else { options.in_flight.max(1) };
-    let each = (VARIANTS / (options.connections * in_flight).max(1)).max(1);
+    let templates_per_worker = (VARIANTS / (options.connections * in_flight).max(1)).max(1);
     let shape = Shape { signal: options.signal, batch: options.batch.max(1), body_bytes: options.body_bytes };
-    // Before the clock starts: on a slow machine this takes as long as a short run.
+    // The templates are built before the clock starts, since on a slow machine this takes as long as a short run.
     let templates: Vec<Template> = (0..VARIANTS).map(|variant| Template::build(shape, variant)).collect();
     let shared = Arc::new(Shared::new(options, stop)?);
     let o = &shared.options;
     let mut workers = tokio::task::JoinSet::new();
     for connection in 0..o.connections.max(1) {
         let source = o.own_addresses.then(|| Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + connection as u32));
-        let line = Arc::new(Connection::new(Target { source, ..shared.target }));
+        let shared_connection = Arc::new(Connection::new(Target { source, ..shared.target }));
         let next_seq = Arc::new(AtomicU64::new(0));
         for call in 0..in_flight {
-            let first = (connection * in_flight + call) * each;
+            let first = (connection * in_flight + call) * templates_per_worker;
             let worker = Worker {
                 shared: shared.clone(),
-                line: line.clone(),
+                connection: shared_connection.clone(),
                 sender: o.first_sender.wrapping_add(connection as u32),
                 next_seq: next_seq.clone(),
-                templates: (0..each).map(|i| templates[(first + i) % VARIANTS].clone()).collect(),
+                templates: (0..templates_per_worker).map(|i| templates[(first + i) % VARIANTS].clone()).collect(),
                 buffer: BytesMut::new(),
             };
             workers.spawn(worker.work());
@@ -214,7 +215,7 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
         tokio::select! {
             done = workers.join_next() => match done {
                 None => break,
-                Some(Err(e)) => return Err(io::Error::other(format!("a worker died: {e}"))),
+                Some(Err(e)) => return Err(io::Error::other(format!("a worker panicked: {e}"))),
                 Some(Ok(())) => {}
             },
             _ = tick.tick() => {
@@ -250,8 +251,8 @@ impl Shared {
                 compression: options.compression,
             },
             stats: Mutex::new(RunStats { summary, acked: histogram()?, refused: histogram()?, ledger }),
-            turns: AtomicU64::new(0),
-            turns_max: by_rate.unwrap_or(u64::MAX).min(by_records.unwrap_or(u64::MAX)),
+            batches: AtomicU64::new(0),
+            batches_max: by_rate.unwrap_or(u64::MAX).min(by_records.unwrap_or(u64::MAX)),
             start: Instant::now(),
             stop,
             options,
@@ -266,7 +267,7 @@ impl Shared {
         *self.stop.borrow() || self.start.elapsed() >= self.options.duration
     }
 
-    /// Resolves when the load is to end.
+    /// Resolves when the load must stop.
     async fn end(&self) {
         let mut stop = self.stop.clone();
         let stopped = async {
@@ -344,7 +345,7 @@ impl Shared {
         s.acked_rate = s.acked as f64 / elapsed.max(1e-9);
         if self.options.rate.is_some() {
             let calls = s.calls_acked + s.calls_refused + s.calls_broken;
-            s.late = self.turns_max.saturating_sub(calls);
+            s.late = self.batches_max.saturating_sub(calls);
         }
         (s.acked_latency_us, s.refused_latency_us) = (acked, refused);
         let summary = s.clone();
@@ -358,7 +359,7 @@ impl Shared {
 
 struct Worker {
     shared: Arc<Shared>,
-    line: Arc<Connection>,
+    connection: Arc<Connection>,
     sender: u32,
     next_seq: Arc<AtomicU64>,
     templates: Vec<Template>,
@@ -369,18 +370,18 @@ impl Worker {
     async fn work(mut self) {
         let shared = self.shared.clone();
         for round in 0usize.. {
-            let turn = shared.turns.fetch_add(1, Relaxed);
-            if turn >= shared.turns_max || shared.over() {
+            let batch_index = shared.batches.fetch_add(1, Relaxed);
+            if batch_index >= shared.batches_max || shared.over() {
                 return;
             }
             let due = shared.options.rate.map(|r| {
-                shared.start + Duration::from_secs_f64(turn as f64 * shared.options.batch as f64 / r.max(1e-9))
+                shared.start + Duration::from_secs_f64(batch_index as f64 * shared.options.batch as f64 / r.max(1e-9))
             });
             let connect = async {
                 if let Some(due) = due {
                     tokio::time::sleep_until(due).await;
                 }
-                self.line.channel(|_| shared.stats().summary.connects_failed += 1).await
+                self.connection.channel(|_| shared.stats().summary.connects_failed += 1).await
             };
             let channel = tokio::select! {
                 channel = connect => channel,
@@ -390,7 +391,7 @@ impl Worker {
         }
     }
 
-    /// From here on the sequence numbers are used, and every one ends up in the ledger.
+    /// Allocates sequence numbers and sends them. Every allocated number ends up in the ledger.
     async fn send(&mut self, mut channel: crate::connection::Channel, round: usize, due: Option<Instant>) {
         let shared = self.shared.clone();
         let template = round % self.templates.len();
@@ -401,13 +402,15 @@ impl Worker {
         let since = due.unwrap_or_else(Instant::now);
         let outcome = channel.export(&shared.target, body.clone(), shared.options.timeout).await;
         shared.account(self.sender, from, count, bytes, since, &outcome);
+        // If the transport has released the buffer, the next request reuses it.
         if let Ok(buffer) = body.try_into_mut() {
-            self.buffer = buffer; // the transport has released it: no allocation for the next one
+            self.buffer = buffer;
         }
         match outcome {
-            Outcome::Unanswered(_) => {} // an HTTP/1.1 channel is dropped with its connection; HTTP/2 finds out at `ready`
+            // An HTTP/1.1 channel is dropped with its connection. HTTP/2 detects the failure in `ready`.
+            Outcome::Unanswered(_) => {}
             Outcome::Refused(refusal) => {
-                self.line.put_back(channel).await;
+                self.connection.put_back(channel).await;
                 if due.is_none() {
                     let requested = refusal.retry_after_ms.map_or(PAUSE, Duration::from_millis).min(PAUSE_MAX);
                     tokio::select! {
@@ -416,11 +419,11 @@ impl Worker {
                     }
                 }
             }
-            Outcome::Acked => self.line.put_back(channel).await,
+            Outcome::Acked => self.connection.put_back(channel).await,
         }
     }
 
-    /// The stamped request as it goes on the wire, in the buffer of the last one if that is free.
+    /// Returns the numbered request as it is sent, reusing the previous request's buffer if possible.
     fn body(&mut self, template: usize, from: u64) -> Bytes {
         let target = &self.shared.target;
         let template = &self.templates[template];
@@ -453,7 +456,8 @@ fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
         }
         Compression::Zstd => zstd::bulk::compress(bytes, 1),
     };
-    packed.unwrap_or_default() // writing to memory does not fail; an empty request would show in the counts
+    // Writing to memory cannot fail, and an empty request would show in the counts.
+    packed.unwrap_or_default()
 }
 
 fn unix_ns() -> u64 {

@@ -1,8 +1,8 @@
-//! The sender's log of acknowledged, refused and unanswered sequence numbers.
+//! The ledger, which records the sequence numbers that were acknowledged, refused or got no response.
 //!
-//! JSON, a line each, only ever appended: a header, then runs of sequences with one outcome, then the summary. Adjacent
-//! acknowledged runs of a sender are joined before they are written, so that a saturated run stays small. A killed generator loses the
-//! last second.
+//! It is an append-only file of JSON lines: a header, then runs of sequence numbers with one outcome, then the summary.
+//! Adjacent acknowledged runs of a sender are merged before they are written, which keeps the file small. If the
+//! generator is killed, the last second is lost.
 
 use crate::Signal;
 use crate::sequence_set::normalise_ranges;
@@ -12,23 +12,23 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 
-/// How one export call ended.
+/// The result of one export request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// 2xx or gRPC 0: the receiver is responsible for these records now.
+    /// The response was 2xx or gRPC 0, so the receiver is now responsible for these records.
     Acked,
-    /// A refusal: the sender still holds the records.
+    /// The response was an error, so the sender is still responsible for these records.
     Refused(Refusal),
-    /// No answer: the connection broke or the deadline passed. The records may have been kept or not.
+    /// The connection broke or the request timed out. The records may or may not have been stored.
     Unanswered(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// gRPC code, or HTTP status.
+    /// The gRPC code or HTTP status.
     pub code: u16,
     pub message: String,
-    /// From RetryInfo or Retry-After.
+    /// The delay from RetryInfo or Retry-After.
     pub retry_after_ms: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ pub enum Line {
         batch: usize,
         started_ms: u64,
     },
-    /// `sender`, first sequence, count.
+    /// The sender, the first sequence number, and the count.
     Acked(u32, u64, u64),
     Refused(u32, u64, u64, Refusal),
     Broken(u32, u64, u64, String),
@@ -55,13 +55,13 @@ pub type Runs = BTreeMap<u32, Vec<(u64, u64)>>;
 
 pub struct Writer {
     out: Option<BufWriter<File>>,
-    /// Acknowledged runs not yet written, a list for each sender.
+    /// The last acknowledged run of each sender, which has not been written yet.
     open: BTreeMap<u32, (u64, u64)>,
     failed: Option<io::Error>,
 }
 
 impl Writer {
-    /// `None`: keep no ledger.
+    /// Without a path, nothing is written.
     pub fn create(path: Option<&Path>) -> io::Result<Writer> {
         let out = path.map(File::create).transpose()?.map(BufWriter::new);
         Ok(Writer { out, open: BTreeMap::new(), failed: None })
@@ -91,7 +91,7 @@ impl Writer {
         }
     }
 
-    /// Everything booked so far goes to the file.
+    /// Writes all outcomes so far to the file.
     pub fn flush(&mut self) {
         for (sender, (from, upto)) in std::mem::take(&mut self.open) {
             self.write(&Line::Acked(sender, from, upto - from));
@@ -101,14 +101,14 @@ impl Writer {
         }
     }
 
-    /// The first error met: a ledger with a hole must not be checked.
+    /// Flushes, and returns the first write error, since an incomplete ledger must not be used for verification.
     pub fn finish(mut self) -> io::Result<()> {
         self.flush();
         self.failed.map_or(Ok(()), Err)
     }
 }
 
-/// A ledger read back.
+/// The content of a ledger.
 #[derive(Clone, Debug, Default)]
 pub struct SendLog {
     pub signal: Option<Signal>,
@@ -120,7 +120,8 @@ pub struct SendLog {
 }
 
 impl SendLog {
-    /// Errors: the file, or the first line that is none of ours (a torn last line is left out: the writer was killed).
+    /// Fails on an I/O error or an invalid line. An incomplete last line is skipped, since the writer may have been
+    /// killed.
     pub fn read(path: &Path) -> io::Result<SendLog> {
         let mut ledger = SendLog::default();
         let mut lines = BufReader::new(File::open(path)?).lines().peekable();
@@ -128,7 +129,7 @@ impl SendLog {
             match serde_json::from_str(&line?) {
                 Ok(line) => ledger.add(line),
                 Err(_) if lines.peek().is_none() => break,
-                Err(e) => return Err(io::Error::other(format!("{}: not a ledger line: {e}", path.display()))),
+                Err(e) => return Err(io::Error::other(format!("{}: invalid line in the ledger: {e}", path.display()))),
             }
         }
         for runs in [&mut ledger.acked, &mut ledger.refused, &mut ledger.broken] {

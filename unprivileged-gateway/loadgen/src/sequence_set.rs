@@ -1,14 +1,14 @@
-//! The set of received sequence numbers: a bitmap in pages of 65,536, 128 KiB for a million.
+//! The set of received sequence numbers, as a bitmap in pages of 65,536. A million numbers need 128 KiB.
 //!
-//! Pages are limited. A number beyond them counts as `untracked`, and such a set gives no verdict.
+//! The number of pages is limited. A number beyond them counts as `untracked`, and such a set cannot be verified.
 
-/// 65,536 numbers, 8 KiB.
+/// A page needs 8 KiB.
 const PAGE_BITS: u64 = 65_536;
 const PAGE_WORDS: usize = (PAGE_BITS / 64) as usize;
-/// 2^32 records a sender; the table of pages is then 512 KiB.
+/// This allows 2^32 records per sender, for which the page table needs 512 KiB.
 const PAGES_MAX: u64 = 65_536;
 
-/// Pages that all sets of one sink may still take: 32,768 x 8 KiB = 256 MiB, two thousand million records.
+/// The number of pages that all sets of one sink may still allocate. The default is 256 MiB, or two billion records.
 #[derive(Debug)]
 pub struct Budget(pub u64);
 
@@ -27,7 +27,6 @@ pub struct SequenceSet {
 }
 
 impl SequenceSet {
-    /// Adds one number.
     pub fn insert(&mut self, seq: u64, budget: &mut Budget) {
         let index = seq / PAGE_BITS;
         if index >= PAGES_MAX {
@@ -63,7 +62,7 @@ impl SequenceSet {
         page.is_some_and(|p| p.as_ref().is_some_and(|p| p[(seq % PAGE_BITS / 64) as usize] & 1 << (seq % 64) != 0))
     }
 
-    /// The numbers as half-open runs, ascending.
+    /// Returns the numbers as ascending, half-open runs.
     pub fn runs(&self) -> Vec<(u64, u64)> {
         let mut runs: Vec<(u64, u64)> = Vec::new();
         for (p, page) in self.pages.iter().enumerate() {
@@ -89,13 +88,13 @@ impl SequenceSet {
         runs
     }
 
-    /// How many of `0..upto` are absent, and the runs of them.
+    /// Returns the runs of numbers in `0..upto` that are missing.
     pub fn missing(&self, upto: u64) -> Vec<(u64, u64)> {
         without(&[(0, upto)], &self.runs())
     }
 }
 
-/// Numbers in `whole` that are not in `part`. Both hold ascending, disjoint, half-open runs.
+/// Returns the numbers in `whole` that are not in `part`. Both hold ascending, disjoint, half-open runs.
 pub fn without(whole: &[(u64, u64)], part: &[(u64, u64)]) -> Vec<(u64, u64)> {
     let mut out = Vec::new();
     let mut next = 0;
@@ -118,12 +117,12 @@ pub fn without(whole: &[(u64, u64)], part: &[(u64, u64)]) -> Vec<(u64, u64)> {
     out
 }
 
-/// Numbers in both.
+/// Returns the numbers that are in both.
 pub fn common(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
     without(a, &without(a, b))
 }
 
-/// Sorted and merged, so that runs in any order become ascending and disjoint.
+/// Sorts and merges runs, so that they are ascending and disjoint.
 pub fn normalise_ranges(mut runs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     runs.sort_unstable();
     let mut out: Vec<(u64, u64)> = Vec::with_capacity(runs.len());
@@ -145,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn inserted_numbers_come_back_as_runs_and_twice_is_a_duplicate() {
+    fn inserted_numbers_form_runs_and_duplicates_are_counted() {
         let (mut p, mut budget) = (SequenceSet::default(), Budget::default());
         let numbers: Vec<u64> = (0..130).chain(200..201).chain(65_530..65_545).chain(1_000_000..1_000_064).collect();
         numbers.iter().for_each(|n| p.insert(*n, &mut budget));
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_ends_at_the_budget_and_reports_it() {
+    fn numbers_beyond_the_budget_are_counted_as_untracked() {
         let (mut p, mut budget) = (SequenceSet::default(), Budget(1));
         p.insert(1, &mut budget);
         p.insert(PAGE_BITS, &mut budget);

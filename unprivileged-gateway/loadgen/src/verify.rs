@@ -1,7 +1,7 @@
-//! Compares the sender's log with what the sink received.
+//! Compares the sender's ledger with the sink's report.
 //!
-//! Lost: acknowledged and missing. Stored though refused: refused and present. Unanswered and present is allowed. All are counts of
-//! sequence numbers. An overflow at the sink is an error.
+//! A record is lost if it was acknowledged and is missing. Records that are present although they were refused or got
+//! no response are counted separately, and the latter are allowed. An overflow of the sink's sets is an error.
 
 use crate::send_log::SendLog;
 use crate::sequence_set::{common, count, without};
@@ -11,10 +11,9 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Runs of lost numbers printed.
+/// The maximum number of runs of lost numbers that are reported.
 const RUNS_LISTED: usize = 20;
-/// Between two polls of a sink that is still receiving.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, PartialEq, Eq)]
 pub struct Verification {
@@ -26,11 +25,11 @@ pub struct Verification {
     pub duplicated: u64,
     pub stored_though_refused: u64,
     pub stored_in_the_dark: u64,
-    /// The first runs of lost numbers: sender, from, upto (exclusive).
+    /// The first runs of lost numbers, each as sender, start and exclusive end.
     pub lost_runs: Vec<(u32, u64, u64)>,
 }
 
-/// Where logs or traces of this report are. Logs are in Loki's lane unless only OTLP has any.
+/// Returns the kind of record to verify. Logs are taken from Loki's listener, unless only OTLP has received any.
 pub fn lane_of(signal: Signal, report: &Report) -> RecordKind {
     let has_loki = report.senders.iter().any(|s| s.lane == RecordKind::Loki);
     match signal {
@@ -40,18 +39,18 @@ pub fn lane_of(signal: Signal, report: &Report) -> RecordKind {
     }
 }
 
-/// Errors: the report cannot be checked (no runs in it, or numbers it could not track).
+/// Fails if the report has no runs, or has untracked numbers.
 pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<Verification, String> {
     if report.untracked > 0 {
         return Err(format!(
-            "the sink could not track {} numbers: its registers are full, nothing can be verified",
+            "cannot verify, because the sink reached its memory limit (untracked records: {})",
             report.untracked
         ));
     }
     let mut present: BTreeMap<u32, &[(u64, u64)]> = BTreeMap::new();
     let mut verdict = Verification::default();
     for sender in report.senders.iter().filter(|s| s.lane == lane) {
-        let runs = sender.runs.as_deref().ok_or("the report holds no runs: request /report?runs=1")?;
+        let runs = sender.runs.as_deref().ok_or("the report has no runs; request /report?runs=1")?;
         present.insert(sender.sender, runs);
         let ours = [&ledger.acked, &ledger.refused, &ledger.broken].iter().any(|r| r.contains_key(&sender.sender));
         if ours {
@@ -78,7 +77,7 @@ pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<V
     Ok(verdict)
 }
 
-/// Looks until nothing is lost, or until the sink has received nothing new for `max_wait`.
+/// Polls until no record is missing, or the sink has received nothing new for `max_wait`.
 pub fn verify_until_idle(
     ledger: &SendLog,
     max_wait: Duration,
@@ -94,11 +93,11 @@ pub fn verify_until_idle(
         if seen != Some(now.unique) {
             (seen, since) = (Some(now.unique), Instant::now());
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// A report from a file, or from a control port (`http://127.0.0.1:PORT`).
+/// Reads a report from a file, or from a control port (`http://127.0.0.1:PORT`).
 pub fn fetch(from: &str) -> Result<Report, String> {
     let text = match from.strip_prefix("http://") {
         Some(rest) => {
@@ -108,5 +107,5 @@ pub fn fetch(from: &str) -> Result<Report, String> {
         }
         None => std::fs::read(from).map_err(|e| format!("{from}: {e}"))?,
     };
-    serde_json::from_slice(&text).map_err(|e| format!("{from}: not a sink's report: {e}"))
+    serde_json::from_slice(&text).map_err(|e| format!("{from}: invalid sink report: {e}"))
 }

@@ -1,12 +1,12 @@
 //! A minimal protobuf reader, independent of the crate `model` that it checks.
 //!
-//! One forward pass, nothing copied; every length is checked against what is left. Unknown fields are skipped; a group is an error.
+//! It reads in one pass without copying, and checks every length. Unknown fields are skipped, and a group is an error.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use std::fmt;
 
-/// Not protobuf, or cut short.
+/// The data is not valid protobuf, or is truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -37,7 +37,7 @@ impl<'a> Iterator for Fields<'a> {
         }
         let field = self.field();
         if field.is_err() {
-            self.0 = &[]; // the walk is over: what follows cannot be delimited
+            self.0 = &[]; // the following fields cannot be delimited
         }
         Some(field)
     }
@@ -79,7 +79,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The delimited fields with one number, in order; others are stepped over.
+/// Returns the length-delimited fields with this number in order, and skips all others.
 pub fn messages(bytes: &[u8], number: u32) -> impl Iterator<Item = Result<&[u8], Malformed>> {
     Fields(bytes).filter_map(move |field| match field {
         Ok((n, Value::Bytes(inner))) if n == number => Some(Ok(inner)),
@@ -88,7 +88,7 @@ pub fn messages(bytes: &[u8], number: u32) -> impl Iterator<Item = Result<&[u8],
     })
 }
 
-/// Standard alphabet, padding optional, as in a gRPC `-bin` header.
+/// Decodes the standard alphabet with optional padding, as in a gRPC `-bin` header.
 pub fn base64_decode(text: &[u8]) -> Option<Vec<u8>> {
     STANDARD_NO_PAD.decode(text.split(|byte| *byte == b'=').next()?).ok()
 }
@@ -98,20 +98,20 @@ pub fn base64_encode(bytes: &[u8]) -> String {
     STANDARD_NO_PAD.encode(bytes)
 }
 
-/// A varint-tagged field holding `bytes`, appended to `out`.
+/// Appends a length-delimited field.
 pub fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     put_varint(out, u64::from(number) << 3 | 2);
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-/// A varint field, appended to `out`.
+/// Appends a varint field.
 pub fn put_int(out: &mut Vec<u8>, number: u32, value: u64) {
     put_varint(out, u64::from(number) << 3);
     put_varint(out, value);
 }
 
-/// A field of eight bytes, appended to `out`.
+/// Appends a fixed64 field.
 pub fn put_fixed(out: &mut Vec<u8>, number: u32, value: u64) {
     put_varint(out, u64::from(number) << 3 | 1);
     out.extend_from_slice(&value.to_le_bytes());
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_walk_over_cut_bytes_ends_with_an_error_and_never_panics() {
+    fn a_truncated_message_is_an_error_and_never_panics() {
         let mut whole = Vec::new();
         put_int(&mut whole, 1, 300);
         put_bytes(&mut whole, 2, b"abc");

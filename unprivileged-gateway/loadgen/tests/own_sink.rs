@@ -1,4 +1,4 @@
-//! The load tool against its own sinks: it must detect a sink that acknowledges records and loses them.
+//! Tests the load generator against its own sinks. It must detect a sink that acknowledges records and loses them.
 
 use loadgen::run::{Options, Summary, run};
 use loadgen::send_log::SendLog;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 const ANY: &str = "127.0.0.1:0";
 
 async fn sink(fault: Fault) -> Sink {
-    let any = Some(ANY.parse().expect("an address"));
+    let any = Some(ANY.parse().expect("the address is valid"));
     let options = sink::Options {
         otlp_grpc: any,
         otlp_http: any,
@@ -26,18 +26,18 @@ async fn sink(fault: Fault) -> Sink {
         fault,
         ..sink::Options::default()
     };
-    Sink::start(options).await.expect("free loopback ports")
+    Sink::start(options).await.expect("failed to start the sink")
 }
 
 fn endpoint(protocol: Protocol, address: Option<SocketAddr>) -> Endpoint {
-    Endpoint { protocol, address: address.expect("a listener") }
+    Endpoint { protocol, address: address.expect("the listener is enabled") }
 }
 
 struct Scratch(tempfile::TempDir);
 
 impl Scratch {
     fn new() -> Scratch {
-        Scratch(tempfile::tempdir().expect("a temporary folder"))
+        Scratch(tempfile::tempdir().expect("failed to create a temporary directory"))
     }
     fn ledger(&self) -> PathBuf {
         self.0.path().join("ledger.json")
@@ -47,13 +47,14 @@ impl Scratch {
 async fn send(mut options: Options, scratch: &Scratch) -> (Summary, SendLog) {
     options.out = Some(scratch.ledger());
     let (_stop, stopping) = watch::channel(false);
-    let summary = run(options, stopping).await.expect("a whole ledger");
-    (summary, SendLog::read(&scratch.ledger()).expect("our own ledger"))
+    let summary = run(options, stopping).await.expect("failed to write the ledger");
+    (summary, SendLog::read(&scratch.ledger()).expect("failed to read the ledger"))
 }
 
 fn verdict(ledger: &SendLog, sink: &Sink) -> Verification {
     let report = sink.report(true);
-    evaluate(ledger, &report, lane_of(ledger.signal.expect("a signal"), &report)).expect("a report that can be judged")
+    evaluate(ledger, &report, lane_of(ledger.signal.expect("the ledger has a header"), &report))
+        .expect("failed to verify the report")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,14 +67,14 @@ async fn a_sink_that_loses_exactly_137_records_is_detected() {
     assert_eq!((summary.acked, verdict.acked, verdict.lost, verdict.duplicated), (20_000, 20_000, 137, 0));
     assert!(!verdict.lost_runs.is_empty());
 
-    // The same through the binary: integers on stdout, exit code 3.
-    let control = format!("http://{}", sink.control.expect("a control port"));
+    // The binary must report the same, and exit with 3.
+    let control = format!("http://{}", sink.control.expect("the control port is enabled"));
     let ledger = scratch.ledger();
     let checked = tokio::task::spawn_blocking(move || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
         command.arg("judge").arg("--ledger").arg(ledger).args(["--report", &control]).output()
     });
-    let checked = checked.await.expect("no panic").expect("the binary runs");
+    let checked = checked.await.expect("the task panicked").expect("failed to run loadgen");
     let text = String::from_utf8_lossy(&checked.stdout);
     assert!(text.contains("\"lost\": 137") && checked.status.code() == Some(3), "{text} {:?}", checked.status);
 }
@@ -105,7 +106,7 @@ async fn every_listener_signal_and_compression_arrives_whole_and_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_keep_their_code_and_retry_info_and_nothing_of_them_counts_as_acked() {
+async fn refusals_keep_their_code_and_retry_info_and_are_not_counted_as_acked() {
     for (protocol, code) in [(Protocol::Grpc, 8), (Protocol::Http, 429)] {
         let fault = Fault { status: Some(429), ratio: Some(0.5), retry_after_s: Some(2), ..Fault::default() };
         let (sink, scratch) = (sink(fault).await, Scratch::new());
@@ -121,7 +122,7 @@ async fn refusals_keep_their_code_and_retry_info_and_nothing_of_them_counts_as_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_kept_although_its_call_was_refused_or_broken_is_named() {
+async fn records_stored_despite_a_failed_request_are_counted() {
     for (invalid, status) in [(None, Some(503)), (Some(InvalidResponse::Close), None)] {
         let fault = Fault { status, invalid, stores: true, ratio: Some(0.5), ..Fault::default() };
         let (sink, scratch) = (sink(fault).await, Scratch::new());
@@ -141,16 +142,16 @@ async fn a_stalled_receiver_cannot_hide_its_delay_from_an_open_loop() {
     let mut options = Options::new(endpoint(Protocol::Grpc, sink.otlp_grpc), Signal::Logs);
     (options.rate, options.records, options.connections, options.in_flight) = (Some(20_000.0), Some(16_000), 1, 1);
     let (summary, ledger) = send(options, &scratch).await;
-    // One call in flight meets the stall; all that were due meanwhile count their wait too.
+    // Only one request is stalled, but the delay also counts for all that became due meanwhile.
     assert!(summary.acked_latency_us.p50 > 50_000, "{:?}", summary.acked_latency_us);
     assert_eq!((verdict(&ledger, &sink).lost, summary.acked), (0, 16_000));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receiver_that_comes_late_is_waited_for() {
-    let spot = std::net::TcpListener::bind(ANY).expect("a free port");
-    let address = spot.local_addr().expect("its address");
-    drop(spot);
+async fn a_receiver_that_starts_late_is_waited_for() {
+    let placeholder = std::net::TcpListener::bind(ANY).expect("failed to find a free port");
+    let address = placeholder.local_addr().expect("failed to get the local address");
+    drop(placeholder);
     let scratch = Scratch::new();
     let mut options = Options::new(endpoint(Protocol::Grpc, Some(address)), Signal::Logs);
     options.records = Some(1_000);
@@ -159,17 +160,19 @@ async fn a_receiver_that_comes_late_is_waited_for() {
     let (_stop, stopping) = watch::channel(false);
     let sending = tokio::spawn(run(options, stopping));
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let sink =
-        Sink::start(sink::Options { otlp_grpc: Some(address), ..sink::Options::default() }).await.expect("the port");
-    let summary = sending.await.expect("no panic").expect("a ledger");
+    let sink = Sink::start(sink::Options { otlp_grpc: Some(address), ..sink::Options::default() })
+        .await
+        .expect("failed to start the sink");
+    let summary = sending.await.expect("the task panicked").expect("failed to write the ledger");
     assert!(summary.connects_failed > 0 && summary.acked == 1_000 && summary.calls_broken == 0, "{summary:?}");
     assert_eq!(sink.report(false).unique, 1_000);
 }
 
 #[tokio::test]
 async fn other_machines_are_refused_as_targets_and_as_addresses_to_listen_on() {
-    assert!("grpc://192.0.2.1:4317".parse::<Endpoint>().is_err_and(|e| e.contains("not on loopback")));
-    let open = sink::Options { loki: Some("0.0.0.0:0".parse().expect("an address")), ..sink::Options::default() };
+    assert!("grpc://192.0.2.1:4317".parse::<Endpoint>().is_err_and(|e| e.contains("not a loopback address")));
+    let open =
+        sink::Options { loki: Some("0.0.0.0:0".parse().expect("the address is valid")), ..sink::Options::default() };
     assert!(Sink::start(open).await.is_err());
 }
 
@@ -179,27 +182,28 @@ async fn an_invalid_push_is_malformed_and_the_sink_keeps_running() {
     let client = |path: &'static str, at: Option<SocketAddr>, body: Vec<u8>| {
         tokio::task::spawn_blocking(move || {
             use std::io::{Read, Write};
-            let mut socket = std::net::TcpStream::connect(at.expect("a listener")).expect("a listener");
+            let mut socket =
+                std::net::TcpStream::connect(at.expect("the listener is enabled")).expect("failed to connect");
             write!(
                 socket,
                 "POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
                 body.len()
             )
             .and_then(|()| socket.write_all(&body))
-            .expect("a reader");
-            let mut answer = String::new();
-            socket.read_to_string(&mut answer).expect("an answer");
-            answer
+            .expect("failed to send the request");
+            let mut response = String::new();
+            socket.read_to_string(&mut response).expect("failed to read the response");
+            response
         })
     };
     for body in [
         vec![],
         vec![0xff; 50],
         b"hello".to_vec(),
-        snap::raw::Encoder::new().compress_vec(b"\x0a\x05abc").expect("snappy"),
+        snap::raw::Encoder::new().compress_vec(b"\x0a\x05abc").expect("failed to compress"),
     ] {
-        let answer = client("/loki/api/v1/push", sink.loki, body).await.expect("no panic");
-        assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
+        let response = client("/loki/api/v1/push", sink.loki, body).await.expect("the task panicked");
+        assert!(response.starts_with("HTTP/1.1 400"), "{response}");
     }
     assert_eq!(sink.report(false).listeners["loki"].malformed, 4);
 }
@@ -210,11 +214,11 @@ async fn invalid_responses_can_be_turned_on_and_off() {
     let mut options = Options::new(endpoint(Protocol::Http, sink.otlp_http), Signal::Logs);
     (options.records, options.connections) = (Some(500), 1);
     let (_stop, stopping) = watch::channel(false);
-    let begun = Instant::now();
-    let summary = run(options.clone(), stopping.clone()).await.expect("no ledger is written");
+    let started = Instant::now();
+    let summary = run(options.clone(), stopping.clone()).await.expect("a run without a ledger cannot fail");
     assert_eq!((summary.calls_broken, summary.acked), (5, 0), "{summary:?}");
     sink.fault(Fault::default());
     options.first_sender = 9;
-    assert_eq!(run(options, stopping).await.expect("no ledger is written").acked, 500);
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    assert_eq!(run(options, stopping).await.expect("a run without a ledger cannot fail").acked, 500);
+    assert!(started.elapsed() < Duration::from_secs(10));
 }

@@ -1,6 +1,7 @@
-//! Requests that were sent to real servers, sent to the simulated ones: status, form and text must be what was recorded.
+//! Checks that the simulated servers respond with the status, format and text that were recorded from the real ones.
 //!
-//! Recorded of Loki 3.7.6, Tempo 2.10.8 and Pyroscope 2.0.6. Times differ from run to run and are compared as `TIME`.
+//! The responses were recorded from Loki 3.7.6, Tempo 2.10.8 and Pyroscope 2.0.6. Times differ from run to run and are
+//! compared as `TIME`.
 
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
@@ -26,22 +27,22 @@ async fn sink(settings: Settings) -> Sink {
         settings,
         ..Options::default()
     };
-    Sink::start(options).await.expect("free loopback ports")
+    Sink::start(options).await.expect("failed to start the sink")
 }
 
 fn unix_ns() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_nanos() as i64
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is after 1970").as_nanos() as i64
 }
 
 #[derive(Debug, PartialEq)]
-struct Answer {
+struct HttpResponse {
     status: u16,
     content_type: String,
     body: Vec<u8>,
 }
 
-impl Answer {
-    /// The body with every time as `TIME`.
+impl HttpResponse {
+    /// Returns the body with every timestamp replaced by `TIME`.
     fn text(&self) -> String {
         let (text, mut out) = (String::from_utf8_lossy(&self.body).into_owned(), String::new());
         let mut rest = text.as_str();
@@ -49,7 +50,7 @@ impl Answer {
             let is_time = rest.as_bytes().get(at + 4) == Some(&b'-');
             let end = rest[at..].find(|c: char| !"0123456789-:.TZ".contains(c)).map_or(rest.len(), |n| at + n);
             let end = match rest[end..].strip_prefix(' ') {
-                // A date and its time of day.
+                // A date is followed by its time of day.
                 Some(more) if is_time && more.starts_with(|c: char| c.is_ascii_digit()) => {
                     end + 1 + more.find(' ').unwrap_or(more.len())
                 }
@@ -63,22 +64,23 @@ impl Answer {
     }
 }
 
-fn post(at: Option<SocketAddr>, path: &str, content_type: &str, body: &[u8]) -> Answer {
+fn post(at: Option<SocketAddr>, path: &str, content_type: &str, body: &[u8]) -> HttpResponse {
     tokio::task::block_in_place(|| {
-        let mut socket = TcpStream::connect(at.expect("an open port")).expect("a listener");
+        let mut socket = TcpStream::connect(at.expect("the listener is enabled")).expect("failed to connect");
         let length = body.len();
         let head = format!(
-            "POST {path} HTTP/1.1\r\nhost: x\r\ncontent-type: {content_type}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n"
+            "POST {path} HTTP/1.1\r\nhost: x\r\ncontent-type: {content_type}\r\nconnection: close\r\n\
+             content-length: {length}\r\n\r\n"
         );
-        socket.write_all(&[head.as_bytes(), body].concat()).expect("a reader");
-        let mut answer = Vec::new();
-        socket.read_to_end(&mut answer).expect("an answer");
-        let end = answer.windows(4).position(|w| w == b"\r\n\r\n").expect("a head") + 4;
-        let head = String::from_utf8_lossy(&answer[..end]).to_ascii_lowercase();
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+        socket.write_all(&[head.as_bytes(), body].concat()).expect("failed to send the request");
+        let mut response = Vec::new();
+        socket.read_to_end(&mut response).expect("failed to read the response");
+        let end = response.windows(4).position(|w| w == b"\r\n\r\n").expect("the response has a header") + 4;
+        let head = String::from_utf8_lossy(&response[..end]).to_ascii_lowercase();
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("the response has a status");
         let content_type =
             head.lines().find_map(|line| line.strip_prefix("content-type: ")).unwrap_or_default().to_owned();
-        Answer { status, content_type, body: answer.split_off(end) }
+        HttpResponse { status, content_type, body: response.split_off(end) }
     })
 }
 
@@ -90,7 +92,7 @@ fn message(fields: &[(u32, &[u8])]) -> Vec<u8> {
     message
 }
 
-/// Seconds from now, line, structured metadata.
+/// The offset from now in seconds, the line, and the structured metadata.
 type Entry<'a> = (i64, &'a str, &'a [(&'a str, &'a str)]);
 
 fn push(sink: &Sink, streams: &[(&str, &[Entry<'_>])]) -> (u16, String) {
@@ -112,11 +114,11 @@ fn push(sink: &Sink, streams: &[(&str, &[Entry<'_>])]) -> (u16, String) {
         }
         put_bytes(&mut request, 1, &stream);
     }
-    let body = snap::raw::Encoder::new().compress_vec(&request).expect("snappy");
-    let answer = post(sink.loki, "/loki/api/v1/push", "application/x-protobuf", &body);
-    let expected = if answer.status == 204 { "" } else { "text/plain; charset=utf-8" };
-    assert_eq!(answer.content_type, expected);
-    (answer.status, answer.text())
+    let body = snap::raw::Encoder::new().compress_vec(&request).expect("failed to compress");
+    let response = post(sink.loki, "/loki/api/v1/push", "application/x-protobuf", &body);
+    let expected = if response.status == 204 { "" } else { "text/plain; charset=utf-8" };
+    assert_eq!(response.content_type, expected);
+    (response.status, response.text())
 }
 
 fn lines(sink: &Sink) -> u64 {
@@ -128,7 +130,7 @@ fn loki(limits: settings::Loki) -> Settings {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn loki_refuses_a_push_whole_for_one_metadata_name() {
+async fn loki_refuses_a_whole_push_for_one_invalid_metadata_name() {
     let sink = sink(Settings::default()).await;
     let named = |name| push(&sink, &[("{job=\"direct\"}", &[(0, "good", &[]), (0, "x", &[(name, "v")])])]);
     assert_eq!(named(""), (500, "label name is empty\n".into()));
@@ -162,7 +164,8 @@ async fn loki_names_entries_over_a_limit_and_stores_the_others() {
         (
             "old",
             (-30 * HOUR, "x", &[][..]),
-            "entry for stream '{exporter=\"OTLP\", job=\"old\", service_name=\"old\"}' has timestamp too old: TIME, oldest acceptable timestamp is: TIME\n",
+            "entry for stream '{exporter=\"OTLP\", job=\"old\", service_name=\"old\"}' has timestamp too old: TIME, \
+             oldest acceptable timestamp is: TIME\n",
         ),
         (
             "new",
@@ -172,29 +175,32 @@ async fn loki_names_entries_over_a_limit_and_stores_the_others() {
         (
             "long",
             (0, &long, &[]),
-            "max entry size '1024' bytes exceeded for stream '{exporter=\"OTLP\", job=\"long\", service_name=\"long\"}' while adding an entry with length '2000' bytes\n",
+            "max entry size '1024' bytes exceeded for stream '{exporter=\"OTLP\", job=\"long\", \
+             service_name=\"long\"}' while adding an entry with length '2000' bytes\n",
         ),
     ];
     for (name, bad, text) in expected {
         assert_eq!(with(name, bad), (400, text.to_owned()));
     }
-    assert_eq!(lines(&sink), 30, "the good ones");
+    assert_eq!(lines(&sink), 30, "the valid entries must be stored");
     assert_eq!(with("empty line", (0, "", &[])), (204, String::new()));
-    let six = "{container=\"c\", exporter=\"OTLP\", job=\"j\", namespace=\"n\", pod=\"p\", service_name=\"s\", service_namespace=\"x\"}";
+    let six = "{container=\"c\", exporter=\"OTLP\", job=\"j\", namespace=\"n\", pod=\"p\", service_name=\"s\", \
+        service_namespace=\"x\"}";
     let text = format!("entry for stream '{six}' has 6 label names; limit 5\n");
     assert_eq!(push(&sink, &[(six, &good)]), (400, text));
 
     let behind = "{exporter=\"OTLP\", job=\"behind\", service_name=\"behind\"}";
     assert_eq!(push(&sink, &[(behind, &good[..1])]).0, 204);
     let text = format!(
-        "entry with timestamp TIME +0000 UTC ignored, reason: 'entry too far behind, entry timestamp is: TIME, oldest acceptable timestamp is: \
-         TIME',\nuser 'fake', total ignored: 1 out of 6 for stream: {behind}\n"
+        "entry with timestamp TIME +0000 UTC ignored, reason: 'entry too far behind, entry timestamp is: TIME, oldest \
+         acceptable timestamp is: TIME',\nuser 'fake', total ignored: 1 out of 6 for stream: {behind}\n"
     );
     assert_eq!(push(&sink, &[(behind, &[&[(-3 * HOUR, "x", &[][..])][..], &good[..5]].concat())]), (400, text));
 
     sink.set(loki(settings::Loki { allow_structured_metadata: false, ..limits }));
-    let text = "20 errors like: stream '{exporter=\"OTLP\", job=\"b\", service_name=\"b\"}' includes structured metadata, but this feature is \
-                disallowed. Please see `limits_config.allow_structured_metadata` or contact your Loki administrator to enable it\n";
+    let text = "20 errors like: stream '{exporter=\"OTLP\", job=\"b\", service_name=\"b\"}' includes structured \
+        metadata, but this feature is disallowed. Please see `limits_config.allow_structured_metadata` or contact \
+        your Loki administrator to enable it\n";
     let entries: Vec<Entry<'_>> = vec![(0, "x", &[("a", "b")]); 20];
     assert_eq!(push(&sink, &[("{exporter=\"OTLP\", job=\"b\"}", &entries)]), (400, text.to_owned()));
     let discarded = sink.report(false).discarded;
@@ -233,12 +239,12 @@ async fn loki_stores_nothing_of_a_push_over_the_rate_of_its_tenant_or_the_size_o
         let line = "x".repeat(size);
         let entries: Vec<Entry<'_>> = vec![(0, &line, &[]); count];
         if rate < 0.5 {
-            // What was there takes its part of the burst.
+            // The first push uses up part of the burst.
             assert_eq!(push(&sink, &[("{job=\"b\"}", &entries)]).0, 204);
         }
         let expected = format!(
-            "ingestion rate limit exceeded for user fake {text}, reduce log volume or contact your Loki administrator to see if the limit can be \
-             increased\n"
+            "ingestion rate limit exceeded for user fake {text}, reduce log volume or contact your Loki administrator \
+             to see if the limit can be increased\n"
         );
         assert_eq!(push(&sink, &[("{job=\"b\"}", &entries)]), (429, expected));
         assert_eq!(lines(&sink), if rate < 0.5 { count as u64 } else { 0 });
@@ -265,9 +271,10 @@ async fn loki_reports_only_the_last_stream_of_a_push() {
     let (busy, quiet): (Vec<Entry<'_>>, [Entry<'_>; 1]) = (vec![(0, &line, &[]); 3_000], [(0, "quiet", &[])]);
     let entry = |name: &str| {
         format!(
-            "entry with timestamp TIME +0000 UTC ignored, reason: 'Per stream rate limit exceeded (limit: 100KB/sec) while attempting to ingest for \
-             stream '{{job=\"{name}\", service_name=\"{name}\"}}' totaling 202B, consider splitting a stream via additional labels or contact your \
-             Loki administrator to see if the limit can be increased',\n"
+            "entry with timestamp TIME +0000 UTC ignored, reason: 'Per stream rate limit exceeded (limit: 100KB/sec) \
+             while attempting to ingest for stream '{{job=\"{name}\", service_name=\"{name}\"}}' totaling 202B, \
+             consider splitting a stream via additional labels or contact your Loki administrator to see if the limit \
+             can be increased',\n"
         )
     };
     let (status, text) = push(&sink, &[("{job=\"h1\"}", &busy)]);
@@ -287,8 +294,9 @@ async fn loki_reports_only_the_last_stream_of_a_push() {
     assert_eq!(push(&sink, &[("{job=\"z1\"}", &quiet)]).0, 204);
     let late: [Entry<'_>; 1] = [(-3 * HOUR, "late", &[])];
     assert_eq!(push(&sink, &[("{job=\"z1\"}", &late), ("{job=\"z2\"}", &quiet)]), (204, String::new()));
-    let text = "entry with timestamp TIME +0000 UTC ignored, reason: 'entry too far behind, entry timestamp is: TIME, oldest acceptable timestamp \
-                is: TIME',\nuser 'fake', total ignored: 1 out of 1 for stream: {job=\"z1\", service_name=\"z1\"}\n";
+    let text = "entry with timestamp TIME +0000 UTC ignored, reason: 'entry too far behind, entry timestamp is: TIME, \
+        oldest acceptable timestamp is: TIME',\nuser 'fake', total ignored: 1 out of 1 for stream: {job=\"z1\", \
+        service_name=\"z1\"}\n";
     assert_eq!(push(&sink, &[("{job=\"z2\"}", &quiet), ("{job=\"z1\"}", &late)]), (400, text.to_owned()));
     assert_eq!(sink.report(false).unreported, lost + 1);
 }
@@ -308,7 +316,7 @@ async fn loki_blocks_with_the_status_that_is_set() {
     }
 }
 
-/// A log record or a span with these ids, and the request around it.
+/// Returns a request with one log record or span that has these fields.
 fn record(fields: &[(u32, &[u8])]) -> Vec<u8> {
     let inner = message(&[(2, &message(fields))]);
     message(&[(1, &message(&[(2, &inner)]))])
@@ -334,20 +342,22 @@ async fn loki_refuses_log_records_by_otlp_with_a_status_message() {
             "symbolizer lookup: normalization for label name \"é\" resulted in invalid name \"_\"",
         ),
     ] {
-        let answer = send(&[&good[..], &bad].concat());
-        let expected = Answer {
+        let response = send(&[&good[..], &bad].concat());
+        let expected = HttpResponse {
             status: 400,
             content_type: "application/octet-stream".into(),
             body: message(&[(2, text.as_bytes())]),
         };
-        assert_eq!(answer, expected, "{text}");
+        assert_eq!(response, expected, "{text}");
     }
     assert_eq!(lines(&sink), 1);
     let mut old = Vec::new();
     put_fixed(&mut old, 11, (unix_ns() - 8 * 24 * HOUR * 1_000_000_000) as u64);
-    let answer = send(&[&good[..], &record(&[]), &message(&[(1, &message(&[(2, &message(&[(2, &old)]))]))])].concat());
-    let text = "entry for stream '{service_name=\"unknown_service\"}' has timestamp too old: TIME, oldest acceptable timestamp is: TIME";
-    assert!(answer.status == 400 && answer.text().ends_with(text), "{}", answer.text());
+    let response =
+        send(&[&good[..], &record(&[]), &message(&[(1, &message(&[(2, &message(&[(2, &old)]))]))])].concat());
+    let text = "entry for stream '{service_name=\"unknown_service\"}' has timestamp too old: TIME, oldest acceptable \
+        timestamp is: TIME";
+    assert!(response.status == 400 && response.text().ends_with(text), "{}", response.text());
 }
 
 const GOOD_SPAN: [(u32, &[u8]); 2] = [(1, &[7; 16]), (2, &[7; 8])];
@@ -368,33 +378,34 @@ fn wrong_spans() -> Vec<(Vec<u8>, &'static str, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tempo_refuses_a_request_for_one_id_over_http() {
+async fn tempo_refuses_a_request_for_one_invalid_id_over_http() {
     let sink = sink(Settings::default()).await;
     let send = |body: &[u8]| post(sink.otlp_http, "/v1/traces", "application/x-protobuf", body);
-    let good = Answer { status: 200, content_type: "application/x-protobuf".into(), body: vec![0x0a, 0] };
+    let good = HttpResponse { status: 200, content_type: "application/x-protobuf".into(), body: vec![0x0a, 0] };
     assert_eq!(send(&record(&GOOD_SPAN)), good);
     for (request, text, _) in wrong_spans() {
-        let answer = send(&request);
-        assert_eq!((answer.status, answer.content_type.as_str()), (400, "application/x-protobuf"));
-        assert_eq!(answer.body, [&[8, 3][..], &message(&[(2, text.as_bytes())])].concat(), "{text}");
+        let response = send(&request);
+        assert_eq!((response.status, response.content_type.as_str()), (400, "application/x-protobuf"));
+        assert_eq!(response.body, [&[8, 3][..], &message(&[(2, text.as_bytes())])].concat(), "{text}");
     }
     assert_eq!(sink.report(false).listeners["otlp/http"].records, 1);
 }
 
-/// Status, text, and the flag of the answer's message.
+/// Returns the gRPC status, the error text, and the compression flag of the response's message.
 async fn call(sink: &Sink, encoding: &str, request: &[u8]) -> (String, String, Option<u8>) {
-    let at = sink.otlp_grpc.expect("an open port");
-    let socket = tokio::net::TcpStream::connect(at).await.expect("a listener");
-    let (mut send, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await.expect("HTTP/2");
+    let at = sink.otlp_grpc.expect("the listener is enabled");
+    let socket = tokio::net::TcpStream::connect(at).await.expect("failed to connect");
+    let (mut send, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(socket))
+        .await
+        .expect("the HTTP/2 handshake failed");
     tokio::spawn(connection);
     let packed = match encoding {
         "gzip" => {
             let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-            gzip.write_all(request).expect("a vector grows");
-            gzip.finish().expect("a vector grows")
+            gzip.write_all(request).expect("failed to compress");
+            gzip.finish().expect("failed to compress")
         }
-        "zstd" => zstd::encode_all(request, 0).expect("zstd"),
+        "zstd" => zstd::encode_all(request, 0).expect("failed to compress"),
         _ => request.to_vec(),
     };
     let mut body = vec![u8::from(encoding != "identity")];
@@ -407,9 +418,9 @@ async fn call(sink: &Sink, encoding: &str, request: &[u8]) -> (String, String, O
         .header("te", "trailers")
         .header("grpc-encoding", encoding)
         .body(Full::new(Bytes::from(body)))
-        .expect("a request");
-    let (head, body) = send.send_request(request).await.expect("an answer").into_parts();
-    let body = body.collect().await.expect("a whole answer");
+        .expect("the request is valid");
+    let (head, body) = send.send_request(request).await.expect("failed to read the response").into_parts();
+    let body = body.collect().await.expect("failed to read the body");
     let trailers = body.trailers().cloned().unwrap_or_default();
     let find = |name: &str| {
         let value = trailers.get(name).or_else(|| head.headers.get(name));
@@ -422,7 +433,7 @@ async fn call(sink: &Sink, encoding: &str, request: &[u8]) -> (String, String, O
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tempo_compresses_its_answer_as_the_request_was_and_refuses_ids_over_grpc() {
+async fn tempo_compresses_like_the_request_and_refuses_invalid_ids_over_grpc() {
     let sink = sink(Settings::default()).await;
     for (encoding, flag) in [("identity", 0), ("gzip", 1), ("zstd", 1)] {
         assert_eq!(call(&sink, encoding, &record(&GOOD_SPAN)).await, ("0".into(), String::new(), Some(flag)));
@@ -445,7 +456,7 @@ async fn tempo_compresses_its_answer_as_the_request_was_and_refuses_ids_over_grp
     assert_eq!(sink.report(false).listeners["otlp/grpc"].records, 3);
 }
 
-/// A pprof of processor time, gzip.
+/// Returns a gzipped CPU profile in the pprof format.
 fn pprof(age_s: i64, padding: usize) -> Vec<u8> {
     let (mut kind, mut sample, mut profile) = (Vec::new(), Vec::new(), Vec::new());
     put_int(&mut kind, 1, 1);
@@ -462,14 +473,14 @@ fn pprof(age_s: i64, padding: usize) -> Vec<u8> {
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    gzip.write_all(bytes).expect("a vector grows");
-    gzip.finish().expect("a vector grows")
+    gzip.write_all(bytes).expect("failed to compress");
+    gzip.finish().expect("failed to compress")
 }
 
 fn outside(labels: &str) -> String {
     format!(
-        "profile with labels '{{{labels}}}' is outside of ingestion window (profile timestamp: TIME +0000 UTC, the ingestion window starts at TIME \
-         +0000 UTC and ends at TIME +0000 UTC)"
+        "profile with labels '{{{labels}}}' is outside of ingestion window (profile timestamp: TIME +0000 UTC, the \
+         ingestion window starts at TIME +0000 UTC and ends at TIME +0000 UTC)"
     )
 }
 
@@ -492,10 +503,10 @@ async fn pyroscope_stores_the_good_profiles_of_a_push_that_it_refuses() {
             );
             put_bytes(&mut request, 1, &series);
         }
-        let answer = post(sink.pyroscope, "/push.v1.PusherService/Push", "application/proto", &request);
-        let expected = if answer.status == 200 { "application/proto" } else { "application/json" };
-        assert_eq!(answer.content_type, expected);
-        (answer.status, answer.text())
+        let response = post(sink.pyroscope, "/push.v1.PusherService/Push", "application/proto", &request);
+        let expected = if response.status == 200 { "application/proto" } else { "application/json" };
+        assert_eq!(response.content_type, expected);
+        (response.status, response.text())
     };
     let error = |code: &str, text: &str| serde_json::json!({ "code": code, "message": text }).to_string();
     let (good, old, new) = (pprof(0, 0), pprof(2 * HOUR, 0), pprof(-HOUR, 0));
@@ -508,7 +519,7 @@ async fn pyroscope_stores_the_good_profiles_of_a_push_that_it_refuses() {
     assert_eq!(push(&[("d3", &good), ("d4", &old)]), refused("d4"));
     assert_eq!(push(&[("d5", &new)]), refused("d5"));
     let stored = sink.profiles();
-    assert_eq!((stored.by_id.len(), stored.repeats()), (2, 0), "the good one beside the old one is there");
+    assert_eq!((stored.by_id.len(), stored.repeats()), (2, 0), "the valid profile of a refused push must be stored");
     assert_eq!(push(&[("d3", &good), ("d4", &old)]), refused("d4"));
     assert_eq!(sink.profiles().repeats(), 1);
 
@@ -524,7 +535,7 @@ async fn pyroscope_stores_the_good_profiles_of_a_push_that_it_refuses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pyroscope_answers_sdks_with_422_whatever_is_wrong() {
+async fn pyroscope_responds_to_sdks_with_422_for_every_error() {
     let sink = sink(Settings::default()).await;
     let ingest = |profile: &[u8]| {
         let form = [
@@ -533,9 +544,9 @@ async fn pyroscope_answers_sdks_with_422_whatever_is_wrong() {
             b"\r\n--b--\r\n",
         ];
         let path = "/ingest?name=dj&spyName=gospy&sampleRate=100";
-        let answer = post(sink.pyroscope, path, "multipart/form-data; boundary=b", &form.concat());
-        assert_eq!(answer.content_type, if answer.status == 200 { "" } else { "application/json" });
-        (answer.status, answer.text())
+        let response = post(sink.pyroscope, path, "multipart/form-data; boundary=b", &form.concat());
+        assert_eq!(response.content_type, if response.status == 200 { "" } else { "application/json" });
+        (response.status, response.text())
     };
     assert_eq!(ingest(&pprof(0, 0)), (200, String::new()));
     let labels = "__delta__=\"false\", __name__=\"process_cpu\", pyroscope_spy=\"gospy\", service_name=\"dj\"";
@@ -546,10 +557,18 @@ async fn pyroscope_answers_sdks_with_422_whatever_is_wrong() {
             gzip(b"no profile"),
             "parsing IngestInput-pprof failed invalid_argument: proto: wrong wireType = 6 for field Comment".into(),
         ),
-        (pprof(0, 3_000_000), format!("{pushing} resource_exhausted: push rate limit (4.0 MiB) exceeded while adding 2.9 MiB")),
+        (
+            pprof(0, 3_000_000),
+            format!(
+                "{pushing} resource_exhausted: push rate limit (4.0 MiB) exceeded while adding \
+            2.9 MiB"
+            ),
+        ),
         (
             pprof(0, 5_000_000),
-            "parsing IngestInput-pprof failed invalid_argument: decompressed size exceeds maximum allowed size of 4194304 bytes".into(),
+            "parsing IngestInput-pprof failed invalid_argument: decompressed size exceeds maximum allowed size of \
+             4194304 bytes"
+                .into(),
         ),
     ] {
         let expected = format!("{}\n", serde_json::json!({ "code": "unknown", "message": text }));

@@ -1,11 +1,11 @@
-//! Objects by the thousand, as large and as repetitive as those of a real cluster.
+//! Generates objects that are as large and as repetitive as those of a real cluster.
 
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 
-/// Pods of one service.
+/// The number of pods per service.
 pub const PODS_A_SERVICE: usize = 10;
-/// Pods on one node.
+/// The number of pods per node.
 pub const PODS_A_NODE: usize = 50;
 
 /// The address of pod `at`, in 10.0.0.0/8.
@@ -21,12 +21,16 @@ fn app(at: usize) -> String {
     format!("app-{}", at / PODS_A_SERVICE)
 }
 
-/// A running pod with one container and a port `http`, managed fields and conditions included: about 5 KiB of JSON.
+/// Returns a running pod with one container and a port `http`. With managed fields it is about 5 KiB of JSON.
 pub fn pod(at: usize) -> Value {
     let (app, ip) = (app(at), address(at).to_string());
     let node = format!("node-{}", at / PODS_A_NODE);
     let name = format!("{app}-5d9f8b7c6d-{at:05}");
-    let condition = |kind: &str| json!({ "type": kind, "status": "True", "lastProbeTime": null, "lastTransitionTime": "2026-10-14T08:00:00Z" });
+    let condition = |kind: &str| {
+        json!({
+            "type": kind, "status": "True", "lastProbeTime": null, "lastTransitionTime": "2026-10-14T08:00:00Z",
+        })
+    };
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {
@@ -37,31 +41,39 @@ pub fn pod(at: usize) -> Value {
                 "app.kubernetes.io/managed-by": "Helm", "pod-template-hash": "5d9f8b7c6d",
             },
             "annotations": {
-                "prometheus.io/scrape": if at.is_multiple_of(2) { "true" } else { "false" }, "prometheus.io/port": "8080",
+                "prometheus.io/scrape": if at.is_multiple_of(2) { "true" } else { "false" },
+                "prometheus.io/port": "8080",
                 "checksum/config": "6f1ed002ab5595859014ebf0951522d9c5a3b2f1d0e4f5a6b7c8d9e0f1a2b3c4",
             },
             "ownerReferences": [{ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": format!("{app}-5d9f8b7c6d"),
-                                  "uid": "0a1b2c3d-0000-4000-8000-000000000000", "controller": true, "blockOwnerDeletion": true }],
+                                  "uid": "0a1b2c3d-0000-4000-8000-000000000000",
+                                  "controller": true, "blockOwnerDeletion": true }],
             "managedFields": [managed("kube-controller-manager"), managed("kubelet")],
         },
         "spec": {
-            "nodeName": node, "serviceAccountName": "default", "restartPolicy": "Always", "schedulerName": "default-scheduler",
+            "nodeName": node, "serviceAccountName": "default", "restartPolicy": "Always",
+            "schedulerName": "default-scheduler",
             "containers": [{
-                "name": "main", "image": format!("registry.example/team/{app}:1.4.2"), "imagePullPolicy": "IfNotPresent",
+                "name": "main", "image": format!("registry.example/team/{app}:1.4.2"),
+                "imagePullPolicy": "IfNotPresent",
                 "ports": [{ "name": "http", "containerPort": 8080, "protocol": "TCP" }],
-                "env": (0..12).map(|n| json!({ "name": format!("SETTING_{n}"), "value": format!("a value of some length {n}") }))
+                "env": (0..12)
+                    .map(|n| json!({ "name": format!("SETTING_{n}"), "value": format!("a value of some length {n}") }))
                     .collect::<Vec<_>>(),
                 "resources": { "requests": { "cpu": "100m", "memory": "128Mi" }, "limits": { "memory": "256Mi" } },
-                "volumeMounts": [{ "name": "kube-api-access", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount", "readOnly": true }],
+                "volumeMounts": [{ "name": "kube-api-access",
+                                   "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount", "readOnly": true }],
             }],
         },
         "status": {
-            "phase": "Running", "hostIP": "192.168.0.1", "podIP": ip, "podIPs": [{ "ip": ip }], "startTime": "2026-10-14T08:00:01Z",
+            "phase": "Running", "hostIP": "192.168.0.1", "podIP": ip, "podIPs": [{ "ip": ip }],
+            "startTime": "2026-10-14T08:00:01Z",
             "conditions": (["PodScheduled", "Initialized", "ContainersReady", "Ready"].map(condition)),
             "containerStatuses": [{
                 "name": "main", "ready": true, "restartCount": 0, "image": format!("registry.example/team/{app}:1.4.2"),
                 "imageID": "sha256:6f1ed002ab5595859014ebf0951522d9c5a3b2f1d0e4f5a6b7c8d9e0f1a2b3c4",
-                "containerID": format!("containerd://{at:064x}"), "state": { "running": { "startedAt": "2026-10-14T08:00:02Z" } },
+                "containerID": format!("containerd://{at:064x}"),
+                "state": { "running": { "startedAt": "2026-10-14T08:00:02Z" } },
             }],
         },
     })
@@ -74,30 +86,34 @@ fn managed(by: &str) -> Value {
             "fieldsType": "FieldsV1", "fieldsV1": { "f:metadata": fields } })
 }
 
-/// The service in front of pods `at * PODS_A_SERVICE` and the following, and the slice that names them.
+/// Returns the service and the EndpointSlice for the pods from `at * PODS_A_SERVICE` on.
 pub fn service(at: usize) -> [Value; 2] {
     let first = at * PODS_A_SERVICE;
     let (app, namespace) = (app(first), namespace(first));
     let endpoint = |at: usize| {
-        json!({ "addresses": [address(at).to_string()], "conditions": { "ready": true, "serving": true, "terminating": false },
+        json!({ "addresses": [address(at).to_string()],
+                "conditions": { "ready": true, "serving": true, "terminating": false },
                 "nodeName": format!("node-{}", at / PODS_A_NODE),
                 "targetRef": { "kind": "Pod", "namespace": namespace, "name": format!("{app}-5d9f8b7c6d-{at:05}") } })
     };
     let slice = json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
-        "metadata": { "name": format!("{app}-x7k2p"), "namespace": namespace, "labels": { "kubernetes.io/service-name": app } },
+        "metadata": { "name": format!("{app}-x7k2p"), "namespace": namespace,
+                      "labels": { "kubernetes.io/service-name": app } },
         "ports": [{ "name": "http", "port": 8080, "protocol": "TCP" }],
         "endpoints": (first..first + PODS_A_SERVICE).map(endpoint).collect::<Vec<_>>(),
     });
     let service = json!({
         "apiVersion": "v1", "kind": "Service",
-        "metadata": { "name": app, "namespace": namespace, "labels": { "app.kubernetes.io/name": app, "monitored": "yes" } },
-        "spec": { "selector": { "app.kubernetes.io/name": app }, "ports": [{ "name": "http", "port": 80, "targetPort": "http" }] },
+        "metadata": { "name": app, "namespace": namespace,
+                      "labels": { "app.kubernetes.io/name": app, "monitored": "yes" } },
+        "spec": { "selector": { "app.kubernetes.io/name": app },
+                  "ports": [{ "name": "http", "port": 80, "targetPort": "http" }] },
     });
     [service, slice]
 }
 
-/// The definition of a kind of `monitoring.coreos.com/v1`, as far as this server reads it. `kind`: `ServiceMonitor`, `PodMonitor`.
+/// Returns a minimal CustomResourceDefinition for a kind of `monitoring.coreos.com`, such as `ServiceMonitor`.
 pub fn definition(kind: &str) -> Value {
     let singular = kind.to_lowercase();
     let plural = format!("{singular}s");

@@ -1,9 +1,10 @@
 //! A Kubernetes API server for tests, over loopback HTTP.
 //!
-//! Objects are kept as they were written ([`store`]), lists come in pages, watches continue from a resource version ([`serve`]), selectors choose
-//! ([`select`]); no controller acts on anything, so a pod runs only if its `status` reports it. On request it forgets its history (410 Gone), hangs
-//! up, stalls, fails or forbids a kind. Custom resources are served once their CustomResourceDefinition has been applied, and no longer than it
-//! stays. Limitation: it checks neither schemas nor rights, and knows only the selectors and verbs that a collector and its tests use.
+//! It stores objects unchanged ([`store`]), serves paged lists and resumable watches ([`serve`]), and applies selectors
+//! ([`select`]). There are no controllers, so a pod is running only if it is applied with that `status`. On request it
+//! discards its history (410 Gone), closes connections, stalls, fails or forbids a kind. Custom resources are served
+//! while their CustomResourceDefinition exists. It checks neither schemas nor RBAC, and supports only the selectors and
+//! verbs that a collector and its tests use.
 
 pub mod generate;
 pub mod select;
@@ -24,19 +25,19 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Requests remembered for [`Api::requests`]; older ones are forgotten.
+/// The maximum number of requests that are recorded for [`Api::requests`]. Later ones are not recorded.
 const REQUESTS_KEPT: usize = 100_000;
 
-/// How the server behaves while nothing is wrong.
+/// The server's behaviour when no fault is active.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Loopback; port 0 picks a free one.
+    /// A loopback address. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Changes that a watch can go back; older resource versions are gone (410).
+    /// The number of changes that are kept. A watch from an older resource version gets 410 Gone.
     pub history: usize,
-    /// Time between two bookmarks of a watch that requested them. A real server sends one a minute.
+    /// The interval between bookmarks for a watch that requested them. A real server sends one per minute.
     pub bookmarks: Duration,
-    /// A watch is ended after this time, however long it wanted to last.
+    /// The maximum duration of a watch, whatever timeout it requests.
     pub watch_max: Duration,
 }
 
@@ -51,22 +52,21 @@ impl Default for Options {
     }
 }
 
-/// What all connections share.
+/// The state that all connections share.
 pub(crate) struct Shared {
     store: Mutex<Store>,
-    /// The newest resource version; watches wait for it to grow.
+    /// The newest resource version; watches wait for it to increase.
     version: watch::Sender<u64>,
-    /// Grows when all watches are to be cut.
+    /// Incrementing this closes all open watches.
     cuts: watch::Sender<u64>,
-    /// Grows when all open watches are to fall silent.
+    /// Incrementing this stalls all open watches.
     silences: AtomicU64,
     /// The only namespaces in which requests are allowed. `None` allows all requests.
     granted: Mutex<Option<Vec<String>>>,
     faults: Faults,
     requests: Mutex<Vec<String>>,
     bookmarks: Duration,
-    /// Bookmarks sent, of all watches.
-    marked: AtomicU64,
+    bookmarks_sent: AtomicU64,
     watch_max: Duration,
 }
 
@@ -94,11 +94,11 @@ pub struct Api {
 }
 
 impl Api {
-    /// Errors: the address cannot be bound, or is not loopback.
+    /// Fails if the address cannot be bound or is not loopback.
     pub async fn start(options: Options) -> io::Result<Api> {
         let at = options.listen;
         if !at.ip().is_loopback() {
-            return Err(io::Error::other(format!("{at} is not loopback: this server lets every client do everything")));
+            return Err(io::Error::other(format!("{at} is not a loopback address; this server has no authentication")));
         }
         let listener =
             TcpListener::bind(at).await.map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {at}: {e}")))?;
@@ -113,7 +113,7 @@ impl Api {
             faults: Faults::default(),
             requests: Mutex::default(),
             bookmarks: options.bookmarks,
-            marked: AtomicU64::new(0),
+            bookmarks_sent: AtomicU64::new(0),
             watch_max: options.watch_max,
         });
         let mut tasks = JoinSet::new();
@@ -125,17 +125,17 @@ impl Api {
         self.address
     }
 
-    /// `http://127.0.0.1:PORT`.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Creates the object or replaces it whole; gives its resource version. Errors: no such kind, no name.
+    /// Creates or replaces the object, and returns its resource version. Fails if its kind is unknown or it has no
+    /// name.
     pub fn apply(&self, object: Value) -> Result<u64, Refused> {
         self.shared.change(|store| store.apply(object))
     }
 
-    /// Every document of a YAML text.
+    /// Applies every document of a YAML text.
     pub fn apply_yaml(&self, text: &str) -> Result<(), String> {
         for object in documents(text)? {
             self.apply(object).map_err(|e| e.to_string())?;
@@ -143,27 +143,27 @@ impl Api {
         Ok(())
     }
 
-    /// Errors: there is no such object.
+    /// Fails if there is no such object.
     pub fn delete(&self, plural: &str, namespace: &str, name: &str) -> Result<(), Refused> {
         self.shared.change(|store| store.delete(plural, namespace, name))
     }
 
-    /// From now on every earlier resource version is 410 Gone.
+    /// Discards the history, so that every earlier resource version gets 410 Gone.
     pub fn forget_history(&self) {
         self.shared.change(Store::forget_history);
     }
 
-    /// Ends every running watch in the middle of its answer.
+    /// Aborts every open watch in the middle of its response.
     pub fn cut_watches(&self) {
         self.shared.cuts.send_modify(|cuts| *cuts += 1);
     }
 
-    /// Lets every open watch fall silent without closing its connection, as when the network loses it.
+    /// Stalls every open watch without closing its connection, as a network failure would.
     pub fn silence_watches(&self) {
         self.shared.silences.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
     }
 
-    /// Answers 403 outside these namespaces, as for a client that has only Roles. `None` allows everything again.
+    /// Responds with 403 outside these namespaces, as for a client that has only Roles. `None` allows everything again.
     pub fn grant_only(&self, namespaces: Option<&[&str]>) {
         *lock(&self.shared.granted) = namespaces.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
     }
@@ -173,18 +173,18 @@ impl Api {
         self.shared.faults.set(fault);
     }
 
-    /// Bookmarks sent so far, to all watches.
+    /// Returns the number of bookmarks that were sent to all watches.
     pub fn bookmarks(&self) -> u64 {
-        self.shared.marked.load(Ordering::Relaxed)
+        self.shared.bookmarks_sent.load(Ordering::Relaxed)
     }
 
-    /// `METHOD /path?query` of every request so far.
+    /// Returns the recorded requests as `METHOD /path?query`.
     pub fn requests(&self) -> Vec<String> {
         lock(&self.shared.requests).clone()
     }
 }
 
-/// The objects of a file or of all `*.yaml`, `*.yml` and `*.json` files of a folder, definitions of kinds first.
+/// Loads the objects of a file, or of all YAML and JSON files in a directory. CustomResourceDefinitions come first.
 pub fn load(path: &Path) -> Result<Vec<Value>, String> {
     let failed = |e: io::Error| format!("{}: {e}", path.display());
     let mut files = vec![path.to_owned()];
@@ -206,7 +206,7 @@ pub fn load(path: &Path) -> Result<Vec<Value>, String> {
     Ok(objects)
 }
 
-/// The documents of a YAML text; a `List` gives its items.
+/// Parses the documents of a YAML text. A `List` is replaced by its items.
 pub fn documents(text: &str) -> Result<Vec<Value>, String> {
     let documents: Vec<Value> = serde_saphyr::from_multiple(text).map_err(|e| e.to_string())?;
     let unpacked = documents.into_iter().flat_map(|mut document| match document["kind"] == "List" {

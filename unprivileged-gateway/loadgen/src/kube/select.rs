@@ -1,4 +1,4 @@
-//! Label and field selectors, as they are in a query.
+//! Parses and evaluates the label and field selectors of a query.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ enum Requirement {
     Absent(String),
 }
 
-/// All of them must hold; none: everything is chosen.
+/// Matches an object that meets all requirements. An empty selector matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     labels: Vec<Requirement>,
@@ -21,9 +21,10 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// `labels` and `fields` are the decoded values of `labelSelector` and `fieldSelector`. Errors: what cannot be read.
+    /// `labels` and `fields` are the decoded values of `labelSelector` and `fieldSelector`.
     pub fn parse(labels: &str, fields: &str) -> Result<Selector, String> {
-        let parse = |text: &str| split(text).into_iter().map(need).collect::<Result<Vec<Requirement>, String>>();
+        let parse =
+            |text: &str| split(text).into_iter().map(parse_requirement).collect::<Result<Vec<Requirement>, String>>();
         Ok(Selector { labels: parse(labels)?, fields: parse(fields)? })
     }
 
@@ -31,15 +32,16 @@ impl Selector {
         let label = |name: &str| object["metadata"]["labels"].get(name).and_then(Value::as_str);
         let field = |path: &str| {
             let found = path.split('.').try_fold(object, |at, key| at.get(key));
-            // A field that is not set is the empty text, as on the real server.
+            // A field that is not set is the empty string, as on the real server.
             Some(found.and_then(Value::as_str).unwrap_or_default())
         };
-        self.labels.iter().all(|need| holds(need, &label)) && self.fields.iter().all(|need| holds(need, &field))
+        self.labels.iter().all(|requirement| holds(requirement, &label))
+            && self.fields.iter().all(|requirement| holds(requirement, &field))
     }
 }
 
-fn holds<'a>(need: &Requirement, value: &dyn Fn(&str) -> Option<&'a str>) -> bool {
-    match need {
+fn holds<'a>(requirement: &Requirement, value: &dyn Fn(&str) -> Option<&'a str>) -> bool {
+    match requirement {
         Requirement::Is(name, wanted) => value(name) == Some(wanted),
         Requirement::IsNot(name, wanted) => value(name) != Some(wanted),
         Requirement::In(name, set) => value(name).is_some_and(|value| set.iter().any(|one| one == value)),
@@ -49,7 +51,7 @@ fn holds<'a>(need: &Requirement, value: &dyn Fn(&str) -> Option<&'a str>) -> boo
     }
 }
 
-/// At commas that are not inside brackets.
+/// Splits at commas that are not inside parentheses.
 fn split(text: &str) -> Vec<&str> {
     let (mut depth, mut from, mut parts) = (0_i32, 0, Vec::new());
     for (at, c) in text.char_indices() {
@@ -67,11 +69,11 @@ fn split(text: &str) -> Vec<&str> {
     parts.into_iter().map(str::trim).filter(|part| !part.is_empty()).collect()
 }
 
-fn need(text: &str) -> Result<Requirement, String> {
+fn parse_requirement(text: &str) -> Result<Requirement, String> {
     let own = |text: &str| text.trim().to_owned();
     let set = |rest: &str| -> Result<Vec<String>, String> {
         let inner = rest.trim().strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
-        Ok(inner.ok_or(format!("`{text}`: a set is written in brackets"))?.split(',').map(own).collect())
+        Ok(inner.ok_or(format!("`{text}`: a set must be enclosed in parentheses"))?.split(',').map(own).collect())
     };
     if let Some((name, rest)) = text.split_once(" notin ") {
         return Ok(Requirement::NotIn(own(name), set(rest)?));
@@ -97,8 +99,10 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn selectors_choose_as_the_real_server_does() {
-        let pod = json!({ "metadata": { "name": "p", "labels": { "app": "web", "tier": "" } }, "spec": { "nodeName": "n1" } });
+    fn selectors_match_as_on_the_real_server() {
+        let pod = json!({
+            "metadata": { "name": "p", "labels": { "app": "web", "tier": "" } }, "spec": { "nodeName": "n1" },
+        });
         let cases = [
             ("", "", true),
             ("app=web", "", true),

@@ -1,8 +1,8 @@
 //! The server's HTTP/1.1 interface: paths, verbs, pages and watches.
 //!
-//! `/api/v1/...` and `/apis/GROUP/VERSION/...` as the real one has them: GET, POST, PUT, PATCH, DELETE. A watch is a task that reads the
-//! store's history from its resource version on and writes lines into its answer. `POST /control/{fault,cut,forget}` and
-//! `GET /control/requests` are for a manual run.
+//! It serves GET, POST, PUT, PATCH and DELETE under `/api/v1/...` and `/apis/GROUP/VERSION/...`. A watch is a task that
+//! streams the store's history from its resource version on. `POST /control/{fault,cut,forget}` and `GET
+//! /control/requests` are for manual tests.
 
 use super::select::Selector;
 use super::store::{Kind, Refused, StoredObject, refused};
@@ -26,12 +26,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// A request body, bytes; a real server takes 3 MiB.
+/// The maximum size of a request's body in bytes. A real server accepts 3 MiB.
 const BODY_MAX: usize = 16 << 20;
-/// Pieces of a watch's answer that wait for a slow reader.
-const PIECES_WAITING: usize = 64;
+/// The maximum number of events that are queued for a slow reader.
+const EVENT_QUEUE_CAPACITY: usize = 64;
 
-type Answer = Response<UnsyncBoxBody<Bytes, io::Error>>;
+type ApiResponse = Response<UnsyncBoxBody<Bytes, io::Error>>;
 
 pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
@@ -39,7 +39,7 @@ pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((socket, _)) => drop(connections.spawn(connection(socket, shared.clone()))),
-                // Out of descriptors, most likely: give the closing ones a moment.
+                // The likely cause is a lack of file descriptors, so wait for other connections to close.
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             },
             Some(_) = connections.join_next() => {}
@@ -49,13 +49,13 @@ pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 
 async fn connection(socket: TcpStream, shared: Arc<Shared>) {
     let _ = socket.set_nodelay(true);
-    let service = service_fn(move |request| answer(request, shared.clone()));
+    let service = service_fn(move |request| handle_request(request, shared.clone()));
     let mut http1 = hyper::server::conn::http1::Builder::new();
     // Errors of a client's connection are ignored.
     let _ = http1.timer(TokioTimer::new()).serve_connection(TokioIo::new(socket), service).await;
 }
 
-async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<Answer> {
+async fn handle_request(request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<ApiResponse> {
     let (parts, body) = request.into_parts();
     let body = Limited::new(body, BODY_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
     if let Some(verb) = parts.uri.path().strip_prefix("/control/") {
@@ -82,7 +82,7 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<A
     }
     let served = match path {
         Some(path) => path.serve(&parts.method, &parts.uri, &body, &shared),
-        None if parts.uri.path() == "/version" => Ok(whole(
+        None if parts.uri.path() == "/version" => Ok(json_response(
             StatusCode::OK,
             json!({ "major": "1", "minor": "33", "gitVersion": "v1.33.0-loadgen" }).to_string(),
         )),
@@ -91,14 +91,14 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<A
     Ok(served.unwrap_or_else(|refused| status(&refused)))
 }
 
-/// What a path names.
+/// The parts of a request's path.
 struct Path {
     api_version: String,
     plural: String,
     namespace: String,
     name: Option<String>,
-    /// `status`.
-    part: Option<String>,
+    /// The subresource, such as `status`.
+    subresource: Option<String>,
 }
 
 impl Path {
@@ -110,16 +110,16 @@ impl Path {
             _ => return None,
         };
         let (mut plural, mut namespace, mut name) = (parts.next()?, String::new(), parts.next());
-        // `namespaces/NS/pods` is about pods, `namespaces/NS` about a namespace.
+        // `namespaces/NS/pods` refers to pods, and `namespaces/NS` to a namespace.
         if plural == "namespaces" && parts.peek().is_some_and(|part| part != "status") {
             namespace = name.take().unwrap_or_default();
             plural = parts.next()?;
             name = parts.next();
         }
-        Some(Path { api_version, plural, namespace, name, part: parts.next() })
+        Some(Path { api_version, plural, namespace, name, subresource: parts.next() })
     }
 
-    fn serve(self, method: &Method, uri: &Uri, body: &[u8], shared: &Arc<Shared>) -> Result<Answer, Refused> {
+    fn serve(self, method: &Method, uri: &Uri, body: &[u8], shared: &Arc<Shared>) -> Result<ApiResponse, Refused> {
         if lock(&shared.granted).as_ref().is_some_and(|granted| !granted.contains(&self.namespace)) {
             return Err(refused(403, "Forbidden", format!("{} is forbidden in this scope", self.plural)));
         }
@@ -127,7 +127,7 @@ impl Path {
         match (method.as_str(), &self.name) {
             ("GET", Some(name)) => {
                 let found = lock(&shared.store).get(&self.plural, &self.namespace, name)?;
-                Ok(whole(StatusCode::OK, found.json.clone()))
+                Ok(json_response(StatusCode::OK, found.json.clone()))
             }
             ("GET", None) => {
                 let query = Query::read(uri)?;
@@ -140,7 +140,7 @@ impl Path {
             ("PUT" | "PATCH", Some(name)) => self.write(&kind, Some(name), body, shared),
             ("DELETE", Some(name)) => {
                 shared.change(|store| store.delete(&self.plural, &self.namespace, name))?;
-                Ok(whole(
+                Ok(json_response(
                     StatusCode::OK,
                     json!({ "kind": "Status", "apiVersion": "v1", "status": "Success" }).to_string(),
                 ))
@@ -151,12 +151,13 @@ impl Path {
         }
     }
 
-    /// Creates or replaces; under `/status` only the status is taken. A PATCH is taken as server-side apply by the only manager.
-    fn write(&self, kind: &Kind, name: Option<&str>, body: &[u8], shared: &Shared) -> Result<Answer, Refused> {
+    /// Creates or replaces an object. Under `/status`, only the status is replaced. A PATCH is treated as a server-side
+    /// apply by the only manager.
+    fn write(&self, kind: &Kind, name: Option<&str>, body: &[u8], shared: &Shared) -> Result<ApiResponse, Refused> {
         let bad = |e: &dyn std::fmt::Display| refused(400, "BadRequest", e.to_string());
         let text = std::str::from_utf8(body).map_err(|e| bad(&e))?;
         let mut object: Value = serde_saphyr::from_str(text).map_err(|e| bad(&e))?;
-        if let (Some(name), Some("status")) = (name, self.part.as_deref()) {
+        if let (Some(name), Some("status")) = (name, self.subresource.as_deref()) {
             let mut whole = lock(&shared.store).get(&self.plural, &self.namespace, name)?.value.clone();
             whole["status"] = object["status"].take();
             object = whole;
@@ -179,11 +180,11 @@ impl Path {
             store.apply(object)?;
             store.get(&self.plural, namespace, &name)
         })?;
-        Ok(whole(StatusCode::OK, stored.json.clone()))
+        Ok(json_response(StatusCode::OK, stored.json.clone()))
     }
 }
 
-/// What a list or a watch requests.
+/// The query parameters of a list or a watch.
 struct Query {
     selector: Selector,
     limit: usize,
@@ -220,7 +221,7 @@ impl Query {
     }
 }
 
-/// `%20` and `+` of a query's value.
+/// Decodes the percent escapes and `+` in a query value.
 fn decode(text: &str) -> String {
     let (mut out, mut bytes) = (Vec::new(), text.bytes());
     while let Some(byte) = bytes.next() {
@@ -234,7 +235,7 @@ fn decode(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-fn list(kind: &Kind, namespace: &str, query: &Query, shared: &Shared) -> Result<Answer, Refused> {
+fn list(kind: &Kind, namespace: &str, query: &Query, shared: &Shared) -> Result<ApiResponse, Refused> {
     let page =
         lock(&shared.store).page(&kind.plural, namespace, &query.selector, query.limit, query.from.as_deref())?;
     let mut metadata = json!({ "resourceVersion": page.version.to_string() });
@@ -254,12 +255,12 @@ fn list(kind: &Kind, namespace: &str, query: &Query, shared: &Shared) -> Result<
         body.extend_from_slice(&item.json);
     }
     body.extend_from_slice(b"]}");
-    Ok(whole(StatusCode::OK, body))
+    Ok(json_response(StatusCode::OK, body))
 }
 
-/// A list that never ends: one line an event.
-fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Result<Answer, Refused> {
-    let (pieces, waiting) = mpsc::channel(PIECES_WAITING);
+/// Streams events, one per line.
+fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Result<ApiResponse, Refused> {
+    let (sender, receiver) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (mut version, mut cuts) = (shared.version.subscribe(), shared.cuts.subscribe());
     let mut at = query.version.unwrap_or_else(|| lock(&shared.store).version());
     let silences = shared.silences.load(Ordering::SeqCst);
@@ -275,14 +276,14 @@ fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Re
                 (store.since(at, &kind.plural, &namespace), store.version())
             };
             if shared.silences.load(Ordering::SeqCst) != silences {
-                return pieces.closed().await;
+                return sender.closed().await;
             }
             let lines: Vec<Bytes> = match &changes {
                 Ok(changes) => changes.iter().filter_map(|change| change.notified(&query.selector)).map(line).collect(),
-                Err(gone) => vec![event("ERROR", failure(gone).to_string().as_bytes())],
+                Err(expired) => vec![event("ERROR", failure(expired).to_string().as_bytes())],
             };
             for line in lines {
-                if pieces.send(Ok(line)).await.is_err() {
+                if sender.send(Ok(line)).await.is_err() {
                     return;
                 }
             }
@@ -295,21 +296,21 @@ fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Re
                 _ = bookmarks.tick(), if query.bookmarks => {
                     let mark = json!({ "kind": kind.kind, "apiVersion": kind.api_version,
                                        "metadata": { "resourceVersion": at.to_string(), "creationTimestamp": null } });
-                    if pieces.send(Ok(event("BOOKMARK", mark.to_string().as_bytes()))).await.is_err() {
+                    if sender.send(Ok(event("BOOKMARK", mark.to_string().as_bytes()))).await.is_err() {
                         return;
                     }
-                    shared.marked.fetch_add(1, Ordering::Relaxed);
+                    shared.bookmarks_sent.fetch_add(1, Ordering::Relaxed);
                 }
                 _ = cuts.changed() => {
-                    let _ = pieces.send(Err(io::ErrorKind::ConnectionReset.into())).await;
+                    let _ = sender.send(Err(io::ErrorKind::ConnectionReset.into())).await;
                     return;
                 }
-                () = pieces.closed() => return,
+                () = sender.closed() => return,
                 () = &mut end => return,
             }
         }
     });
-    let mut response = Response::new(Lines(waiting).boxed_unsync());
+    let mut response = Response::new(Lines(receiver).boxed_unsync());
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
     Ok(response)
 }
@@ -330,7 +331,7 @@ impl Body for Lines {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        self.0.poll_recv(cx).map(|piece| piece.map(|piece| piece.map(Frame::data)))
+        self.0.poll_recv(cx).map(|chunk| chunk.map(|chunk| chunk.map(Frame::data)))
     }
 }
 
@@ -339,26 +340,29 @@ fn failure(refused: &Refused) -> Value {
             "message": refused.message, "reason": refused.reason, "code": refused.code })
 }
 
-fn status(refused: &Refused) -> Answer {
-    whole(StatusCode::from_u16(refused.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), failure(refused).to_string())
+fn status(refused: &Refused) -> ApiResponse {
+    json_response(
+        StatusCode::from_u16(refused.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+        failure(refused).to_string(),
+    )
 }
 
-fn whole(status: StatusCode, body: impl Into<Bytes>) -> Answer {
+fn json_response(status: StatusCode, body: impl Into<Bytes>) -> ApiResponse {
     let mut response = Response::new(Full::new(body.into()).map_err(|never| match never {}).boxed_unsync());
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
     response
 }
 
-fn control(method: &Method, verb: &str, body: &[u8], shared: &Shared) -> Answer {
-    let done = || whole(StatusCode::OK, "{}");
+fn control(method: &Method, verb: &str, body: &[u8], shared: &Shared) -> ApiResponse {
+    let done = || json_response(StatusCode::OK, "{}");
     match (method.as_str(), verb) {
         ("POST", "fault") => match serde_json::from_slice::<Fault>(if body.is_empty() { b"{}" } else { body }) {
             Ok(fault) => {
                 shared.faults.set(fault);
                 done()
             }
-            Err(e) => status(&refused(400, "BadRequest", format!("not a fault: {e}"))),
+            Err(e) => status(&refused(400, "BadRequest", format!("invalid fault: {e}"))),
         },
         ("POST", "cut") => {
             shared.cuts.send_modify(|cuts| *cuts += 1);
@@ -368,7 +372,7 @@ fn control(method: &Method, verb: &str, body: &[u8], shared: &Shared) -> Answer 
             shared.change(super::Store::forget_history);
             done()
         }
-        ("GET", "requests") => whole(StatusCode::OK, json!(*lock(&shared.requests)).to_string()),
+        ("GET", "requests") => json_response(StatusCode::OK, json!(*lock(&shared.requests)).to_string()),
         _ => status(&refused(404, "NotFound", "POST /control/fault, cut or forget; GET /control/requests")),
     }
 }

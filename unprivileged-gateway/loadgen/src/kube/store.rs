@@ -1,4 +1,4 @@
-//! Objects by kind, a resource version that only grows, and the last changes, so that a watch can continue where it was.
+//! Stores objects by kind, with an increasing resource version and a history from which watches can resume.
 
 use super::select::Selector;
 use serde_json::{Value, json};
@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-/// What the server knows of a kind.
+/// A kind that the server serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kind {
-    /// `v1`, `discovery.k8s.io/v1`.
+    /// The group and version, such as `v1` or `discovery.k8s.io/v1`.
     pub api_version: String,
     pub kind: String,
     pub plural: String,
     pub namespaced: bool,
 }
 
-/// Served from the start; every other kind needs its CustomResourceDefinition.
+/// The built-in kinds. Every other kind needs its CustomResourceDefinition.
 const BUILT_IN: [(&str, &str, &str, bool); 13] = [
     ("v1", "Pod", "pods", true),
     ("v1", "Service", "services", true),
@@ -33,7 +33,7 @@ const BUILT_IN: [(&str, &str, &str, bool); 13] = [
     ("apiextensions.k8s.io/v1", "CustomResourceDefinition", "customresourcedefinitions", false),
 ];
 
-/// Why a request is not served: the HTTP status and the reason as Kubernetes words it.
+/// An error response, with its HTTP status and its reason in Kubernetes' terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub code: u16,
@@ -53,7 +53,7 @@ pub(super) fn refused(code: u16, reason: &'static str, message: impl Into<String
     Refused { code, reason, message: message.into() }
 }
 
-/// An object and its text.
+/// An object and its serialised JSON.
 #[derive(Debug)]
 pub struct StoredObject {
     pub value: Value,
@@ -78,9 +78,11 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// What a watch with this selector receives: `ADDED`, `MODIFIED`, `DELETED` and the object.
+    /// Returns the event type (`ADDED`, `MODIFIED` or `DELETED`) and the object that a watch with this selector
+    /// receives.
     pub(super) fn notified(&self, selector: &Selector) -> Option<(&'static str, &StoredObject)> {
-        let chosen = |held: &Option<Arc<StoredObject>>| held.as_ref().is_some_and(|held| selector.chooses(&held.value));
+        let chosen =
+            |stored: &Option<Arc<StoredObject>>| stored.as_ref().is_some_and(|stored| selector.chooses(&stored.value));
         match (&self.before, &self.after) {
             (_, Some(after)) if chosen(&self.after) => {
                 Some((if chosen(&self.before) { "MODIFIED" } else { "ADDED" }, after))
@@ -91,7 +93,7 @@ impl Change {
     }
 }
 
-/// Namespace (empty where there is none) and name.
+/// The namespace, which is empty for cluster-scoped objects, and the name.
 type Name = (String, String);
 
 /// The stored objects and their history.
@@ -108,7 +110,7 @@ pub struct Store {
 /// One page of a list.
 pub(super) struct Page {
     pub(super) items: Vec<Arc<StoredObject>>,
-    /// Where a watch continues after the last page.
+    /// The version from which a watch continues after the last page.
     pub(super) version: u64,
     pub(super) next: Option<String>,
     pub(super) remaining: usize,
@@ -152,7 +154,7 @@ impl Store {
         };
         let name = text(&object["metadata"]["name"]);
         if name.is_empty() {
-            return Err(refused(422, "Invalid", format!("a {kind} without metadata.name")));
+            return Err(refused(422, "Invalid", format!("the {kind} has no metadata.name")));
         }
         let mut namespace = String::new();
         if known.namespaced {
@@ -183,23 +185,23 @@ impl Store {
 
     pub fn delete(&mut self, plural: &str, namespace: &str, name: &str) -> Result<(), Refused> {
         let key = (namespace.to_owned(), name.to_owned());
-        let gone = self.objects.get_mut(plural).and_then(|all| all.remove(&key));
-        let gone = gone.ok_or_else(|| refused(404, "NotFound", format!("{plural} {name:?} not found")))?;
+        let deleted = self.objects.get_mut(plural).and_then(|all| all.remove(&key));
+        let deleted = deleted.ok_or_else(|| refused(404, "NotFound", format!("{plural} {name:?} not found")))?;
         self.version += 1;
         if plural == "customresourcedefinitions" {
-            let plural = gone.value["spec"]["names"]["plural"].as_str().unwrap_or_default();
+            let plural = deleted.value["spec"]["names"]["plural"].as_str().unwrap_or_default();
             let all: Vec<Name> = self.objects.get(plural).into_iter().flat_map(|all| all.keys().cloned()).collect();
             for (namespace, name) in all {
                 self.delete(plural, &namespace, &name)?;
             }
             self.kinds.retain(|kind| kind.plural != plural);
         }
-        self.remember(plural.to_owned(), namespace.to_owned(), Some(gone), None);
+        self.remember(plural.to_owned(), namespace.to_owned(), Some(deleted), None);
         Ok(())
     }
 
     pub fn forget_history(&mut self) {
-        // A version of its own, so that even a watch that has seen everything has to begin again.
+        // The version is incremented, so that even an up-to-date watch has to list again.
         self.version += 1;
         self.forgotten = self.version;
         self.history.clear();
@@ -210,7 +212,8 @@ impl Store {
         found.cloned().ok_or_else(|| refused(404, "NotFound", format!("{plural} {name:?} not found")))
     }
 
-    /// One page; `namespace` empty: all. `from`: the `continue` of the page before. Errors: 410, the page before is too old.
+    /// Returns one page. An empty `namespace` means all. `from` is the previous page's `continue` token, and fails with
+    /// 410 if it is too old.
     pub(super) fn page(
         &self,
         plural: &str,
@@ -236,23 +239,23 @@ impl Store {
         };
         let none = BTreeMap::new();
         let all = self.objects.get(plural).unwrap_or(&none);
-        let mut rest = all.iter().filter(|(key, held)| {
+        let mut rest = all.iter().filter(|(key, stored)| {
             after.as_ref().is_none_or(|after| *key > after)
                 && (namespace.is_empty() || key.0 == namespace)
-                && selector.chooses(&held.value)
+                && selector.chooses(&stored.value)
         });
         let page: Vec<_> = rest.by_ref().take(limit).collect();
         let remaining = rest.count();
         let last = page.last().filter(|_| remaining > 0);
         Ok(Page {
             next: last.map(|((namespace, name), _)| format!("{version} {namespace} {name}")),
-            items: page.into_iter().map(|(_, held)| held.clone()).collect(),
+            items: page.into_iter().map(|(_, stored)| stored.clone()).collect(),
             version,
             remaining,
         })
     }
 
-    /// What happened to a kind since `version`. Errors: 410, that is too long ago.
+    /// Returns the changes to a kind since `version`. Fails with 410 if they are no longer in the history.
     pub(super) fn since(&self, version: u64, plural: &str, namespace: &str) -> Result<Vec<Change>, Refused> {
         if version < self.forgotten {
             let message = format!("too old resource version: {version} ({})", self.forgotten);
@@ -289,8 +292,8 @@ impl Store {
         after: Option<Arc<StoredObject>>,
     ) {
         let version = self.version;
-        let before = before.map(|held| {
-            let mut value = held.value.clone();
+        let before = before.map(|stored| {
+            let mut value = stored.value.clone();
             value["metadata"]["resourceVersion"] = json!(version.to_string());
             StoredObject::new(value)
         });

@@ -1,4 +1,4 @@
-//! A line chart of samples over time, as SVG. The steady phases are shaded and carry their rate.
+//! A line chart of samples over time, as SVG. The steady phases are shaded and labelled with their rate.
 
 use super::round::Sample;
 use std::fmt;
@@ -8,7 +8,7 @@ const HEIGHT: f64 = 190.0;
 const LEFT: f64 = 44.0;
 const MARGIN: f64 = 20.0;
 
-/// A line's name, and its value in a sample.
+/// A line's name, and the function that reads its value from a sample.
 pub(super) type Line = (&'static str, fn(&Sample) -> Option<f64>);
 
 pub(super) struct Chart<'a> {
@@ -17,13 +17,13 @@ pub(super) struct Chart<'a> {
     pub(super) samples: &'a [Sample],
 }
 
-/// Such as `0.25`, `50k` and `1.5M`.
+/// Formats a number compactly, such as `0.25`, `50k` or `1.5M`.
 pub(super) fn short(value: f64) -> String {
     let (divisor, suffix) = [(1e6, "M"), (1e3, "k")].into_iter().find(|(from, _)| value >= *from).unwrap_or((1.0, ""));
     format!("{}{suffix}", (value / divisor * 1e3).round() / 1e3)
 }
 
-/// Round numbers from 0 to at least `max`, at most six.
+/// Returns up to six round numbers from 0 to at least `max`.
 fn ticks(max: f64) -> Vec<f64> {
     let max = if max > 0.0 { max } else { 1.0 };
     let power = 10f64.powf((max / 5.0).log10().floor());

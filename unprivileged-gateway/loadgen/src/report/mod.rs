@@ -1,7 +1,8 @@
-//! `loadgen report`: a load test from start to charts.
+//! Implements `loadgen report`, which runs a whole load test and charts the result.
 //!
-//! It runs the sink on a thread of its own, starts a gateway or uses a running collector ([`system`]), measures a [`round`] for each rate, and writes
-//! the [`output`] after every round, so an interrupted test keeps what it has measured.
+//! It runs the sink on a thread of its own, starts a gateway or uses a running collector ([`system`]), measures a
+//! [`round`] for each rate, and writes the [`output`] after every round, so an interrupted test keeps what it has
+//! measured.
 
 mod chart;
 mod output;
@@ -20,35 +21,36 @@ use system::System;
 #[derive(Debug, Serialize, clap::Args)]
 #[group(id = "report")]
 pub struct Options {
-    /// Folder for index.html, rounds.csv, samples.csv and run.json; the started gateway keeps its WAL there meanwhile.
+    /// The directory for index.html, rounds.csv, samples.csv and run.json. It also holds the WAL during the test.
     #[arg(long, default_value = "load-report")]
     #[serde(skip)]
     out: PathBuf,
-    /// Log records a second, a round each.
+    /// The rates to test, in log records per second. Each gets one round.
     #[arg(long, value_delimiter = ',', default_value = "5k,10k,50k,100k,250k,500k,1M", value_parser = rate)]
     tiers: Vec<u32>,
-    /// Seconds of load before each measurement.
+    /// The duration in seconds of the load before each measurement.
     #[arg(long, default_value_t = 5)]
     warm_up: u16,
-    /// Seconds of measured load.
+    /// The duration in seconds of the measured load.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
     steady: u16,
-    /// What is missing when nothing has arrived for this many seconds is lost.
+    /// Missing records count as lost once none has arrived for this many seconds.
     #[arg(long, default_value_t = 15)]
     drain: u16,
-    /// Records a request; the default is that of OpenTelemetry's SDKs.
+    /// The number of records per request. The default is that of OpenTelemetry's SDKs.
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     batch: u16,
-    /// Length of a log body.
+    /// The length of a log body in bytes.
     #[arg(long, default_value_t = 95, value_parser = clap::value_parser!(u16).range(24..=4_096))]
     body_bytes: u16,
-    /// Of the requests.
+    /// The compression of the requests.
     #[arg(long, value_enum, default_value = "none")]
     compression: Compression,
-    /// `storage.shards` of the started gateway; each adds four connections, and each connection has an address of its own.
-    #[arg(long, default_value_t = 1, conflicts_with = "endpoint", value_parser = clap::value_parser!(u32).range(1..=64))]
+    /// The value of `storage.shards` for the gateway. Each shard adds four connections from separate addresses.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(conflicts_with = "endpoint")]
     shards: u32,
-    /// The gateway to start [default: the one beside loadgen].
+    /// The gateway to start [default: the one in the directory of loadgen].
     #[arg(long, value_name = "FILE", conflicts_with = "endpoint")]
     #[serde(skip)]
     gateway: Option<PathBuf>,
@@ -56,11 +58,11 @@ pub struct Options {
     #[arg(long, requires_all = ["pid", "sink"])]
     #[serde(skip)]
     endpoint: Option<Endpoint>,
-    /// That collector's process, for CPU and memory.
+    /// The process ID of the running collector, whose CPU and memory are measured.
     #[arg(long, requires = "endpoint")]
     #[serde(skip)]
     pid: Option<u32>,
-    /// Where it sends to: the sink takes /loki/api/v1/push and /otlp/v1/logs there.
+    /// The address that the running collector sends to. The sink serves /loki/api/v1/push and /otlp/v1/logs there.
     #[arg(long, value_name = "ADDR")]
     #[serde(skip)]
     sink: Option<SocketAddr>,
@@ -87,7 +89,7 @@ pub async fn run(options: &Options, interrupted: impl Future<Output = ()>) -> an
 }
 
 async fn rounds(options: &Options, sink_runtime: &tokio::runtime::Handle) -> anyhow::Result<u64> {
-    let unwritable = || format!("cannot write to {}; name another --out", options.out.display());
+    let unwritable = || format!("cannot write to {}; choose another directory with --out", options.out.display());
     let scratch = std::fs::create_dir_all(&options.out)
         .and_then(|()| tempfile::tempdir_in(&options.out))
         .with_context(unwritable)?;

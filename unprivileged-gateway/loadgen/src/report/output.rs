@@ -1,4 +1,4 @@
-//! The files of a load test. The page has no script and loads nothing.
+//! Writes the result files of a load test. The HTML report has no scripts and loads no resources.
 
 use super::Options;
 use super::chart::{Chart, Line, short};
@@ -10,7 +10,7 @@ use std::{fmt, fs};
 
 const CHARTS: [(&str, &[Line]); 5] = [
     (
-        "Records a second",
+        "Records per second",
         &[("acknowledged", |s| Some(s.acked_per_s)), ("unique at the sink", |s| Some(s.delivered_per_s))],
     ),
     ("Latency, ms", &[("p50", |s| s.p50_ms), ("p90", |s| s.p90_ms), ("p99", |s| s.p99_ms)]),
@@ -27,11 +27,11 @@ const COLUMNS: [Column; 11] = [
     ("Acknowledged/s", |r| grouped(r.acked_per_s as u64)),
     ("Unique at the sink", |r| grouped(r.unique_at_sink)),
     ("Lost", |r| grouped(r.lost)),
-    ("Twice", |r| grouped(r.duplicated)),
+    ("Duplicated", |r| grouped(r.duplicated)),
     ("Failed", |r| grouped(r.failed)),
     ("p50 ms", |r| format!("{:.1}", r.p50_ms)),
     ("p99 ms", |r| format!("{:.1}", r.p99_ms)),
-    ("CPU-s a million", |r| format!("{:.2}", r.cpu_s_per_million)),
+    ("CPU-s per million", |r| format!("{:.2}", r.cpu_s_per_million)),
     ("Peak MiB", |r| format!("{:.0}", r.peak_mib)),
 ];
 
@@ -51,11 +51,11 @@ impl Report<'_> {
         Report { system, machine: machine(), started, options, rounds: Vec::new(), samples: Vec::new() }
     }
 
-    pub(super) fn write(&self, folder: &Path) -> anyhow::Result<()> {
-        fs::write(folder.join("run.json"), serde_json::to_string_pretty(self)?)?;
-        fs::write(folder.join("rounds.csv"), csv(&self.rounds)?)?;
-        fs::write(folder.join("samples.csv"), csv(&self.samples)?)?;
-        Ok(fs::write(folder.join("index.html"), self.to_string())?)
+    pub(super) fn write(&self, directory: &Path) -> anyhow::Result<()> {
+        fs::write(directory.join("run.json"), serde_json::to_string_pretty(self)?)?;
+        fs::write(directory.join("rounds.csv"), csv(&self.rounds)?)?;
+        fs::write(directory.join("samples.csv"), csv(&self.samples)?)?;
+        Ok(fs::write(directory.join("index.html"), self.to_string())?)
     }
 }
 

@@ -1,7 +1,7 @@
-//! One rate: warm-up, steady load, drain.
+//! Measures one rate in three phases: warm-up, steady load and drain.
 //!
-//! Rates and latencies are those of the steady load alone. Its CPU time includes the drain, so a backlog hides no work; the warm-up is drained
-//! before. Loss is counted over all three.
+//! Rates and latencies cover only the steady load. Its CPU time includes the drain, so that a backlog hides no work.
+//! The warm-up is drained beforehand. Loss is counted over all three phases.
 
 use super::Options;
 use super::system::{System, own_busy_seconds};
@@ -18,22 +18,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const CONNECTIONS: u32 = 4;
-/// Enough calls are in flight for answers that take this long, in seconds.
-const LATENCY_ALLOWED: f64 = 0.1;
-/// A backlog of this many seconds of load is still batching.
-const BACKLOG_ALLOWED: f64 = 2.0;
+/// Enough requests are kept in flight to sustain the rate at this latency.
+const LATENCY_ALLOWED_S: f64 = 0.1;
+/// A backlog of up to this many seconds of load counts as normal batching.
+const BACKLOG_ALLOWED_S: f64 = 2.0;
 
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Sample {
-    /// Its end, since the start of the test.
+    /// The end of the sample, counted from the start of the test.
     pub(super) at_s: f64,
     pub(super) rate: u32,
     pub(super) phase: &'static str,
     pub(super) acked_per_s: f64,
     pub(super) delivered_per_s: f64,
-    /// Records that are acknowledged and not at the sink.
+    /// The records that are acknowledged and have not reached the sink.
     pub(super) queue: u64,
     pub(super) p50_ms: Option<f64>,
     pub(super) p90_ms: Option<f64>,
@@ -48,7 +48,7 @@ pub(super) struct Round {
     pub(super) result: &'static str,
     pub(super) acked: u64,
     pub(super) acked_per_s: f64,
-    /// Refused or unanswered records.
+    /// The records that were refused or got no response.
     pub(super) failed: u64,
     pub(super) unique_at_sink: u64,
     pub(super) lost: u64,
@@ -59,7 +59,7 @@ pub(super) struct Round {
     pub(super) p999_ms: f64,
     pub(super) cpu_s_per_million: f64,
     pub(super) peak_mib: f64,
-    /// Share of the time in which the sender ran or waited for a core.
+    /// The fraction of time in which the sender ran or waited for a CPU.
     pub(super) sender_busy: Option<f64>,
 }
 
@@ -77,7 +77,7 @@ impl Round {
             "sender-limited"
         } else if !is_reached {
             "receiver-limited"
-        } else if self.queue_at_end as f64 > BACKLOG_ALLOWED * rate {
+        } else if self.queue_at_end as f64 > BACKLOG_ALLOWED_S * rate {
             "queue grows"
         } else {
             Round::SUSTAINED
@@ -90,7 +90,8 @@ impl fmt::Display for Round {
         let Round { rate, result, acked_per_s, p99_ms, cpu_s_per_million, peak_mib, lost, .. } = self;
         write!(
             f,
-            "{rate:>9}/s {result}: {acked_per_s:.0}/s, p99 {p99_ms:.1} ms, {cpu_s_per_million:.2} CPU-s/M, {peak_mib:.0} MiB, {lost} lost"
+            "{rate:>9}/s {result}: {acked_per_s:.0}/s, p99 {p99_ms:.1} ms, {cpu_s_per_million:.2} CPU-s/M, \
+             {peak_mib:.0} MiB, {lost} lost"
         )
     }
 }
@@ -110,10 +111,10 @@ pub(super) struct LoadTest<'a> {
     sink: &'a Sink,
     ledger: PathBuf,
     live: Arc<Live>,
-    begun: Instant,
+    started: Instant,
     totals: Totals,
     next_sender: u32,
-    /// The caller takes them after each round.
+    /// The caller removes the samples after each round.
     pub(super) samples: Vec<Sample>,
 }
 
@@ -137,7 +138,7 @@ impl<'a> LoadTest<'a> {
             sink,
             ledger,
             live: Arc::new(Live::new()?),
-            begun: totals.at,
+            started: totals.at,
             totals,
             next_sender,
             samples: Vec::new(),
@@ -179,7 +180,7 @@ impl<'a> LoadTest<'a> {
 
     async fn load(&mut self, rate: u32, phase: &'static str, seconds: u16) -> anyhow::Result<Summary> {
         let connections = CONNECTIONS * self.options.shards;
-        let calls = f64::from(rate) * LATENCY_ALLOWED / f64::from(self.options.batch) / f64::from(connections);
+        let calls = f64::from(rate) * LATENCY_ALLOWED_S / f64::from(self.options.batch) / f64::from(connections);
         self.next_sender += connections;
         let options = run::Options {
             batch: self.options.batch.into(),
@@ -205,7 +206,7 @@ impl<'a> LoadTest<'a> {
         Ok(tokio::try_join!(async { Ok(run::run(options, stop).await?) }, sampling)?.0)
     }
 
-    /// Until everything of the last load is at the sink, or nothing arrives any more.
+    /// Waits until all records of the last load have reached the sink, or no more arrive.
     async fn drain(&mut self, rate: u32, phase: &'static str) -> anyhow::Result<Verification> {
         let (ledger, mut idle_samples) = (SendLog::read(&self.ledger)?, 0);
         loop {
@@ -223,7 +224,7 @@ impl<'a> LoadTest<'a> {
 
     async fn sample(&mut self, rate: u32, phase: &'static str) -> anyhow::Result<()> {
         let before = self.totals;
-        sleep_until(before.at + SAMPLE_EVERY).await;
+        sleep_until(before.at + SAMPLE_INTERVAL).await;
         let (acked, latency) = self.live.take();
         let now = Totals {
             at: Instant::now(),
@@ -235,7 +236,7 @@ impl<'a> LoadTest<'a> {
         let [p50_ms, p90_ms, p99_ms] =
             [latency.p50, latency.p90, latency.p99].map(|us| (latency.calls > 0).then(|| ms(us)));
         let sample = Sample {
-            at_s: (now.at - self.begun).as_secs_f64(),
+            at_s: (now.at - self.started).as_secs_f64(),
             rate,
             phase,
             acked_per_s: acked as f64 / seconds,
@@ -263,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missed_rate_is_put_down_to_the_sender_only_if_it_was_busy() {
+    fn a_missed_rate_is_attributed_to_the_sender_only_if_it_was_busy() {
         let round = |acked_per_s, busy| Round { rate: 1000, acked_per_s, sender_busy: Some(busy), ..Round::default() };
         assert_eq!(round(995.0, 1.0).classify(), "sustained");
         assert_eq!(round(900.0, 0.95).classify(), "sender-limited");

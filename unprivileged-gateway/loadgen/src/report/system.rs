@@ -1,4 +1,4 @@
-//! The process under test, and what `/proc` reports about it.
+//! Starts the process under test, and reads its CPU time and memory from `/proc`.
 
 use crate::{Endpoint, Protocol};
 use anyhow::{Context, ensure};
@@ -10,46 +10,46 @@ use std::time::{Duration, Instant};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL: Duration = Duration::from_millis(20);
-/// `USER_HZ`, which is part of Linux's interface.
-const TICKS_A_SECOND: f64 = 100.0;
+/// `USER_HZ`, which is part of the Linux ABI.
+const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(super) struct System {
     pub(super) name: String,
     pub(super) endpoint: Endpoint,
     pid: u32,
-    /// Ended on drop.
+    /// The child is killed on drop.
     child: Option<Child>,
 }
 
 impl System {
     pub(super) fn running(endpoint: Endpoint, pid: u32) -> anyhow::Result<System> {
         let name =
-            fs::read_to_string(format!("/proc/{pid}/comm")).with_context(|| format!("--pid {pid} is no process"))?;
+            fs::read_to_string(format!("/proc/{pid}/comm")).with_context(|| format!("--pid {pid}: no such process"))?;
         TcpStream::connect(endpoint.address)
-            .with_context(|| format!("nothing listens at {endpoint}; start the collector first"))?;
+            .with_context(|| format!("cannot connect to {endpoint}; start the collector first"))?;
         Ok(System { name: name.trim().into(), endpoint, pid, child: None })
     }
 
     /// Starts a gateway with default settings and one destination.
-    pub(super) async fn start(options: &super::Options, folder: &Path, loki: SocketAddr) -> anyhow::Result<System> {
+    pub(super) async fn start(options: &super::Options, directory: &Path, loki: SocketAddr) -> anyhow::Result<System> {
         let program = options.gateway.clone().unwrap_or(std::env::current_exe()?.with_file_name("gateway"));
         let version = Command::new(&program).arg("--version").output();
-        let version =
-            version.with_context(|| format!("cannot run {}; name the gateway with --gateway", program.display()))?;
+        let version = version
+            .with_context(|| format!("cannot run {}; give the gateway's path with --gateway", program.display()))?;
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        let (config, log) = (folder.join("gateway.yaml"), folder.join("gateway.log"));
+        let (config, log) = (directory.join("gateway.yaml"), directory.join("gateway.log"));
         let mut settings = serde_json::json!({
-            "storage": { "path": std::path::absolute(folder.join("storage"))? },
+            "storage": { "path": std::path::absolute(directory.join("storage"))? },
             "http": { "listen": "127.0.0.1:0" },
             "receive": { "otlp": { "grpc": address, "http": "off" } },
             "send": { "loki": { "sink": { "url": format!("http://{loki}/loki/api/v1/push") } } },
         });
-        // Left out otherwise, for a gateway of an earlier release.
+        // The key is omitted by default, because earlier releases do not know it.
         if options.shards > 1 {
             settings["storage"]["shards"] = options.shards.into();
         }
         fs::write(&config, settings.to_string())?;
-        // Variables could point it at the storage or the probe of a gateway in service.
+        // Environment variables could point it at the storage or the probe of a production gateway.
         let child = Command::new(&program)
             .env_clear()
             .args(["run", "-c"])
@@ -64,9 +64,9 @@ impl System {
             pid: child.id(),
             child: Some(child),
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         while TcpStream::connect(address).is_err() {
-            let may_start = system.resident_mib().is_ok() && begun.elapsed() < START_TIMEOUT;
+            let may_start = system.resident_mib().is_ok() && started.elapsed() < START_TIMEOUT;
             ensure!(may_start, "{} did not start: {}", program.display(), fs::read_to_string(&log)?);
             tokio::time::sleep(START_POLL).await;
         }
@@ -75,11 +75,11 @@ impl System {
 
     fn read(&self, file: &str, number: impl Fn(&str) -> Option<f64>) -> anyhow::Result<f64> {
         let text = fs::read_to_string(format!("/proc/{}/{file}", self.pid)).unwrap_or_default();
-        number(&text).with_context(|| format!("{} (process {}) has ended", self.name, self.pid))
+        number(&text).with_context(|| format!("{} (process {}) has exited", self.name, self.pid))
     }
 
     pub(super) fn cpu_seconds(&self) -> anyhow::Result<f64> {
-        self.read("stat", |stat| Some(sum(stat.rsplit_once(')')?.1, 11..13)? / TICKS_A_SECOND))
+        self.read("stat", |stat| Some(sum(stat.rsplit_once(')')?.1, 11..13)? / TICKS_PER_SECOND))
     }
 
     pub(super) fn resident_mib(&self) -> anyhow::Result<f64> {
@@ -95,7 +95,7 @@ impl Drop for System {
     }
 }
 
-/// Seconds for which this thread has run or waited for a core.
+/// Returns the time for which this thread has run or waited for a CPU.
 pub(super) fn own_busy_seconds() -> Option<f64> {
     Some(sum(&fs::read_to_string("/proc/thread-self/schedstat").ok()?, 0..2)? / 1e9)
 }

@@ -1,10 +1,10 @@
-//! A rate with a burst, as the servers limit it: a bucket that starts full and begins again when its limits change.
+//! A token bucket like the rate limiters of the real servers. It starts full, and is reset when its limits change.
 
 use std::time::Instant;
 
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
-    /// Units a second, and the most that can be taken at one moment.
+    /// The units that are added per second, up to `burst`.
     rate: f64,
     burst: f64,
     left: f64,
@@ -16,7 +16,7 @@ impl Bucket {
         Bucket { rate, burst, left: burst, at: now }
     }
 
-    /// Takes `amount` or nothing. An amount above the burst is never given.
+    /// Takes all of `amount` or nothing. An amount above the burst always fails.
     pub(super) fn take(&mut self, (rate, burst): (f64, f64), amount: f64, now: Instant) -> bool {
         if (self.rate, self.burst) != (rate, burst) {
             *self = Bucket::new(rate, burst, now);
@@ -46,6 +46,6 @@ mod tests {
         );
         assert!(bucket.take(limits, 10.0, start + Duration::from_secs(1)));
         assert!(!bucket.take(limits, 21.0, start + Duration::from_secs(900)));
-        assert!(bucket.take((10.0, 30.0), 30.0, start + Duration::from_secs(900)), "new limits, new bucket");
+        assert!(bucket.take((10.0, 30.0), 30.0, start + Duration::from_secs(900)), "new limits must refill the bucket");
     }
 }

@@ -1,11 +1,12 @@
-//! The control port: set faults and limits, read what arrived.
+//! The control port, which sets faults and limits, and reports the received data.
 //!
-//! `POST /fault {json}`, `POST /settings {json}`, `POST /reset`, `GET /report[?runs=1]`, `GET /profiles`, `GET /series`, `GET
-//! /missing?lane=&sender=&upto=`, `GET /recent[?limit=]`, `GET /healthy`. There is no authentication, hence loopback only.
+//! It serves `POST /fault`, `POST /settings`, `POST /reset`, `GET /report[?runs=1]`, `GET /profiles`, `GET /series`,
+//! `GET /missing?lane=&sender=&upto=`, `GET /recent[?limit=]` and `GET /healthy`. It has no authentication, so it
+//! listens on loopback only.
 
 use super::Shared;
 use super::fault::Fault;
-use super::listeners::{Answer, plain, typed};
+use super::listeners::{SinkResponse, plain, typed};
 use super::record::RecordKind;
 use super::settings::Settings;
 use crate::sequence_set;
@@ -13,10 +14,10 @@ use http::{Method, StatusCode, Uri};
 use serde::Serialize;
 use serde_json::json;
 
-/// Runs of missing numbers listed in full.
+/// The maximum number of runs of missing numbers in a response.
 const RUNS_LISTED: usize = 1_000;
 
-pub(super) fn answer(method: &Method, uri: &Uri, body: &[u8], shared: &Shared) -> Answer {
+pub(super) fn handle_request(method: &Method, uri: &Uri, body: &[u8], shared: &Shared) -> SinkResponse {
     let query = |name: &str| {
         let pairs = uri.query().unwrap_or("").split('&').filter_map(|p| p.split_once('='));
         pairs.into_iter().find(|(n, _)| *n == name).map(|(_, v)| v.to_owned())
@@ -25,32 +26,32 @@ pub(super) fn answer(method: &Method, uri: &Uri, body: &[u8], shared: &Shared) -
         ("POST", "/fault") => match serde_json::from_slice::<Fault>(if body.is_empty() { b"{}" } else { body }) {
             Ok(fault) => {
                 shared.faults.set(fault);
-                json_answer(&shared.faults.current())
+                json_response(&shared.faults.current())
             }
-            Err(e) => plain(StatusCode::BAD_REQUEST, &format!("not a fault: {e}\n")),
+            Err(e) => plain(StatusCode::BAD_REQUEST, &format!("invalid fault: {e}\n")),
         },
         ("POST", "/settings") => match serde_json::from_slice::<Settings>(if body.is_empty() { b"{}" } else { body }) {
             Ok(settings) => {
                 shared.set(settings);
-                json_answer(&shared.settings())
+                json_response(&shared.settings())
             }
-            Err(e) => plain(StatusCode::BAD_REQUEST, &format!("not settings: {e}\n")),
+            Err(e) => plain(StatusCode::BAD_REQUEST, &format!("invalid settings: {e}\n")),
         },
-        ("GET", "/settings") => json_answer(&shared.settings()),
-        ("GET", "/fault") => json_answer(&shared.faults.current()),
+        ("GET", "/settings") => json_response(&shared.settings()),
+        ("GET", "/fault") => json_response(&shared.faults.current()),
         ("POST", "/reset") => {
             shared.record().reset();
-            plain(StatusCode::OK, "forgotten\n")
+            plain(StatusCode::OK, "reset\n")
         }
-        ("GET", "/report") => json_answer(&shared.record().report(query("runs").as_deref() == Some("1"))),
-        ("GET", "/profiles") => json_answer(&shared.record().profiles),
-        ("GET", "/series") => json_answer(&shared.series().counts),
+        ("GET", "/report") => json_response(&shared.record().report(query("runs").as_deref() == Some("1"))),
+        ("GET", "/profiles") => json_response(&shared.record().profiles),
+        ("GET", "/series") => json_response(&shared.series().counts),
         ("GET", "/missing") => missing(&query, shared),
         ("GET", "/recent") => {
             let limit = query("limit").and_then(|l| l.parse().ok()).unwrap_or(usize::MAX);
             let record = shared.record();
             let kept: Vec<_> = record.kept().collect();
-            json_answer(&kept[kept.len().saturating_sub(limit)..])
+            json_response(&kept[kept.len().saturating_sub(limit)..])
         }
         ("GET", "/healthy") => plain(StatusCode::OK, "ok\n"),
         _ => plain(
@@ -60,19 +61,22 @@ pub(super) fn answer(method: &Method, uri: &Uri, body: &[u8], shared: &Shared) -
     }
 }
 
-fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &Shared) -> Answer {
+fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &Shared) -> SinkResponse {
     let lane = query("lane").map_or(Some(RecordKind::Loki), |l| RecordKind::from_name(&l));
     let number = |name: &str| query(name).and_then(|v| v.parse::<u64>().ok());
     let (Some(lane), Some(sender), Some(upto)) = (lane, number("sender"), number("upto")) else {
-        return plain(StatusCode::BAD_REQUEST, "give lane=loki|otlp_logs|otlp_traces, sender=NUMBER, upto=NUMBER\n");
+        return plain(
+            StatusCode::BAD_REQUEST,
+            "required parameters: lane=loki|otlp_logs|otlp_traces, sender=NUMBER, upto=NUMBER\n",
+        );
     };
     let record = shared.record();
     let presence = u32::try_from(sender).ok().and_then(|s| record.presence(lane, s));
     let runs = presence.map_or(vec![(0, upto)], |p| p.missing(upto));
-    json_answer(&json!({ "missing": sequence_set::count(&runs), "runs": &runs[..runs.len().min(RUNS_LISTED)] }))
+    json_response(&json!({ "missing": sequence_set::count(&runs), "runs": &runs[..runs.len().min(RUNS_LISTED)] }))
 }
 
-fn json_answer<T: Serialize + ?Sized>(value: &T) -> Answer {
+fn json_response<T: Serialize + ?Sized>(value: &T) -> SinkResponse {
     match serde_json::to_vec(value) {
         Ok(body) => typed(StatusCode::OK, "application/json", body),
         Err(e) => plain(StatusCode::INTERNAL_SERVER_ERROR, &format!("{e}\n")),

@@ -1,7 +1,7 @@
 //! Decodes request bodies: decompresses them within a limit, then walks their records.
 //!
-//! Loki pushes and OTLP exports become the same thing here: records with a text in which the number is looked for. Limitation: the
-//! walk of a Loki push is complete for what Loki reads (labels, timestamp, line, metadata) and blind for everything else.
+//! Loki pushes and OTLP exports are both reduced to records with a text, which is searched for the record's ID. In a
+//! Loki push, only the fields that Loki reads are checked: labels, timestamp, line and metadata.
 
 use super::fault::Faults;
 use super::loki::{self, Stream};
@@ -14,19 +14,19 @@ use prost::Message;
 use serde_json::json;
 use std::io::Read;
 
-/// Decompressed size of one request, bytes. Above it: malformed.
+/// The maximum decompressed size of a request in bytes. A larger one counts as malformed.
 pub const DECODED_MAX: u64 = 256 << 20;
 
 /// One decoded request that can be stored.
 pub struct Decoded {
     pub lane: RecordKind,
-    /// Decompressed protobuf.
+    /// The decompressed protobuf message.
     pub bytes: Vec<u8>,
-    /// Label sets, for faults that name a stream.
+    /// The label sets, for faults that name a stream.
     pub streams: Vec<String>,
 }
 
-/// Undoes `Content-Encoding`, `grpc-encoding` or Loki's snappy block.
+/// Decompresses a body according to `Content-Encoding` or `grpc-encoding`, or as Loki's snappy block.
 pub fn decompress(encoding: &str, body: &[u8]) -> Result<Vec<u8>, Malformed> {
     let mut out = Vec::new();
     let read = match encoding {
@@ -57,7 +57,7 @@ pub fn loki(bytes: Vec<u8>) -> Result<Decoded, Malformed> {
             return Err(Malformed);
         }
         for entry in messages(stream, 2) {
-            let entry = Entry::read(entry?)?;
+            let entry = LokiEntry::read(entry?)?;
             std::str::from_utf8(entry.line).map_err(|_| Malformed)?;
             entry.seconds.ok_or(Malformed)?;
         }
@@ -97,15 +97,15 @@ fn labels_of(stream: &[u8]) -> Result<&str, Malformed> {
     std::str::from_utf8(labels).map_err(|_| Malformed)
 }
 
-struct Entry<'a> {
+struct LokiEntry<'a> {
     seconds: Option<u64>,
     nanos: u64,
     line: &'a [u8],
 }
 
-impl<'a> Entry<'a> {
-    fn read(bytes: &'a [u8]) -> Result<Entry<'a>, Malformed> {
-        let mut entry = Entry { seconds: None, nanos: 0, line: &[] };
+impl<'a> LokiEntry<'a> {
+    fn read(bytes: &'a [u8]) -> Result<LokiEntry<'a>, Malformed> {
+        let mut entry = LokiEntry { seconds: None, nanos: 0, line: &[] };
         for field in Fields(bytes) {
             match field? {
                 (1, Value::Bytes(stamp)) => {
@@ -124,13 +124,13 @@ impl<'a> Entry<'a> {
         Ok(entry)
     }
 
-    /// Unix nanoseconds.
+    /// Returns the time in Unix nanoseconds.
     fn at_ns(&self) -> u64 {
         self.seconds.unwrap_or(0).wrapping_mul(1_000_000_000).wrapping_add(self.nanos)
     }
 }
 
-/// Records every record of a request; streams for which `stored` is false are left out.
+/// Stores the records of a request, and skips the streams for which `stored` is false.
 pub fn store(
     record: &mut SinkState,
     faults: &Faults,
@@ -143,12 +143,19 @@ pub fn store(
         lane => store_otlp(record, faults, listener, lane, &request.bytes),
     };
     if outcome.is_err() {
-        record.listener(listener).malformed += 1; // cannot happen after the check; counted rather than trusted
+        // The request was checked before, so this should not happen.
+        record.listener(listener).malformed += 1;
     }
     record.touch();
 }
 
-fn tick(record: &mut SinkState, faults: &Faults, listener: &'static str, lane: RecordKind, id: Option<(u32, u64)>) {
+fn count_record(
+    record: &mut SinkState,
+    faults: &Faults,
+    listener: &'static str,
+    lane: RecordKind,
+    id: Option<(u32, u64)>,
+) {
     if faults.forgets() {
         return;
     }
@@ -175,8 +182,8 @@ fn store_loki(
         }
         for bytes in messages(stream, 2) {
             let bytes = bytes?;
-            let entry = Entry::read(bytes)?;
-            tick(record, faults, listener, RecordKind::Loki, find_id(entry.line));
+            let entry = LokiEntry::read(bytes)?;
+            count_record(record, faults, listener, RecordKind::Loki, find_id(entry.line));
             record.listener(listener).line_bytes += entry.line.len() as u64;
             if record.keeps() {
                 record.keep(json!({
@@ -189,7 +196,7 @@ fn store_loki(
     Ok(())
 }
 
-/// The streams of a Loki push. Errors: not one.
+/// Decodes the streams of a Loki push.
 pub(super) fn streams(bytes: &[u8]) -> Result<Vec<Stream<'_>>, Malformed> {
     let text = |bytes| std::str::from_utf8(bytes).map_err(|_| Malformed);
     let mut streams = Vec::new();
@@ -198,7 +205,7 @@ pub(super) fn streams(bytes: &[u8]) -> Result<Vec<Stream<'_>>, Malformed> {
         let mut entries = Vec::new();
         for bytes in messages(stream, 2) {
             let bytes = bytes?;
-            let entry = Entry::read(bytes)?;
+            let entry = LokiEntry::read(bytes)?;
             let mut metadata = Vec::new();
             for pair in messages(bytes, 3) {
                 let pair = pair?;
@@ -223,7 +230,7 @@ pub(super) fn store_streams(
 ) {
     for (stream, stored) in streams.iter().zip(stored) {
         for (entry, _) in stream.entries.iter().zip(stored).filter(|(_, is_stored)| **is_stored) {
-            tick(record, faults, listener, lane, find_id(&entry.line));
+            count_record(record, faults, listener, lane, find_id(&entry.line));
             record.listener(listener).line_bytes += entry.line.len() as u64;
             if record.keeps() {
                 record.keep(json!({
@@ -236,7 +243,7 @@ pub(super) fn store_streams(
     record.touch();
 }
 
-/// Structured metadata as a list of pairs: a map would hide a name that comes twice.
+/// Returns the structured metadata as pairs, since a map would hide a duplicate name.
 fn metadata(entry: &[u8]) -> Result<Vec<(String, String)>, Malformed> {
     let mut pairs = Vec::new();
     for pair in messages(entry, 3) {
@@ -257,7 +264,7 @@ fn store_otlp(
     for resource in messages(bytes, 1) {
         for scope in messages(resource?, 2) {
             for one in messages(scope?, 2) {
-                tick(record, faults, listener, lane, otlp_id(lane, one?)?);
+                count_record(record, faults, listener, lane, otlp_id(lane, one?)?);
             }
         }
     }
@@ -273,7 +280,7 @@ fn store_otlp(
     Ok(())
 }
 
-/// The number of a log record (field 5, its body) or of a span (field 9, its attributes).
+/// Returns the ID from a log record's body (field 5) or a span's attributes (field 9).
 fn otlp_id(lane: RecordKind, record: &[u8]) -> Result<Option<(u32, u64)>, Malformed> {
     if lane == RecordKind::OtlpLogs {
         let Some(body) = messages(record, 5).next() else { return Ok(None) };

@@ -1,7 +1,7 @@
 //! Faults that the sink can simulate.
 //!
-//! One fault is active at a time; posting another replaces it, posting `{}` clears it, `for_s` clears it automatically. Ratios are counted, not
-//! random, so that a run can be repeated.
+//! One fault is active at a time. Posting another replaces it, and posting `{}` or the end of `for_s` clears it. Ratios
+//! are applied by counting instead of at random, so that a run is repeatable.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Mutex;
@@ -9,44 +9,45 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Answers that no backend should give.
+/// A response that no backend should send.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
 pub enum InvalidResponse {
-    /// 200 and a login page.
+    /// Status 200 with an HTML login form.
     Html,
-    /// 599, an unregistered status.
+    /// The unregistered status 599.
     OddStatus,
-    /// The connection ends without an answer.
+    /// The connection is closed without a response.
     Close,
-    /// 400 with a body that never ends.
+    /// Status 400 with an endless body.
     Endless,
 }
 
-/// What goes wrong, at which listener, how often, how long.
+/// A failure, with its listener, frequency and duration.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Fault {
-    /// `loki`, `otlp/grpc` or `otlp/http`; absent: every listener.
+    /// The listener, such as `loki`, `otlp/grpc` or `otlp/http`. By default the fault applies to all.
     #[serde(rename = "door")]
     pub listener: Option<String>,
-    /// HTTP status to answer; over gRPC its usual counterpart (429 -> 8, 400 -> 3, 5xx -> 14).
+    /// The HTTP status of the response. gRPC uses the equivalent code: 8 for 429, 3 for 400, and 14 for 5xx.
     pub status: Option<u16>,
-    /// Share of requests that get the fault, 0 to 1; absent: all.
+    /// The fraction of requests that get the fault, from 0 to 1. The default is 1.
     pub ratio: Option<f64>,
-    /// Every request waits this long first.
+    /// The delay before each affected request is handled.
     pub delay_ms: u64,
-    /// Requests are read and not answered until the fault ends.
+    /// Requests are read, but get no response until the fault ends.
     pub stall: bool,
     #[serde(rename = "nonsense")]
     pub invalid: Option<InvalidResponse>,
-    /// Only pushes with a stream whose labels contain this get the status; Loki's text then names that stream.
+    /// Limits the fault to pushes with a stream whose labels contain this string. Loki's error then names that stream.
     pub stream: Option<String>,
-    /// The response body instead of Loki's own text.
+    /// The response body, which replaces Loki's own error text.
     pub text: Option<String>,
-    /// Sent as Retry-After, and as RetryInfo over gRPC.
+    /// The delay that is sent as Retry-After, or as RetryInfo over gRPC.
     pub retry_after_s: Option<u64>,
-    /// Store the records although the answer is bad. Default: only the streams not named by `stream`, and with 5xx none.
+    /// Stores the records despite the error. By default, only streams that `stream` does not name are stored, and none
+    /// with a 5xx.
     pub stores: bool,
     /// Return 2xx and discard this many records in all, to test the verification.
     pub lose: u64,
@@ -54,7 +55,7 @@ pub struct Fault {
     pub for_s: Option<f64>,
 }
 
-/// What the fault does to one request.
+/// The effect of the fault on one request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FaultDecision {
     Serve,
@@ -65,7 +66,7 @@ struct Active {
     fault: Fault,
     until: Option<Instant>,
     seen: u64,
-    forgotten: u64,
+    lost: u64,
 }
 
 /// The active fault, shared by all listeners of a sink.
@@ -77,7 +78,7 @@ pub struct Faults {
 
 impl Default for Faults {
     fn default() -> Self {
-        let active = Active { fault: Fault::default(), until: None, seen: 0, forgotten: 0 };
+        let active = Active { fault: Fault::default(), until: None, seen: 0, lost: 0 };
         Faults { active: Mutex::new(active), changes: watch::channel(0).0 }
     }
 }
@@ -85,7 +86,7 @@ impl Default for Faults {
 impl Faults {
     pub fn set(&self, fault: Fault) {
         let until = fault.for_s.map(|s| Instant::now() + Duration::from_secs_f64(s.clamp(0.0, 86_400.0)));
-        *self.lock() = Active { fault, until, seen: 0, forgotten: 0 };
+        *self.lock() = Active { fault, until, seen: 0, lost: 0 };
         self.changes.send_modify(|n| *n += 1);
     }
 
@@ -93,7 +94,7 @@ impl Faults {
         self.lock().fault.clone()
     }
 
-    /// Delays, stalls, and returns what is left to do.
+    /// Applies the fault's delay or stall, and returns whether the request must then fail.
     pub async fn apply(&self, listener: &str, streams: &[String]) -> FaultDecision {
         let mut changes = self.changes.subscribe();
         let mut delayed = false;
@@ -124,9 +125,9 @@ impl Faults {
             active.until = None;
         }
         let fault = &active.fault;
-        let concerned = fault.listener.as_deref().is_none_or(|d| d == listener)
+        let applies = fault.listener.as_deref().is_none_or(|d| d == listener)
             && fault.stream.as_ref().is_none_or(|s| streams.iter().any(|l| l.contains(s.as_str())));
-        if !concerned {
+        if !applies {
             return (FaultDecision::Serve, None);
         }
         let ratio = fault.ratio.unwrap_or(1.0).clamp(0.0, 1.0);
@@ -138,11 +139,11 @@ impl Faults {
         }
     }
 
-    /// True: this record is to be forgotten although the answer will be good.
+    /// Whether the next record must be discarded although the response reports success.
     pub fn forgets(&self) -> bool {
         let mut active = self.lock();
-        let forgets = active.forgotten < active.fault.lose;
-        active.forgotten += u64::from(forgets);
+        let forgets = active.lost < active.fault.lose;
+        active.lost += u64::from(forgets);
         forgets
     }
 
@@ -151,20 +152,20 @@ impl Faults {
     }
 }
 
-/// Loki's own text for a status (its validation and limit messages), naming `stream` where the real one does.
+/// Returns Loki's error text for a status, which names `stream` where the real one does.
 pub fn loki_text(status: u16, stream: Option<&str>) -> String {
     let named = stream.unwrap_or("{service_name=\"unknown\"}");
     match status {
         400 => format!("entry for stream '{named}' has timestamp too new: 2099-01-01T00:00:00Z\n"),
         413 => "http: request body too large\n".into(),
         429 if stream.is_some() => format!(
-            "Per stream rate limit exceeded (limit: 3MB/sec) while attempting to ingest for stream '{named}' totaling 1.2MB, \
-             consider splitting a stream via additional labels or contact your Loki administrator to see if the limit can be \
-             increased\n"
+            "Per stream rate limit exceeded (limit: 3MB/sec) while attempting to ingest for stream '{named}' totaling \
+             1.2MB, consider splitting a stream via additional labels or contact your Loki administrator to see if \
+             the limit can be increased\n"
         ),
-        429 => "ingestion rate limit exceeded for user fake (limit: 4194304 bytes/sec) while attempting to ingest '1000' lines \
-                totaling '200000' bytes, reduce log volume or contact your Loki administrator to see if the limit can be \
-                increased\n"
+        429 => "ingestion rate limit exceeded for user fake (limit: 4194304 bytes/sec) while attempting to ingest \
+            '1000' lines totaling '200000' bytes, reduce log volume or contact your Loki administrator to see if the \
+            limit can be increased\n"
             .into(),
         500 => "empty ring\n".into(),
         503 => "at least 1 live replicas required, could only find 0\n".into(),
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_fault_for_one_listener_or_stream_leaves_the_others_alone() {
+    async fn a_fault_for_one_listener_or_stream_does_not_affect_others() {
         let faults = Faults::default();
         faults.set(Fault {
             status: Some(429),

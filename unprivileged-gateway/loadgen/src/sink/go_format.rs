@@ -1,13 +1,13 @@
-//! Times, sizes and quoted strings as the servers, which are written in Go, print them.
+//! Formats times, sizes and quoted strings as the real servers do, which are written in Go.
 
 use std::fmt::Write as _;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// Year, month, day, hour, minute, second, in UTC.
+/// Returns the year, month, day, hour, minute and second in UTC.
 fn civil(seconds: i64) -> [i64; 6] {
     let (days, of_day) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // Years that begin in March, in eras of 400 years.
+    // Years are counted from March, in eras of 400 years.
     let from_march = days + 719_468;
     let (era, day) = (from_march.div_euclid(146_097), from_march.rem_euclid(146_097));
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
@@ -19,13 +19,13 @@ fn civil(seconds: i64) -> [i64; 6] {
     [year, month, day, of_day / 3_600, of_day / 60 % 60, of_day % 60]
 }
 
-/// `2026-12-24T15:13:11Z`
+/// Formats a time like `2026-12-24T15:13:11Z`.
 pub(super) fn rfc3339(at_ns: i64) -> String {
     let [year, month, day, hour, minute, second] = civil(at_ns.div_euclid(SECOND_NS));
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// `2026-12-24 14:25:49.95 +0000 UTC`, with as many digits as the fraction has.
+/// Formats a time like `2026-12-24 14:25:49.95 +0000 UTC`, without trailing zeros in the fraction.
 pub(super) fn time(at_ns: i64) -> String {
     let [year, month, day, hour, minute, second] = civil(at_ns.div_euclid(SECOND_NS));
     let fraction = format!(".{:09}", at_ns.rem_euclid(SECOND_NS));
@@ -33,19 +33,19 @@ pub(super) fn time(at_ns: i64) -> String {
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}{fraction} +0000 UTC")
 }
 
-/// `100KB`, `202B`: the largest unit that divides it.
+/// Formats a size like `100KB` or `202B`, in the largest unit that divides it.
 pub(super) fn whole_size(bytes: u64) -> String {
     let unit = |n: u32| 1u64 << (10 * n);
     let largest = (1..=6).rev().find(|n| bytes > 0 && bytes.is_multiple_of(unit(*n))).unwrap_or(0);
     format!("{}{}", bytes / unit(largest), ["B", "KB", "MB", "GB", "TB", "PB", "EB"][largest as usize])
 }
 
-/// `2.9 MiB`
+/// Formats a size like `2.9 MiB`.
 pub(super) fn binary_size(bytes: u64) -> String {
     rounded(bytes, 1_024.0, ["B", "KiB", "MiB", "GiB"])
 }
 
-/// `4.2 MB`
+/// Formats a size like `4.2 MB`.
 pub(super) fn decimal_size(bytes: u64) -> String {
     rounded(bytes, 1_000.0, ["B", "kB", "MB", "GB"])
 }
@@ -63,7 +63,7 @@ fn rounded(bytes: u64, base: f64, units: [&str; 4]) -> String {
     }
 }
 
-/// A string in double quotes.
+/// Quotes a string like Go's `%q`.
 pub(super) fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prints_what_was_recorded() {
+    fn output_matches_that_of_the_real_servers() {
         let at = 1_798_121_591_377_931_265; // 2026-12-24
         assert_eq!(
             (rfc3339(at).as_str(), time(at).as_str()),

@@ -1,7 +1,7 @@
 //! The endpoints: HTTP/1.1 for Loki, OTLP, Pyroscope, remote write and control, HTTP/2 for OTLP gRPC.
 //!
-//! A request is read to its end and decoded; then the active fault delays or replaces the answer, or the simulated server checks it
-//! ([`super::server`]). One task a connection.
+//! Each connection has a task. A request is read completely and decoded. Then the active fault delays or replaces the
+//! response, or the simulated server validates the request ([`super::server`]).
 
 use super::decode::{self, Decoded};
 use super::fault::{Fault, FaultDecision, InvalidResponse, loki_text};
@@ -24,11 +24,11 @@ use std::task::{Context, Poll};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// A request body as it comes, bytes.
+/// The maximum size of a request's body in bytes, before decompression.
 const BODY_MAX: usize = 128 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ListenerKind {
     Loki,
     OtlpGrpc,
     OtlpHttp,
@@ -37,40 +37,40 @@ pub(super) enum Kind {
     Control,
 }
 
-impl Kind {
+impl ListenerKind {
     pub(super) const fn name(self) -> &'static str {
         match self {
-            Kind::Loki => "loki",
-            Kind::OtlpGrpc => "otlp/grpc",
-            Kind::OtlpHttp => "otlp/http",
-            Kind::Pyroscope => "pyroscope",
-            Kind::RemoteWrite => "remote_write",
-            Kind::Control => "control",
+            ListenerKind::Loki => "loki",
+            ListenerKind::OtlpGrpc => "otlp/grpc",
+            ListenerKind::OtlpHttp => "otlp/http",
+            ListenerKind::Pyroscope => "pyroscope",
+            ListenerKind::RemoteWrite => "remote_write",
+            ListenerKind::Control => "control",
         }
     }
 }
 
-pub(super) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(super) type SinkResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-/// No answer: the connection ends.
+/// Closes the connection without a response.
 #[derive(Debug)]
 struct ConnectionClosed;
 
 impl std::fmt::Display for ConnectionClosed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("hung up on purpose")
+        f.write_str("the connection was closed deliberately")
     }
 }
 
 impl std::error::Error for ConnectionClosed {}
 
-pub(super) async fn serve(listener: TcpListener, kind: Kind, shared: Arc<Shared>) {
+pub(super) async fn serve(listener: TcpListener, kind: ListenerKind, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((socket, _)) => drop(connections.spawn(connection(socket, kind, shared.clone()))),
-                // Out of descriptors, most likely: give the closing ones a moment.
+                // The likely cause is a lack of file descriptors, so wait for other connections to close.
                 Err(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
             },
             Some(_) = connections.join_next() => {}
@@ -78,12 +78,12 @@ pub(super) async fn serve(listener: TcpListener, kind: Kind, shared: Arc<Shared>
     }
 }
 
-async fn connection(socket: TcpStream, kind: Kind, shared: Arc<Shared>) {
+async fn connection(socket: TcpStream, kind: ListenerKind, shared: Arc<Shared>) {
     let _ = socket.set_nodelay(true);
     let io = TokioIo::new(socket);
-    let service = service_fn(move |request| answer(request, kind, shared.clone()));
+    let service = service_fn(move |request| handle_request(request, kind, shared.clone()));
     // Errors of a client's connection are ignored; its requests are recorded already.
-    if kind == Kind::OtlpGrpc {
+    if kind == ListenerKind::OtlpGrpc {
         let mut http2 = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         http2.initial_stream_window_size(8 << 20).initial_connection_window_size(24 << 20).max_frame_size(1 << 20);
         let _ = http2.serve_connection(io, service).await;
@@ -93,28 +93,32 @@ async fn connection(socket: TcpStream, kind: Kind, shared: Arc<Shared>) {
     }
 }
 
-async fn answer(request: Request<Incoming>, kind: Kind, shared: Arc<Shared>) -> Result<Answer, ConnectionClosed> {
+async fn handle_request(
+    request: Request<Incoming>,
+    kind: ListenerKind,
+    shared: Arc<Shared>,
+) -> Result<SinkResponse, ConnectionClosed> {
     let (parts, body) = request.into_parts();
     let Ok(body) = Limited::new(body, BODY_MAX).collect().await else { return Err(ConnectionClosed) };
     let body = body.to_bytes();
-    if kind == Kind::Control {
-        return Ok(control::answer(&parts.method, &parts.uri, &body, &shared));
+    if kind == ListenerKind::Control {
+        return Ok(control::handle_request(&parts.method, &parts.uri, &body, &shared));
     }
-    if kind == Kind::Pyroscope {
+    if kind == ListenerKind::Pyroscope {
         return profiles(&parts, &body, &shared).await;
     }
-    if kind == Kind::RemoteWrite {
+    if kind == ListenerKind::RemoteWrite {
         return metrics(&parts.method, parts.uri.path(), &parts.headers, &body, &shared).await;
     }
     let Some(lane) = lane(kind, &parts.method, parts.uri.path()) else {
         return Ok(match kind {
-            Kind::OtlpGrpc => grpc(12, "no such method here", None),
-            _ => plain(StatusCode::NOT_FOUND, "no such path here\n"),
+            ListenerKind::OtlpGrpc => grpc(12, "unknown method", None),
+            _ => plain(StatusCode::NOT_FOUND, "unknown path\n"),
         });
     };
     shared.record().listener(kind.name()).requests += 1;
     let wire_bytes = body.len() as u64;
-    let decoded = open(kind, lane, &parts.headers, &body);
+    let decoded = decode_request(kind, lane, &parts.headers, &body);
     drop(body);
     let request = match decoded {
         Ok(request) => request,
@@ -126,24 +130,24 @@ async fn answer(request: Request<Incoming>, kind: Kind, shared: Arc<Shared>) -> 
     match shared.faults.apply(kind.name(), &request.streams).await {
         FaultDecision::Serve if shared.settings().accept_all => {
             keep(&shared, kind, &request, wire_bytes, &|_| true);
-            Ok(if kind == Kind::Loki {
+            Ok(if kind == ListenerKind::Loki {
                 plain(StatusCode::NO_CONTENT, "")
             } else {
                 server::accepted(kind, &parts.headers)
             })
         }
-        FaultDecision::Serve if kind == Kind::Loki => Ok(server::loki(&shared, &request, wire_bytes)),
+        FaultDecision::Serve if kind == ListenerKind::Loki => Ok(server::loki(&shared, &request, wire_bytes)),
         FaultDecision::Serve => Ok(server::otlp(&shared, kind, &parts.headers, &request, wire_bytes)),
         FaultDecision::Fail(fault) => fail(&shared, kind, &request, wire_bytes, &fault),
     }
 }
 
-/// Pyroscope's push, Connect unary (an empty message, or a JSON error), and what SDKs send.
-async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<Answer, ConnectionClosed> {
-    let kind = Kind::Pyroscope;
+/// Handles Pyroscope's push service (unary Connect) and the `/ingest` endpoint of SDKs.
+async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<SinkResponse, ConnectionClosed> {
+    let kind = ListenerKind::Pyroscope;
     let ingested = parts.uri.path() == "/ingest";
     if parts.method != Method::POST || !ingested && parts.uri.path() != "/push.v1.PusherService/Push" {
-        return Ok(plain(StatusCode::NOT_FOUND, "no such path here\n"));
+        return Ok(plain(StatusCode::NOT_FOUND, "unknown path\n"));
     }
     shared.record().listener(kind.name()).requests += 1;
     let (query, content_type) = (parts.uri.query().unwrap_or(""), parts.headers.get("content-type"));
@@ -179,25 +183,25 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<Answer
     }
 }
 
-/// Prometheus remote write, 1.0 and 2.0: 204, or a sentence.
+/// Handles Prometheus remote write 1.0 and 2.0.
 async fn metrics(
     method: &Method,
     path: &str,
     headers: &HeaderMap,
     body: &Bytes,
     shared: &Shared,
-) -> Result<Answer, ConnectionClosed> {
-    let kind = Kind::RemoteWrite;
+) -> Result<SinkResponse, ConnectionClosed> {
+    let kind = ListenerKind::RemoteWrite;
     if method != Method::POST || !matches!(path, "/api/v1/write" | "/api/v1/push") {
-        return Ok(plain(StatusCode::NOT_FOUND, "no such path here\n"));
+        return Ok(plain(StatusCode::NOT_FOUND, "unknown path\n"));
     }
     shared.record().listener(kind.name()).requests += 1;
     let content = headers.get(http::header::CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let two = content.ends_with("io.prometheus.write.v2.Request");
+    let is_v2 = content.ends_with("io.prometheus.write.v2.Request");
     let is_named = shared.faults.current().stream.is_some();
     let read = decode::decompress("snappy", body).and_then(|raw| {
-        let named = if is_named { series::named(two, &raw)? } else { Vec::new() };
-        Ok((raw.len(), series::read(two, &raw)?, named))
+        let named = if is_named { series::named(is_v2, &raw)? } else { Vec::new() };
+        Ok((raw.len(), series::read(is_v2, &raw)?, named))
     });
     let Ok((decoded_bytes, written, named)) = read else {
         shared.record().listener(kind.name()).malformed += 1;
@@ -233,18 +237,18 @@ async fn metrics(
             };
         }
     };
-    let (mut answer, count) = match stored {
+    let (mut response, count) = match stored {
         Ok(()) => (plain(StatusCode::NO_CONTENT, ""), items),
         Err((why, stored)) => (plain(StatusCode::BAD_REQUEST, why), stored),
     };
-    if two {
-        // A histogram among them is counted as a sample: the sum is what a sender needs.
-        answer.headers_mut().insert("x-prometheus-remote-write-samples-written", HeaderValue::from(count));
+    if is_v2 {
+        // Histograms are counted as samples, since a sender only needs the sum.
+        response.headers_mut().insert("x-prometheus-remote-write-samples-written", HeaderValue::from(count));
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn connect_error(status: u16, text: &str) -> Answer {
+fn connect_error(status: u16, text: &str) -> SinkResponse {
     let code = match status {
         400 => "invalid_argument",
         429 => "resource_exhausted",
@@ -255,27 +259,36 @@ fn connect_error(status: u16, text: &str) -> Answer {
     typed(status, "application/json", body.into_bytes())
 }
 
-/// Which records a path takes. `None`: not a path of this listener.
-fn lane(kind: Kind, method: &Method, path: &str) -> Option<RecordKind> {
+/// Returns the kind of record that a path accepts, or `None` if this listener does not serve the path.
+fn lane(kind: ListenerKind, method: &Method, path: &str) -> Option<RecordKind> {
     if method != Method::POST {
         return None;
     }
     match (kind, path) {
-        (Kind::Loki, "/loki/api/v1/push" | "/api/prom/push") => Some(RecordKind::Loki),
-        (Kind::Loki, "/otlp/v1/logs") => Some(RecordKind::OtlpLogs),
-        (Kind::OtlpHttp, "/v1/logs") => Some(RecordKind::OtlpLogs),
-        (Kind::OtlpHttp, "/v1/traces") => Some(RecordKind::OtlpTraces),
-        (Kind::OtlpGrpc, "/opentelemetry.proto.collector.logs.v1.LogsService/Export") => Some(RecordKind::OtlpLogs),
-        (Kind::OtlpGrpc, "/opentelemetry.proto.collector.trace.v1.TraceService/Export") => Some(RecordKind::OtlpTraces),
+        (ListenerKind::Loki, "/loki/api/v1/push" | "/api/prom/push") => Some(RecordKind::Loki),
+        (ListenerKind::Loki, "/otlp/v1/logs") => Some(RecordKind::OtlpLogs),
+        (ListenerKind::OtlpHttp, "/v1/logs") => Some(RecordKind::OtlpLogs),
+        (ListenerKind::OtlpHttp, "/v1/traces") => Some(RecordKind::OtlpTraces),
+        (ListenerKind::OtlpGrpc, "/opentelemetry.proto.collector.logs.v1.LogsService/Export") => {
+            Some(RecordKind::OtlpLogs)
+        }
+        (ListenerKind::OtlpGrpc, "/opentelemetry.proto.collector.trace.v1.TraceService/Export") => {
+            Some(RecordKind::OtlpTraces)
+        }
         _ => None,
     }
 }
 
-fn open(kind: Kind, lane: RecordKind, headers: &HeaderMap, body: &[u8]) -> Result<Decoded, Malformed> {
+fn decode_request(
+    kind: ListenerKind,
+    lane: RecordKind,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<Decoded, Malformed> {
     let header = |name: &str| headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or("");
     match kind {
-        Kind::Loki if lane == RecordKind::Loki => decode::loki(decode::decompress("snappy", body)?),
-        Kind::OtlpGrpc => {
+        ListenerKind::Loki if lane == RecordKind::Loki => decode::loki(decode::decompress("snappy", body)?),
+        ListenerKind::OtlpGrpc => {
             let (compressed, length) = match body.split_at_checked(5).ok_or(Malformed)? {
                 ([flag @ (0 | 1), a, b, c, d], rest) => (*flag == 1, (u32::from_be_bytes([*a, *b, *c, *d]), rest)),
                 _ => return Err(Malformed),
@@ -294,7 +307,13 @@ fn open(kind: Kind, lane: RecordKind, headers: &HeaderMap, body: &[u8]) -> Resul
     }
 }
 
-pub(super) fn keep(shared: &Shared, kind: Kind, request: &Decoded, wire_bytes: u64, stored: &dyn Fn(&str) -> bool) {
+pub(super) fn keep(
+    shared: &Shared,
+    kind: ListenerKind,
+    request: &Decoded,
+    wire_bytes: u64,
+    stored: &dyn Fn(&str) -> bool,
+) {
     let mut record = shared.record();
     let listener = record.listener(kind.name());
     listener.wire_bytes += wire_bytes;
@@ -304,11 +323,11 @@ pub(super) fn keep(shared: &Shared, kind: Kind, request: &Decoded, wire_bytes: u
 
 fn fail(
     shared: &Shared,
-    kind: Kind,
+    kind: ListenerKind,
     request: &Decoded,
     wire_bytes: u64,
     fault: &Fault,
-) -> Result<Answer, ConnectionClosed> {
+) -> Result<SinkResponse, ConnectionClosed> {
     let named = fault.stream.as_ref().and_then(|s| request.streams.iter().find(|l| l.contains(s.as_str())));
     if fault.stores {
         keep(shared, kind, request, wire_bytes, &|_| true);
@@ -341,8 +360,8 @@ fn fail(
     Ok(refusal(kind, status, &text, fault.retry_after_s))
 }
 
-fn refusal(kind: Kind, status: u16, text: &str, retry_after_s: Option<u64>) -> Answer {
-    if kind == Kind::OtlpGrpc {
+fn refusal(kind: ListenerKind, status: u16, text: &str, retry_after_s: Option<u64>) -> SinkResponse {
+    if kind == ListenerKind::OtlpGrpc {
         let code = match status {
             400 => 3,
             401 => 16,
@@ -360,19 +379,19 @@ fn refusal(kind: Kind, status: u16, text: &str, retry_after_s: Option<u64>) -> A
     response
 }
 
-pub(super) fn plain(status: StatusCode, text: &str) -> Answer {
+pub(super) fn plain(status: StatusCode, text: &str) -> SinkResponse {
     typed(status, "text/plain; charset=utf-8", text.as_bytes().to_vec())
 }
 
-pub(super) fn typed(status: StatusCode, content_type: &'static str, body: Vec<u8>) -> Answer {
+pub(super) fn typed(status: StatusCode, content_type: &'static str, body: Vec<u8>) -> SinkResponse {
     let mut response = Response::new(Full::new(Bytes::from(body)).boxed_unsync());
     *response.status_mut() = status;
     response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
-/// A unary gRPC answer with a status and no message.
-pub(super) fn grpc(code: u16, text: &str, retry_after_s: Option<u64>) -> Answer {
+/// Returns a unary gRPC response with a status and no message.
+pub(super) fn grpc(code: u16, text: &str, retry_after_s: Option<u64>) -> SinkResponse {
     let mut response = Response::new(Full::default().boxed_unsync());
     let headers = response.headers_mut();
     headers.insert("grpc-status", HeaderValue::from(code));
@@ -387,8 +406,8 @@ pub(super) fn grpc(code: u16, text: &str, retry_after_s: Option<u64>) -> Answer 
     response
 }
 
-/// A unary gRPC answer with a message, compressed if `encoding` is one that can be written.
-pub(super) fn grpc_message(encoding: &str, message: &[u8]) -> Answer {
+/// Returns a unary gRPC response with a message, which is compressed if `encoding` is supported.
+pub(super) fn grpc_message(encoding: &str, message: &[u8]) -> SinkResponse {
     let packed = match encoding {
         "gzip" => {
             let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -412,7 +431,7 @@ pub(super) fn grpc_message(encoding: &str, message: &[u8]) -> Answer {
     response
 }
 
-/// `google.rpc.Status` with one `RetryInfo` in its details.
+/// Encodes a `google.rpc.Status` with one `RetryInfo` in its details.
 fn retry_info(code: u16, seconds: u64) -> Vec<u8> {
     let (mut duration, mut info, mut any, mut status) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     wire::put_int(&mut duration, 1, seconds);
@@ -424,7 +443,7 @@ fn retry_info(code: u16, seconds: u64) -> Vec<u8> {
     status
 }
 
-/// A body without an end: 64 KiB of the same error text, for as long as the client reads.
+/// A body that repeats a chunk of 64 KiB for as long as the client reads.
 struct Endless;
 
 impl Body for Endless {
@@ -432,7 +451,7 @@ impl Body for Endless {
     type Error = Infallible;
 
     fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        static PIECE: [u8; 65_536] = [b'x'; 65_536];
-        Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(&PIECE)))))
+        static CHUNK: [u8; 65_536] = [b'x'; 65_536];
+        Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(&CHUNK)))))
     }
 }

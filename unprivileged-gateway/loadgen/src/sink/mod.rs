@@ -1,7 +1,7 @@
-//! Recording servers: a Loki, an OTLP gRPC, an OTLP HTTP, a Pyroscope and a remote-write backend that count what arrives.
+//! Simulated Loki, OTLP gRPC, OTLP HTTP, Pyroscope and remote-write backends that count the records they receive.
 //!
-//! They refuse, limit and answer as the real servers do ([`settings`]), also where that is surprising, and fail on request ([`fault`]). Limitation:
-//! only record numbers and counters are kept, and the last `keep` records.
+//! They validate, limit and respond as the real servers do ([`settings`]), even where that is surprising, and fail on
+//! request ([`fault`]). Only record numbers, counters and the last `keep` records are stored.
 
 pub mod decode;
 pub mod fault;
@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// Where to listen; `None`: that listener is off. Port 0 picks a free one.
+/// The settings of a sink. A listener without an address is disabled, and port 0 picks a free port.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub loki: Option<SocketAddr>,
@@ -37,17 +37,17 @@ pub struct Options {
     pub otlp_http: Option<SocketAddr>,
     pub pyroscope: Option<SocketAddr>,
     pub remote_write: Option<SocketAddr>,
-    /// How strict that one is.
+    /// How the remote-write listener treats out-of-order samples.
     pub order: series::OrderingRules,
     pub control: Option<SocketAddr>,
-    /// Records kept in full for `GET /recent`.
+    /// The number of records that are kept in full for `GET /recent`.
     pub keep: usize,
     pub fault: Fault,
-    /// Limits of the simulated servers; their own defaults.
+    /// The limits of the simulated servers, which default to those of the real ones.
     pub settings: Settings,
 }
 
-/// What the listeners of one sink share.
+/// The state that the listeners of one sink share.
 #[derive(Default)]
 pub(crate) struct Shared {
     record: Mutex<SinkState>,
@@ -97,7 +97,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Binds every configured listener. Errors: the address that could not be bound, or one that is not loopback.
+    /// Binds every configured listener. Fails if an address cannot be bound or is not loopback.
     pub async fn start(options: Options) -> io::Result<Sink> {
         let record = Mutex::new(SinkState::new(options.keep));
         let series = Mutex::new(series::Series::new(options.order));
@@ -114,21 +114,19 @@ impl Sink {
             remote_write: None,
             control: None,
         };
-        sink.loki = sink.open(options.loki, listeners::Kind::Loki).await?;
-        sink.otlp_grpc = sink.open(options.otlp_grpc, listeners::Kind::OtlpGrpc).await?;
-        sink.otlp_http = sink.open(options.otlp_http, listeners::Kind::OtlpHttp).await?;
-        sink.pyroscope = sink.open(options.pyroscope, listeners::Kind::Pyroscope).await?;
-        sink.remote_write = sink.open(options.remote_write, listeners::Kind::RemoteWrite).await?;
-        sink.control = sink.open(options.control, listeners::Kind::Control).await?;
+        sink.loki = sink.open(options.loki, listeners::ListenerKind::Loki).await?;
+        sink.otlp_grpc = sink.open(options.otlp_grpc, listeners::ListenerKind::OtlpGrpc).await?;
+        sink.otlp_http = sink.open(options.otlp_http, listeners::ListenerKind::OtlpHttp).await?;
+        sink.pyroscope = sink.open(options.pyroscope, listeners::ListenerKind::Pyroscope).await?;
+        sink.remote_write = sink.open(options.remote_write, listeners::ListenerKind::RemoteWrite).await?;
+        sink.control = sink.open(options.control, listeners::ListenerKind::Control).await?;
         Ok(sink)
     }
 
-    async fn open(&mut self, at: Option<SocketAddr>, kind: listeners::Kind) -> io::Result<Option<SocketAddr>> {
+    async fn open(&mut self, at: Option<SocketAddr>, kind: listeners::ListenerKind) -> io::Result<Option<SocketAddr>> {
         let Some(at) = at else { return Ok(None) };
         if !at.ip().is_loopback() {
-            return Err(io::Error::other(format!(
-                "{at} is not loopback: a sink takes data from anyone who can reach it"
-            )));
+            return Err(io::Error::other(format!("{at} is not a loopback address; the sink has no authentication")));
         }
         let listener =
             TcpListener::bind(at).await.map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {at}: {e}")))?;
@@ -154,12 +152,12 @@ impl Sink {
         self.shared.record().kept().cloned().collect()
     }
 
-    /// What came by remote write.
-    pub fn series<T>(&self, look: impl FnOnce(&series::Series) -> T) -> T {
-        look(&self.shared.series())
+    /// Calls `inspect` with the series that were received by remote write.
+    pub fn series<T>(&self, inspect: impl FnOnce(&series::Series) -> T) -> T {
+        inspect(&self.shared.series())
     }
 
-    /// The profiles that came, by id.
+    /// Returns the received profiles.
     pub fn profiles(&self) -> profile::Profiles {
         self.shared.record().profiles.clone()
     }
@@ -168,7 +166,7 @@ impl Sink {
         self.shared.record().reset();
     }
 
-    /// How many of `0..upto` of a sender are absent.
+    /// Returns how many of a sender's numbers in `0..upto` are missing.
     pub fn missing(&self, lane: RecordKind, sender: u32, upto: u64) -> u64 {
         self.shared.record().presence(lane, sender).map_or(upto, |p| sequence_set::count(&p.missing(upto)))
     }

@@ -1,16 +1,16 @@
-//! What an OTLP receiver refuses: the collector's, which Tempo and Loki use, and Tempo's own rules for spans.
+//! Simulates the validation of the collector's OTLP receiver, which Tempo and Loki use, and Tempo's rules for spans.
 //!
-//! One wrong id refuses the whole request. Limitation: of metrics and profiles nothing is known here.
+//! One invalid ID fails the whole request. Metrics and profiles are not supported.
 
 use super::record::RecordKind;
 use crate::wire::{Fields, Malformed, Value, messages};
 
-/// Why a request is refused whole.
+/// The reason why a whole request is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// It cannot be decoded: HTTP 400, gRPC INTERNAL.
+    /// The request cannot be decoded (HTTP 400, gRPC INTERNAL).
     Unmarshal(String),
-    /// It is decoded and not accepted: HTTP 400, gRPC INVALID_ARGUMENT.
+    /// The request is decoded but invalid (HTTP 400, gRPC INVALID_ARGUMENT).
     Invalid(&'static str),
 }
 
@@ -20,13 +20,13 @@ impl From<Malformed> for Refusal {
     }
 }
 
-/// Ids of records in the order of their fields: field number and length.
+/// The field number and length of each ID in a record.
 const LOG_IDS: [(u32, usize); 2] = [(9, 16), (10, 8)];
 const SPAN_IDS: [(u32, usize); 3] = [(1, 16), (2, 8), (4, 8)];
 const LINK_IDS: [(u32, usize); 2] = [(1, 16), (2, 8)];
 const SPAN_LINKS: u32 = 13;
 
-/// The collector's part: ids that are neither empty nor of their length.
+/// Checks, like the collector, that each ID is empty or has the right length.
 pub(super) fn unmarshal(lane: RecordKind, request: &[u8]) -> Result<(), Refusal> {
     records(request, |record| match lane {
         RecordKind::OtlpTraces => {
@@ -37,7 +37,7 @@ pub(super) fn unmarshal(lane: RecordKind, request: &[u8]) -> Result<(), Refusal>
     })
 }
 
-/// Tempo's part: each span has a trace id and a span id.
+/// Checks, like Tempo, that each span has a trace ID and a span ID.
 pub(super) fn spans(request: &[u8]) -> Result<(), Refusal> {
     records(request, |span| {
         let is_empty =

@@ -1,28 +1,27 @@
-//! Profiles that were stored, by id.
+//! Stores received profiles by ID.
 //!
-//! A sender keeps the id of a profile when it sends it again, so the list distinguishes one arrival from two and counts the stacks of each.
-//! Limitation: only the first value of a sample is read, and at most [`IDS_MAX`] ids are remembered; later ones are counted as `unlisted`.
+//! A sender keeps a profile's ID when it retries, so duplicates can be counted. Only the first value of a sample is
+//! read. At most [`IDS_MAX`] IDs are kept, and later ones are counted as `unlisted`.
 
 use crate::wire::{Fields, Malformed, Value, messages};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Profiles remembered by id.
 const IDS_MAX: usize = 1 << 20;
 
-/// One profile, as it came.
+/// A summary of one received profile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     pub labels: BTreeMap<String, String>,
-    /// Unix nanoseconds, and how long it lasted.
+    /// The start of the profile in Unix nanoseconds.
     pub time_ns: u64,
     pub duration_ns: u64,
     pub period: u64,
-    /// Sum of the first value over all samples.
+    /// The sum of the first value over all samples.
     pub value: u64,
-    /// The same divided by the period: of processor time, the stacks seen.
+    /// `value` divided by the period. For a CPU profile, this is the number of sampled stacks.
     pub stacks: u64,
-    /// Times it arrived.
+    /// The number of times that it was received.
     pub times: u64,
 }
 
@@ -34,7 +33,7 @@ pub struct Ingested {
     pub body: Vec<u8>,
 }
 
-/// Bodies remembered of `/ingest`.
+/// The maximum number of `/ingest` requests that are kept.
 const INGESTED_MAX: usize = 1_000;
 
 /// The stored profiles.
@@ -46,12 +45,12 @@ pub struct Profiles {
 }
 
 impl Profiles {
-    /// Profiles that arrived more than once, counted per repeat.
+    /// Returns the number of duplicates.
     pub fn repeats(&self) -> u64 {
         self.by_id.values().map(|p| p.times - 1).sum()
     }
 
-    /// Stacks over all profiles, repeats not counted.
+    /// Returns the number of stacks in all profiles, excluding duplicates.
     pub fn stacks(&self) -> u64 {
         self.by_id.values().map(|p| p.stacks).sum()
     }
@@ -81,7 +80,7 @@ pub(super) fn text(message: &[u8], field: u32) -> Result<String, Malformed> {
     String::from_utf8(bytes.to_vec()).map_err(|_| Malformed)
 }
 
-/// A pprof, decompressed.
+/// Parses an uncompressed pprof profile.
 pub(super) fn read(bytes: &[u8]) -> Result<Profile, Malformed> {
     let mut profile = Profile::default();
     for field in Fields(bytes) {
@@ -97,7 +96,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Profile, Malformed> {
     Ok(profile)
 }
 
-/// The first of a sample's values, packed or not.
+/// Returns the first of a sample's values, which may be packed.
 fn first_value(sample: &[u8]) -> Result<u64, Malformed> {
     for field in Fields(sample) {
         match field? {
@@ -140,17 +139,17 @@ mod tests {
     fn stacks_are_values_over_the_period_and_a_repeat_counts_as_one() {
         let mut list = Profiles::default();
         for (id, values) in [("a", &[30, 10][..]), ("b", &[10]), ("a", &[30, 10])] {
-            list.add(vec![(id.to_owned(), read(&pprof(10, values)).expect("a pprof"))]);
+            list.add(vec![(id.to_owned(), read(&pprof(10, values)).expect("the profile is valid"))]);
         }
         assert_eq!((list.by_id.len(), list.repeats(), list.stacks()), (2, 1, 5));
         assert_eq!(read(&pprof(0, &[7])).map(|profile| (profile.value, profile.stacks)), Ok((7, 0)));
     }
 
     #[test]
-    fn a_pprof_that_is_cut_is_read_as_far_as_it_goes_or_malformed() {
+    fn a_truncated_profile_never_panics() {
         let whole = pprof(300, &[10, 500]);
         for end in 0..whole.len() {
-            let _ = read(&whole[..end]); // an answer, never a panic
+            let _ = read(&whole[..end]);
         }
         assert_eq!(read(&whole[..1]), Err(Malformed));
     }

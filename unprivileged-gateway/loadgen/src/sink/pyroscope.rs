@@ -1,7 +1,8 @@
-//! Pyroscope's validation of pushed profiles: the good ones of a push are stored, also when it is refused.
+//! Simulates Pyroscope's validation. The valid profiles of a push are stored even if the response is an error.
 //!
-//! Order as in its distributor: decompression, the tenant's rate, then contents and time. The answer names one fault, the first that carries a
-//! code. Limitation: of the contents only what [`Opened`] holds is looked at; formats other than pprof are stored unseen.
+//! The checks run in the order of its distributor: decompression, the tenant's rate, and then content and time. The
+//! response names the first error that has a code. Only the fields of [`DecodedProfile`] are checked, and formats other
+//! than pprof are stored unchecked.
 
 use super::bucket::Bucket;
 use super::decode::{self, decompress};
@@ -21,32 +22,31 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub(super) struct Pushed {
     pub(super) id: String,
     pub(super) labels: BTreeMap<String, String>,
-    /// pprof, gzip or not.
+    /// The pprof profile, which may be gzipped.
     pub(super) raw: Vec<u8>,
-    /// Start time for a profile that has none of its own, Unix nanoseconds.
+    /// The start time in Unix nanoseconds for a profile that has none.
     pub(super) from_ns: i64,
 }
 
-/// The same, decompressed and read.
 #[derive(Clone, Debug)]
-struct Opened {
+struct DecodedProfile {
     size: usize,
     has_types: bool,
     profile: Profile,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Flaw {
-    /// Connect's code; `unknown` for an error without one.
+pub(super) struct PushError {
+    /// The Connect code, or `unknown` for an error without one.
     pub(super) code: &'static str,
     pub(super) text: String,
-    /// It came with its code; others get theirs from the endpoint.
+    /// Whether the error was raised with its code. The others get theirs from the endpoint.
     has_code: bool,
 }
 
-impl Flaw {
-    fn coded(code: &'static str, text: String) -> Flaw {
-        Flaw { code, text, has_code: true }
+impl PushError {
+    fn coded(code: &'static str, text: String) -> PushError {
+        PushError { code, text, has_code: true }
     }
 
     pub(super) fn status(&self) -> u16 {
@@ -63,46 +63,46 @@ pub(super) struct Pyroscope {
     tenant: Option<Bucket>,
 }
 
-/// Stored profiles with their ids, and the answer if it is not success.
-pub(super) type Outcome = (Vec<(String, Profile)>, Option<Flaw>);
+/// The stored profiles with their IDs, and the error of the response, if any.
+pub(super) type Outcome = (Vec<(String, Profile)>, Option<PushError>);
 
 impl Pyroscope {
-    /// The push service.
+    /// Handles a request to the push service.
     pub(super) fn push(&mut self, limits: &Limits, pushed: &[Pushed], now: (i64, Instant)) -> Outcome {
-        let (mut stored, mut flaws) = (Vec::new(), Vec::new());
+        let (mut stored, mut errors) = (Vec::new(), Vec::new());
         let mut opened = Vec::new();
         for one in pushed {
             match open(&one.raw, limits.max_profile_size_bytes) {
                 Ok(read) => opened.push((one, read)),
                 Err(None) => {
-                    let most = decimal_size(limits.max_profile_size_bytes as u64);
-                    let text = format!("uncompressed profile payload size exceeds limit of {most}");
-                    flaws.push(Flaw { code: "invalid_argument", text, has_code: false });
+                    let max = decimal_size(limits.max_profile_size_bytes as u64);
+                    let text = format!("uncompressed profile payload size exceeds limit of {max}");
+                    errors.push(PushError { code: "invalid_argument", text, has_code: false });
                 }
-                Err(Some(text)) => flaws.push(Flaw { code: "unknown", text, has_code: false }),
+                Err(Some(text)) => errors.push(PushError { code: "unknown", text, has_code: false }),
             }
         }
-        if opened.is_empty() && flaws.is_empty() {
-            flaws.push(Flaw::coded("invalid_argument", "no profiles received".into()));
+        if opened.is_empty() && errors.is_empty() {
+            errors.push(PushError::coded("invalid_argument", "no profiles received".into()));
         }
         for (one, read) in opened {
             match self.accept(limits, one, &read, now) {
                 Ok(profile) => stored.push((one.id.clone(), profile)),
-                Err(flaw) => flaws.push(flaw),
+                Err(error) => errors.push(error),
             }
         }
-        (stored, one_answer(flaws))
+        (stored, response_error(errors))
     }
 
-    /// The endpoint of SDKs. Everything it refuses, it refuses with 422 and `unknown`.
+    /// Handles a request to the endpoint of SDKs, where every error has the status 422 and the code `unknown`.
     pub(super) fn ingest(&mut self, limits: &Limits, pushed: &Pushed, now: (i64, Instant)) -> Result<(), String> {
-        let most = limits.max_profile_size_bytes;
-        let read = open(&pushed.raw, most).map_err(|why| {
-            let why = why.unwrap_or_else(|| format!("decompressed size exceeds maximum allowed size of {most} bytes"));
+        let max = limits.max_profile_size_bytes;
+        let read = open(&pushed.raw, max).map_err(|why| {
+            let why = why.unwrap_or_else(|| format!("decompressed size exceeds maximum allowed size of {max} bytes"));
             format!("parsing IngestInput-pprof failed invalid_argument: {why}")
         })?;
-        let accepted = self.accept(limits, pushed, &read, now).map_err(|flaw| {
-            let Flaw { code, text, .. } = flaw;
+        let accepted = self.accept(limits, pushed, &read, now).map_err(|error| {
+            let PushError { code, text, .. } = error;
             format!("pushing IngestInput-pprof failed push series with index 0 and id  failed: {code}: {text}")
         });
         accepted.map(drop)
@@ -112,9 +112,9 @@ impl Pyroscope {
         &mut self,
         limits: &Limits,
         one: &Pushed,
-        read: &Opened,
+        read: &DecodedProfile,
         (now_ns, now): (i64, Instant),
-    ) -> Result<Profile, Flaw> {
+    ) -> Result<Profile, PushError> {
         let mut labels = one.labels.clone();
         labels.entry("service_name".into()).or_insert_with(|| "unknown_service".into());
         let size = read.size + labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
@@ -122,16 +122,16 @@ impl Pyroscope {
         let tenant = self.tenant.get_or_insert_with(|| Bucket::new(rate, burst, now));
         if !tenant.take((rate, burst), size as f64, now) {
             let (rate, size) = (binary_size(rate as u64), binary_size(size as u64));
-            return Err(Flaw::coded(
+            return Err(PushError::coded(
                 "resource_exhausted",
                 format!("push rate limit ({rate}) exceeded while adding {size}"),
             ));
         }
         if !read.has_types {
-            return Err(Flaw::coded("invalid_argument", "empty profile".into()));
+            return Err(PushError::coded("invalid_argument", "empty profile".into()));
         }
         let whole = |at_ns: i64| at_ns - at_ns.rem_euclid(MILLISECOND_NS);
-        // A time in 1970 is one in microseconds, or none.
+        // A time in 1970 is either in microseconds or missing.
         let own = read.profile.time_ns as i64;
         let (at, now_ns) = (whole(if own < 365 * 86_400 * SECOND_NS { one.from_ns } else { own }), whole(now_ns));
         let from = now_ns - i64::from(limits.reject_older_than_s) * SECOND_NS;
@@ -139,29 +139,29 @@ impl Pyroscope {
         if at != 0 && !(from < at && at < to) {
             let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={}", quote(value))).collect();
             let text = format!(
-                "profile with labels '{{{}}}' is outside of ingestion window (profile timestamp: {}, the ingestion window starts at {} and ends \
-                 at {})",
+                "profile with labels '{{{}}}' is outside of ingestion window (profile timestamp: {}, the ingestion \
+                 window starts at {} and ends at {})",
                 pairs.join(", "),
                 time(at),
                 time(from),
                 time(to)
             );
-            return Err(Flaw::coded("invalid_argument", text));
+            return Err(PushError::coded("invalid_argument", text));
         }
         Ok(Profile { labels, ..read.profile.clone() })
     }
 }
 
-/// Of several flaws the first with a code of its own is answered; without one, all of them in one text.
-fn one_answer(flaws: Vec<Flaw>) -> Option<Flaw> {
-    let coded = flaws.iter().find(|flaw| flaw.has_code).cloned();
-    let known = flaws.iter().find(|flaw| flaw.code != "unknown").or(flaws.first())?.code;
-    let texts: Vec<_> = flaws.into_iter().map(|flaw| flaw.text).collect();
+/// Returns the first error that has its own code, or else all errors in one text.
+fn response_error(errors: Vec<PushError>) -> Option<PushError> {
+    let coded = errors.iter().find(|error| error.has_code).cloned();
+    let known = errors.iter().find(|error| error.code != "unknown").or(errors.first())?.code;
+    let texts: Vec<_> = errors.into_iter().map(|error| error.text).collect();
     let text = if texts.len() > 1 { format!("{} errors: {}", texts.len(), texts.join("; ")) } else { texts.concat() };
-    Some(coded.unwrap_or(Flaw { code: known, text, has_code: false }))
+    Some(coded.unwrap_or(PushError { code: known, text, has_code: false }))
 }
 
-/// All that can be read, whatever the limits.
+/// Returns all profiles that can be parsed, ignoring the limits.
 pub(super) fn unchecked(pushed: &[Pushed]) -> Vec<(String, Profile)> {
     let read = |one: &Pushed| {
         let opened = open(&one.raw, decode::DECODED_MAX as usize).ok()?;
@@ -170,25 +170,25 @@ pub(super) fn unchecked(pushed: &[Pushed]) -> Vec<(String, Profile)> {
     pushed.iter().filter_map(read).collect()
 }
 
-/// Errors: `None`, it is larger than `most` bytes; else the protobuf error.
-fn open(raw: &[u8], most: usize) -> Result<Opened, Option<String>> {
+/// Fails with `None` if the profile exceeds `max` bytes, and otherwise with the protobuf error.
+fn open(raw: &[u8], max: usize) -> Result<DecodedProfile, Option<String>> {
     let mut bytes = Vec::new();
     if raw.starts_with(&[0x1f, 0x8b]) {
-        let read = flate2::read::MultiGzDecoder::new(raw).take(most as u64 + 1).read_to_end(&mut bytes);
+        let read = flate2::read::MultiGzDecoder::new(raw).take(max as u64 + 1).read_to_end(&mut bytes);
         read.map_err(|why| Some(why.to_string()))?;
     } else {
         bytes.extend_from_slice(raw);
     }
-    if bytes.len() > most {
+    if bytes.len() > max {
         return Err(None);
     }
-    let profile = profile::read(&bytes).map_err(|_| Some(flaw(&bytes)))?;
+    let profile = profile::read(&bytes).map_err(|_| Some(parse_error(&bytes)))?;
     let has_types = messages(&bytes, 1).next().is_some();
-    Ok(Opened { size: bytes.len(), has_types, profile })
+    Ok(DecodedProfile { size: bytes.len(), has_types, profile })
 }
 
-/// Why bytes are not a pprof, in the messages of Go's generated readers.
-fn flaw(bytes: &[u8]) -> String {
+/// Returns the error that Go's generated parser reports for an invalid profile.
+fn parse_error(bytes: &[u8]) -> String {
     const FIELDS: [(&str, u8); 14] = [
         ("SampleType", 2),
         ("Sample", 2),
@@ -223,7 +223,7 @@ fn flaw(bytes: &[u8]) -> String {
     "unexpected EOF".into()
 }
 
-/// `push.v1.PushRequest`. Errors: not that message.
+/// Decodes a `push.v1.PushRequest`.
 pub(super) fn decode(body: &[u8]) -> Result<Vec<Pushed>, Malformed> {
     let text = |message, field| profile::text(message, field);
     let mut pushed = Vec::new();
@@ -244,7 +244,7 @@ pub(super) fn decode(body: &[u8]) -> Result<Vec<Pushed>, Malformed> {
     Ok(pushed)
 }
 
-/// The pprof that an SDK sends, alone or in a form. `None`: another format, or a form without one.
+/// Extracts the pprof profile from an SDK's body or form. Returns `None` for another format or a form without one.
 pub(super) fn ingested(query: &str, content_type: &str, body: &[u8]) -> Option<Pushed> {
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let query: BTreeMap<_, _> = pairs.map(|(name, value)| (name, unescape(value))).collect();
@@ -267,7 +267,7 @@ pub(super) fn ingested(query: &str, content_type: &str, body: &[u8]) -> Option<P
     Some(Pushed { id: String::new(), labels, raw: raw.to_vec(), from_ns: from.saturating_mul(SECOND_NS) })
 }
 
-/// The metric that a pprof's sample types belong to.
+/// Returns the metric name for a profile's sample types.
 fn metric(pprof: &[u8]) -> &'static str {
     let strings: Vec<_> = messages(pprof, 6).filter_map(Result::ok).collect();
     let types = messages(pprof, 1).filter_map(Result::ok).filter_map(|kind| {
@@ -290,7 +290,7 @@ fn metric(pprof: &[u8]) -> &'static str {
     names.next().unwrap_or("process_cpu")
 }
 
-/// The content of one field of a form.
+/// Returns the content of one field of a multipart form.
 fn part<'a>(content_type: &str, form: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let boundary = format!("\r\n--{}", content_type.split("boundary=").nth(1)?.split(';').next()?.trim_matches('"'));
     let find = |bytes: &[u8], text: &str| memchr::memmem::find(bytes, text.as_bytes());

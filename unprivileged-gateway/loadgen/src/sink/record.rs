@@ -1,6 +1,6 @@
-//! Records what arrived at the sink, by protocol, sender and sequence number.
+//! Records the data that the sink received, by protocol, sender and sequence number.
 //!
-//! Limitation: senders are bounded at [`SENDERS_MAX`], later ones are only counted.
+//! At most [`SENDERS_MAX`] senders are tracked. The records of further ones are only counted.
 
 use super::profile::Profiles;
 use crate::sequence_set::{Budget, SequenceSet};
@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Senders tracked, over all record kinds.
+/// The maximum number of tracked senders over all kinds of record.
 const SENDERS_MAX: usize = 4_096;
-/// Runs printed for one sender; a set with more runs than this is incomplete anyway.
+/// The maximum number of runs that are reported for one sender. A set with more runs is incomplete anyway.
 const RUNS_MAX: usize = 200_000;
 
 /// A kind of record at a kind of listener.
@@ -41,28 +41,28 @@ impl RecordKind {
 /// Counters of one listener.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct ListenerCounts {
-    /// Requests read to their end, whatever the answer.
+    /// The requests that were read completely, whatever the response.
     pub requests: u64,
-    /// Requests answered with a fault, by status (gRPC: the HTTP counterpart; 0: no answer at all).
+    /// The requests that got a fault, by HTTP status (or its equivalent for gRPC). 0 means no response.
     pub faulted: BTreeMap<u16, u64>,
-    /// Requests that the simulated server refused by its own rules, by status (gRPC: the HTTP counterpart).
+    /// The requests that the simulated server refused by its own rules, by HTTP status (or its equivalent for gRPC).
     #[serde(default)]
     pub refused: BTreeMap<u16, u64>,
-    /// Requests that were no snappy, gzip, zstd or protobuf of the right shape: answered 400.
+    /// The requests that could not be decompressed or decoded, and got a 400.
     pub malformed: u64,
-    /// Bytes of bodies as they came, of stored requests.
+    /// The size of the stored requests' bodies before decompression.
     pub wire_bytes: u64,
-    /// The same after decompression.
+    /// The size of the stored requests' bodies after decompression.
     pub decoded_bytes: u64,
-    /// Records stored, repeats included.
+    /// The stored records, including duplicates.
     pub records: u64,
-    /// Records stored that carried no number.
+    /// The stored records that have no ID.
     pub unnumbered: u64,
-    /// Of Loki's records: the length of their lines.
+    /// The total length of the lines in Loki's records.
     pub line_bytes: u64,
 }
 
-/// The sequence numbers of one sender, as printed.
+/// The reported sequence numbers of one sender.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct Sender {
     pub lane: RecordKind,
@@ -70,24 +70,24 @@ pub struct Sender {
     pub unique: u64,
     pub duplicates: u64,
     pub untracked: u64,
-    /// Half-open runs of the sequences present; only on request.
+    /// The half-open runs of received sequence numbers, if they were requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<Vec<(u64, u64)>>,
 }
 
-/// Everything a sink knows, as `GET /report` prints it.
+/// The response to `GET /report`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct Report {
     #[serde(rename = "doors")]
     pub listeners: BTreeMap<String, ListenerCounts>,
     pub unique: u64,
     pub duplicates: u64,
-    /// Numbers that the bounded sets could not hold; the verification refuses a report where this is not 0.
+    /// The numbers that did not fit into the bounded sets. Verification fails unless this is 0.
     pub untracked: u64,
-    /// Records that a simulated server refused or dropped, by its own reason; repeats included.
+    /// The records that a simulated server refused or dropped, by its reason and including duplicates.
     #[serde(default)]
     pub discarded: BTreeMap<String, u64>,
-    /// Those of them that the response did not mention.
+    /// The discarded records that the response did not mention.
     #[serde(default)]
     pub unreported: u64,
     pub senders: Vec<Sender>,
@@ -104,7 +104,7 @@ pub struct SinkState {
     listeners: BTreeMap<&'static str, ListenerCounts>,
     senders: Vec<(RecordKind, u32, SequenceSet)>,
     budget: Budget,
-    /// Where the last number went: the next one nearly always goes there too.
+    /// The index of the last sender, which is nearly always the next one too.
     recent: usize,
     unplaced: u64,
     discarded: BTreeMap<&'static str, u64>,
@@ -117,7 +117,7 @@ pub struct SinkState {
 }
 
 impl SinkState {
-    /// `keep`: how many records to keep in full for `GET /recent`.
+    /// `keep` is the number of records that are kept in full for `GET /recent`.
     pub fn new(keep: usize) -> SinkState {
         SinkState { keep, ..SinkState::default() }
     }
@@ -127,9 +127,9 @@ impl SinkState {
     }
 
     pub fn tick(&mut self, lane: RecordKind, sender: u32, seq: u64) {
-        let fits = |s: &(RecordKind, u32, SequenceSet)| s.0 == lane && s.1 == sender;
-        if !self.senders.get(self.recent).is_some_and(fits) {
-            self.recent = match self.senders.iter().position(fits) {
+        let is_sender = |s: &(RecordKind, u32, SequenceSet)| s.0 == lane && s.1 == sender;
+        if !self.senders.get(self.recent).is_some_and(is_sender) {
+            self.recent = match self.senders.iter().position(is_sender) {
                 Some(at) => at,
                 None if self.senders.len() >= SENDERS_MAX => {
                     self.unplaced += 1;
@@ -144,7 +144,7 @@ impl SinkState {
         self.senders[self.recent].2.insert(seq, &mut self.budget);
     }
 
-    /// Counts what a server refused or dropped.
+    /// Counts records that a server refused or dropped.
     pub fn discard(&mut self, reason: &'static str, records: u64) {
         *self.discarded.entry(reason).or_default() += records;
     }
@@ -165,7 +165,7 @@ impl SinkState {
         self.keep > 0
     }
 
-    /// Adds the time at which it came. Unit: Unix milliseconds.
+    /// Keeps a record, and adds its time of arrival as `at_ms`.
     pub fn keep(&mut self, mut record: serde_json::Value) {
         if self.keep == 0 {
             return;

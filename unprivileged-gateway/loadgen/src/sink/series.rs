@@ -1,67 +1,67 @@
 //! A remote-write receiver that remembers every sample and detects conflicting ones.
 //!
-//! [`OrderingRules`] decides about late samples: Prometheus rejects the whole request, Mimir keeps the rest. Limitation: series are distinguished by
-//! a hash of 64 bits; labels themselves are not kept.
+//! [`OrderingRules`] decides how late samples are treated: Prometheus rejects the whole request, and Mimir keeps the
+//! other samples. Series are identified by a 64-bit hash, and their labels are not kept.
 
 use crate::wire::{Fields, Malformed, Value, messages};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hasher};
 
-/// What a receiver does with samples that are older than the newest of their series, or differ from it.
+/// How a receiver treats a sample that is older than the newest of its series, or conflicts with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum OrderingRules {
-    /// Takes everything and counts it.
+    /// Accept and count all samples.
     #[default]
     Any,
-    /// Refuses the request and stores nothing of it.
+    /// Reject the whole request.
     Prometheus,
-    /// Refuses the samples, reports it, and stores the others.
+    /// Reject the invalid samples with an error, and store the others.
     Mimir,
 }
 
-/// The samples of a series: (Unix milliseconds, bits of the value or a hash of the histogram), in order of time.
+/// The samples of a series in time order, each as Unix milliseconds and the bits of the value or a histogram's hash.
 #[derive(Default)]
 struct SeriesSamples(Vec<(i64, u64)>);
 
-/// Everything that was stored.
+/// All stored series.
 #[derive(Default)]
 pub struct Series {
     pub order: OrderingRules,
     by_series: HashMap<u64, SeriesSamples>,
-    /// Metadata of families from requests of protocol 1, by name.
+    /// The metadata of metric families by name, from remote write 1.0.
     pub families: BTreeMap<String, Family>,
     pub counts: Counts,
 }
 
-/// `prometheus.MetricMetadata`.
+/// The content of a `prometheus.MetricMetadata`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Family {
-    /// Number of `MetricType`.
+    /// The numeric value of `MetricType`.
     pub kind: u64,
     pub help: String,
     pub unit: String,
 }
 
-/// The stored series, and the counters.
+/// The counters of the remote-write listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub series: u64,
-    /// Distinct (series, time, value), histograms among them.
+    /// The distinct samples, including histograms.
     pub samples: u64,
     pub histograms: u64,
     pub exemplars: u64,
-    /// Descriptions of families, repeats included.
+    /// The metadata entries, including duplicates.
     pub families: u64,
     pub stale_markers: u64,
-    /// Came again with the same value.
+    /// The samples that were received again with the same value.
     pub repeated: u64,
-    /// Came again with another value.
+    /// The samples that were received again with another value.
     pub conflicting: u64,
-    /// Older than the newest of their series, and new.
+    /// The new samples that were older than the newest of their series.
     pub late: u64,
-    /// Requests that were refused for their order.
+    /// The requests that were refused because of their order.
     pub refused: u64,
 }
 
@@ -73,10 +73,9 @@ struct StoredSample {
     histogram: bool,
 }
 
-/// A request, read.
 #[derive(Default)]
 pub struct DecodedRequest {
-    stamps: Vec<StoredSample>,
+    entries: Vec<StoredSample>,
     exemplars: u64,
     families: u64,
     described: Vec<(String, Family)>,
@@ -84,10 +83,10 @@ pub struct DecodedRequest {
     pub histograms: u64,
 }
 
-/// `StaleNaN` of Prometheus.
+/// Prometheus' staleness marker, `StaleNaN`.
 const STALE: u64 = 0x7ff0_0000_0000_0002;
 
-/// The number under which a series is known: its labels in order of their names.
+/// Returns the hash that identifies a series. The labels must be sorted by name.
 pub fn identity<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
     let mut hasher = DefaultHasher::new();
     for (name, value) in labels {
@@ -104,24 +103,24 @@ impl Series {
         Series { order, ..Series::default() }
     }
 
-    /// Stores a request's samples, as far as the order allows. Errors: the simulated receiver's error text; how many were stored.
-    pub fn store(&mut self, written: &DecodedRequest) -> Result<(), (&'static str, u64)> {
-        let fits = |series: &Series, stamp: &StoredSample| series.evaluate(stamp);
-        let bad = written.stamps.iter().find_map(|stamp| fits(self, stamp).err());
+    /// Stores the samples that the ordering rules allow. The error holds the receiver's message and the number stored.
+    pub fn store(&mut self, request: &DecodedRequest) -> Result<(), (&'static str, u64)> {
+        let check = |series: &Series, sample: &StoredSample| series.evaluate(sample);
+        let bad = request.entries.iter().find_map(|sample| check(self, sample).err());
         if let (OrderingRules::Prometheus, Some(why)) = (self.order, bad) {
             self.counts.refused += 1;
             return Err((why, 0));
         }
         let mut stored = 0;
-        for stamp in &written.stamps {
-            if self.order == OrderingRules::Any || self.evaluate(stamp).is_ok() {
-                self.put(stamp);
+        for sample in &request.entries {
+            if self.order == OrderingRules::Any || self.evaluate(sample).is_ok() {
+                self.put(sample);
                 stored += 1;
             }
         }
-        self.counts.exemplars += written.exemplars;
-        self.counts.families += written.families;
-        self.families.extend(written.described.iter().cloned());
+        self.counts.exemplars += request.exemplars;
+        self.counts.families += request.families;
+        self.families.extend(request.described.iter().cloned());
         match (self.order, bad) {
             (OrderingRules::Mimir, Some(why)) => {
                 self.counts.refused += 1;
@@ -131,24 +130,24 @@ impl Series {
         }
     }
 
-    fn evaluate(&self, stamp: &StoredSample) -> Result<(), &'static str> {
-        match self.by_series.get(&stamp.series).and_then(|series_samples| series_samples.0.last()) {
-            Some((newest, _)) if stamp.at_ms < *newest => Err("out of order sample"),
-            Some((newest, bits)) if stamp.at_ms == *newest && stamp.bits != *bits => {
+    fn evaluate(&self, sample: &StoredSample) -> Result<(), &'static str> {
+        match self.by_series.get(&sample.series).and_then(|series_samples| series_samples.0.last()) {
+            Some((newest, _)) if sample.at_ms < *newest => Err("out of order sample"),
+            Some((newest, bits)) if sample.at_ms == *newest && sample.bits != *bits => {
                 Err("duplicate sample for timestamp")
             }
             _ => Ok(()),
         }
     }
 
-    fn put(&mut self, stamp: &StoredSample) {
+    fn put(&mut self, sample: &StoredSample) {
         let counts = &mut self.counts;
-        let series_samples = &mut self.by_series.entry(stamp.series).or_default().0;
+        let series_samples = &mut self.by_series.entry(sample.series).or_default().0;
         counts.series += u64::from(series_samples.is_empty());
-        let at = series_samples.partition_point(|(at_ms, _)| *at_ms < stamp.at_ms);
+        let at = series_samples.partition_point(|(at_ms, _)| *at_ms < sample.at_ms);
         match series_samples.get(at) {
-            Some((at_ms, bits)) if *at_ms == stamp.at_ms => {
-                let same = *bits == stamp.bits;
+            Some((at_ms, bits)) if *at_ms == sample.at_ms => {
+                let same = *bits == sample.bits;
                 counts.repeated += u64::from(same);
                 counts.conflicting += u64::from(!same);
                 return;
@@ -156,37 +155,37 @@ impl Series {
             Some(_) => counts.late += 1,
             None => {}
         }
-        series_samples.insert(at, (stamp.at_ms, stamp.bits));
+        series_samples.insert(at, (sample.at_ms, sample.bits));
         counts.samples += 1;
-        counts.histograms += u64::from(stamp.histogram);
-        counts.stale_markers += u64::from(!stamp.histogram && stamp.bits == STALE);
+        counts.histograms += u64::from(sample.histogram);
+        counts.stale_markers += u64::from(!sample.histogram && sample.bits == STALE);
     }
 
-    /// What is stored of a series at a time: the bits of its value.
+    /// Returns the bits of a series' value at a time.
     pub fn at(&self, series: u64, at_ms: i64) -> Option<u64> {
         let series_samples = &self.by_series.get(&series)?.0;
         series_samples.binary_search_by_key(&at_ms, |(at_ms, _)| *at_ms).ok().map(|at| series_samples[at].1)
     }
 }
 
-/// Reads a request of either protocol. Errors: labels that are not sorted, come twice or are empty, too; receivers refuse those.
-pub fn read(two: bool, bytes: &[u8]) -> Result<DecodedRequest, Malformed> {
-    let mut written = DecodedRequest::default();
-    let symbols: Vec<&str> = match two {
+/// Decodes a request of either version. Like real receivers, it rejects unsorted, duplicate or empty labels.
+pub fn read(is_v2: bool, bytes: &[u8]) -> Result<DecodedRequest, Malformed> {
+    let mut request = DecodedRequest::default();
+    let symbols: Vec<&str> = match is_v2 {
         true => messages(bytes, 4).map(|text| str_of(text?)).collect::<Result<_, _>>()?,
         false => Vec::new(),
     };
-    if two && symbols.first().is_some_and(|first| !first.is_empty()) {
+    if is_v2 && symbols.first().is_some_and(|first| !first.is_empty()) {
         return Err(Malformed);
     }
-    for family in messages(bytes, 3).filter(|_| !two) {
-        written.described.push(described(family?)?);
-        written.families += 1;
+    for family in messages(bytes, 3).filter(|_| !is_v2) {
+        request.described.push(described(family?)?);
+        request.families += 1;
     }
-    let (series, histograms, exemplars) = if two { (5, 3, 4) } else { (1, 4, 3) };
+    let (series, histograms, exemplars) = if is_v2 { (5, 3, 4) } else { (1, 4, 3) };
     for one in messages(bytes, series) {
         let one = one?;
-        let labels = if two { by_number(one, &symbols)? } else { by_name(one)? };
+        let labels = if is_v2 { by_number(one, &symbols)? } else { by_name(one)? };
         if labels.is_empty() || !labels.is_sorted_by(|a, b| a.0 < b.0) || labels.iter().any(|(_, v)| v.is_empty()) {
             return Err(Malformed);
         }
@@ -200,8 +199,8 @@ pub fn read(two: bool, bytes: &[u8]) -> Result<DecodedRequest, Malformed> {
                     _ => {}
                 }
             }
-            written.stamps.push(StoredSample { series, at_ms, bits, histogram: false });
-            written.samples += 1;
+            request.entries.push(StoredSample { series, at_ms, bits, histogram: false });
+            request.samples += 1;
         }
         for histogram in messages(one, histograms) {
             let histogram = histogram?;
@@ -212,13 +211,13 @@ pub fn read(two: bool, bytes: &[u8]) -> Result<DecodedRequest, Malformed> {
             let mut hasher = DefaultHasher::new();
             hasher.write(histogram);
             let at_ms = at.ok_or(Malformed)?;
-            written.stamps.push(StoredSample { series, at_ms, bits: hasher.finish(), histogram: true });
-            written.histograms += 1;
+            request.entries.push(StoredSample { series, at_ms, bits: hasher.finish(), histogram: true });
+            request.histograms += 1;
         }
-        written.exemplars += messages(one, exemplars).count() as u64;
-        written.families += if two { messages(one, 5).count() as u64 } else { 0 };
+        request.exemplars += messages(one, exemplars).count() as u64;
+        request.families += if is_v2 { messages(one, 5).count() as u64 } else { 0 };
     }
-    Ok(written)
+    Ok(request)
 }
 
 fn described(family: &[u8]) -> Result<(String, Family), Malformed> {
@@ -230,19 +229,20 @@ fn described(family: &[u8]) -> Result<(String, Family), Malformed> {
     Ok((text(2)?, Family { kind: kind.unwrap_or_default(), help: text(4)?, unit: text(5)? }))
 }
 
-/// What is in a request, for faults that name it: `{name="value",...}` of each series, `# TYPE name` of each family of protocol 1.
-pub fn named(two: bool, bytes: &[u8]) -> Result<Vec<String>, Malformed> {
-    let symbols: Vec<&str> = match two {
+/// Returns the strings that a fault can match: `{name="value",...}` for each series, and `# TYPE name` for each family
+/// of version 1.0.
+pub fn named(is_v2: bool, bytes: &[u8]) -> Result<Vec<String>, Malformed> {
+    let symbols: Vec<&str> = match is_v2 {
         true => messages(bytes, 4).map(|text| str_of(text?)).collect::<Result<_, _>>()?,
         false => Vec::new(),
     };
     let mut named = Vec::new();
-    for one in messages(bytes, if two { 5 } else { 1 }) {
-        let labels = if two { by_number(one?, &symbols)? } else { by_name(one?)? };
+    for one in messages(bytes, if is_v2 { 5 } else { 1 }) {
+        let labels = if is_v2 { by_number(one?, &symbols)? } else { by_name(one?)? };
         let labels: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
         named.push(format!("{{{}}}", labels.join(",")));
     }
-    for family in messages(bytes, 3).filter(|_| !two) {
+    for family in messages(bytes, 3).filter(|_| !is_v2) {
         named.push(format!("# TYPE {}", described(family?)?.0));
     }
     Ok(named)
@@ -282,36 +282,36 @@ fn by_number<'a>(series: &[u8], symbols: &[&'a str]) -> Result<Vec<(&'a str, &'a
 mod tests {
     use super::*;
 
-    fn written(stamps: &[(u64, i64, u64)]) -> DecodedRequest {
-        let stamp = |(series, at_ms, bits): &(u64, i64, u64)| StoredSample {
+    fn request(entries: &[(u64, i64, u64)]) -> DecodedRequest {
+        let sample = |(series, at_ms, bits): &(u64, i64, u64)| StoredSample {
             series: *series,
             at_ms: *at_ms,
             bits: *bits,
             histogram: false,
         };
-        DecodedRequest { stamps: stamps.iter().map(stamp).collect(), ..DecodedRequest::default() }
+        DecodedRequest { entries: entries.iter().map(sample).collect(), ..DecodedRequest::default() }
     }
 
     #[test]
     fn each_receiver_is_as_strict_as_the_one_it_simulates() {
-        let late = written(&[(1, 5, 0), (2, 20, 7)]);
-        for (order, answer, samples) in [
+        let late = request(&[(1, 5, 0), (2, 20, 7)]);
+        for (order, expected, samples) in [
             (OrderingRules::Any, Ok(()), 3),
             (OrderingRules::Prometheus, Err(("out of order sample", 0)), 1),
             (OrderingRules::Mimir, Err(("out of order sample", 1)), 2),
         ] {
             let mut series = Series { order, ..Series::default() };
-            assert_eq!(series.store(&written(&[(1, 10, 1)])), Ok(()));
-            assert_eq!(series.store(&written(&[(1, 10, 1)])), Ok(()), "the newest again with its value is fine");
-            assert_eq!(series.store(&late), answer, "{order:?}");
+            assert_eq!(series.store(&request(&[(1, 10, 1)])), Ok(()));
+            assert_eq!(series.store(&request(&[(1, 10, 1)])), Ok(()), "repeating the newest sample must be accepted");
+            assert_eq!(series.store(&late), expected, "{order:?}");
             assert_eq!((series.counts.samples, series.counts.repeated), (samples, 1), "{order:?}");
         }
     }
 
     #[test]
-    fn another_value_for_a_known_moment_is_a_conflict_and_does_not_replace_it() {
+    fn another_value_for_a_known_timestamp_is_a_conflict_and_does_not_replace_it() {
         let mut series = Series::default();
-        assert!(series.store(&written(&[(1, 10, 1), (1, 10, 2), (1, 20, 1), (1, 10, 1)])).is_ok());
+        assert!(series.store(&request(&[(1, 10, 1), (1, 10, 2), (1, 20, 1), (1, 10, 1)])).is_ok());
         assert_eq!((series.counts.conflicting, series.counts.repeated, series.counts.samples), (1, 1, 2));
         assert_eq!((series.at(1, 10), series.at(1, 15)), (Some(1), None));
     }

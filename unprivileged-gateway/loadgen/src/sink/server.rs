@@ -1,11 +1,11 @@
-//! Requests checked and answered as Loki, Tempo and Pyroscope do it.
+//! Validates requests and responds as Loki, Tempo and Pyroscope do.
 //!
-//! The checks are in [`super::loki`], [`super::otlp`] and [`super::pyroscope`]; here they become records, counters and the servers' own form of
-//! answers: text from Loki, `google.rpc.Status` over OTLP, JSON from Pyroscope. Everything discarded is counted by its reason.
+//! The checks are in [`super::loki`], [`super::otlp`] and [`super::pyroscope`]. This module stores and counts their
+//! results, and formats each server's response: text for Loki, `google.rpc.Status` for OTLP and JSON for Pyroscope.
 
 use super::Shared;
 use super::decode::{self, Decoded};
-use super::listeners::{Answer, Kind, grpc, keep, plain, typed};
+use super::listeners::{ListenerKind, SinkResponse, grpc, keep, plain, typed};
 use super::loki::{self, Verdict};
 use super::otlp::{self, Refusal};
 use super::profile::Ingested;
@@ -31,24 +31,24 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// Success without a body.
-fn done(status: StatusCode) -> Answer {
+/// Returns a response without a body.
+fn done(status: StatusCode) -> SinkResponse {
     let mut response = Response::new(Empty::new().boxed_unsync());
     *response.status_mut() = status;
     response
 }
 
-fn not_sniffed(mut answer: Answer) -> Answer {
-    answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
-    answer
+fn not_sniffed(mut response: SinkResponse) -> SinkResponse {
+    response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    response
 }
 
-fn refused(shared: &Shared, kind: Kind, status: u16) -> StatusCode {
+fn refused(shared: &Shared, kind: ListenerKind, status: u16) -> StatusCode {
     *shared.record().listener(kind.name()).refused.entry(status).or_default() += 1;
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// `google.rpc.Status`; code 0 is left out.
+/// Encodes a `google.rpc.Status`. Code 0 is omitted.
 fn status(code: u16, text: &str) -> Vec<u8> {
     let mut status = Vec::new();
     if code != 0 {
@@ -58,9 +58,9 @@ fn status(code: u16, text: &str) -> Vec<u8> {
     status
 }
 
-/// A push to Loki, or log records to its OTLP endpoint.
-pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> Answer {
-    let (kind, lane, now) = (Kind::Loki, request.lane, now());
+/// Handles a push to Loki, or log records sent to its OTLP endpoint.
+pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> SinkResponse {
+    let (kind, lane, now) = (ListenerKind::Loki, request.lane, now());
     let streams = match lane {
         RecordKind::Loki => decode::streams(&request.bytes).map_err(|malformed| malformed.to_string()),
         _ => otlp_streams(request, now.0),
@@ -89,7 +89,7 @@ pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> Answe
     match (verdict.status, lane) {
         (0, _) => done(StatusCode::NO_CONTENT),
         (code, RecordKind::Loki) => not_sniffed(plain(refused(shared, kind, code), &format!("{}\n", verdict.text))),
-        // A sender by OTLP does not retry 500.
+        // OTLP senders do not retry a 500, so it becomes a 503.
         (code, _) => {
             let code = refused(shared, kind, if code == 500 { 503 } else { code });
             typed(code, "application/octet-stream", status(0, &verdict.text))
@@ -105,27 +105,33 @@ fn otlp_streams(request: &Decoded, now_ns: i64) -> Result<Vec<loki::Stream<'stat
     loki::otlp::streams(request, now_ns)
 }
 
-/// Spans to Tempo, or log records to any receiver that is built from the collector.
-pub(super) fn otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, request: &Decoded, wire_bytes: u64) -> Answer {
-    let (limits, is_grpc) = (shared.settings().otlp, kind == Kind::OtlpGrpc);
-    let most = if is_grpc { limits.grpc_max_recv_msg_size } else { limits.http_max_request_body_size };
-    // A gRPC message has five bytes before it.
+/// Handles spans sent to Tempo, or log records sent to any receiver that is based on the collector.
+pub(super) fn otlp(
+    shared: &Shared,
+    kind: ListenerKind,
+    headers: &HeaderMap,
+    request: &Decoded,
+    wire_bytes: u64,
+) -> SinkResponse {
+    let (limits, is_grpc) = (shared.settings().otlp, kind == ListenerKind::OtlpGrpc);
+    let max = if is_grpc { limits.grpc_max_recv_msg_size } else { limits.http_max_request_body_size };
+    // A gRPC message has a five-byte prefix.
     let (message, size) = (wire_bytes as usize - if is_grpc { 5 } else { 0 }, request.bytes.len());
-    if message.max(size) > most {
-        return match (is_grpc, message > most) {
+    if message.max(size) > max {
+        return match (is_grpc, message > max) {
             (true, true) => refuse_otlp(
                 shared,
                 kind,
                 headers,
                 RESOURCE_EXHAUSTED,
-                &format!("grpc: received message larger than max ({message} vs. {most})"),
+                &format!("grpc: received message larger than max ({message} vs. {max})"),
             ),
             (true, false) => refuse_otlp(
                 shared,
                 kind,
                 headers,
                 RESOURCE_EXHAUSTED,
-                &format!("grpc: received message after decompression larger than max {most}"),
+                &format!("grpc: received message after decompression larger than max {max}"),
             ),
             _ => refuse_otlp(shared, kind, headers, INVALID_ARGUMENT, "http: request body too large"),
         };
@@ -144,18 +150,18 @@ pub(super) fn otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, request: &D
     }
 }
 
-/// A request that cannot be decoded.
-pub(super) fn malformed(shared: &Shared, kind: Kind, headers: &HeaderMap, text: &str) -> Answer {
+/// Responds to a request that cannot be decoded.
+pub(super) fn malformed(shared: &Shared, kind: ListenerKind, headers: &HeaderMap, text: &str) -> SinkResponse {
     match kind {
-        Kind::OtlpGrpc => {
+        ListenerKind::OtlpGrpc => {
             refuse_otlp(shared, kind, headers, INTERNAL, &format!("grpc: error unmarshalling request: {text}"))
         }
-        Kind::OtlpHttp => refuse_otlp(shared, kind, headers, INVALID_ARGUMENT, text),
+        ListenerKind::OtlpHttp => refuse_otlp(shared, kind, headers, INVALID_ARGUMENT, text),
         _ => not_sniffed(plain(refused(shared, kind, 400), &format!("{text}\n"))),
     }
 }
 
-fn refuse_otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, code: u16, text: &str) -> Answer {
+fn refuse_otlp(shared: &Shared, kind: ListenerKind, headers: &HeaderMap, code: u16, text: &str) -> SinkResponse {
     let http = refused(
         shared,
         kind,
@@ -167,7 +173,7 @@ fn refuse_otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, code: u16, text
             400
         },
     );
-    if kind == Kind::OtlpGrpc {
+    if kind == ListenerKind::OtlpGrpc {
         return grpc(code, text, None);
     }
     if header(headers, "content-type").starts_with("application/json") {
@@ -177,11 +183,11 @@ fn refuse_otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, code: u16, text
     typed(http, "application/x-protobuf", status(code, text))
 }
 
-/// Success; over gRPC compressed as the request was.
-pub(super) fn accepted(kind: Kind, headers: &HeaderMap) -> Answer {
+/// Responds with success. Over gRPC, the response is compressed like the request.
+pub(super) fn accepted(kind: ListenerKind, headers: &HeaderMap) -> SinkResponse {
     const PARTIAL_SUCCESS: [u8; 2] = [0x0a, 0x00];
     match kind {
-        Kind::OtlpGrpc => super::listeners::grpc_message(header(headers, "grpc-encoding"), &PARTIAL_SUCCESS),
+        ListenerKind::OtlpGrpc => super::listeners::grpc_message(header(headers, "grpc-encoding"), &PARTIAL_SUCCESS),
         _ if header(headers, "content-type").starts_with("application/json") => {
             typed(StatusCode::OK, "application/json", br#"{"partialSuccess":{}}"#.to_vec())
         }
@@ -189,10 +195,10 @@ pub(super) fn accepted(kind: Kind, headers: &HeaderMap) -> Answer {
     }
 }
 
-/// Pyroscope's push service: an empty message, or a JSON error. The good profiles are stored in both cases.
-pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> Answer {
-    let (kind, settings) = (Kind::Pyroscope, shared.settings());
-    let (stored, flaw) = match settings.accept_all {
+/// Handles Pyroscope's push service. The valid profiles are stored even if the response is an error.
+pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> SinkResponse {
+    let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
+    let (stored, error) = match settings.accept_all {
         true => (pyroscope::unchecked(pushed), None),
         false => shared.pyroscope().push(&settings.pyroscope, pushed, now()),
     };
@@ -203,14 +209,14 @@ pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> A
     record.discard("profiles", (pushed.len() - stored.len()) as u64);
     record.profiles.add(stored);
     drop(record);
-    let Some(flaw) = flaw else { return typed(StatusCode::OK, "application/proto", Vec::new()) };
-    let body = serde_json::json!({ "code": flaw.code, "message": flaw.text }).to_string();
-    typed(refused(shared, kind, flaw.status()), "application/json", body.into_bytes())
+    let Some(error) = error else { return typed(StatusCode::OK, "application/proto", Vec::new()) };
+    let body = serde_json::json!({ "code": error.code, "message": error.text }).to_string();
+    typed(refused(shared, kind, error.status()), "application/json", body.into_bytes())
 }
 
-/// Pyroscope's endpoint for SDKs. `pushed`: the pprof in the body, if there is one.
-pub(super) fn ingest(shared: &Shared, pushed: Option<&Pushed>, ingested: Ingested) -> Answer {
-    let (kind, settings) = (Kind::Pyroscope, shared.settings());
+/// Handles Pyroscope's endpoint for SDKs. `pushed` is the pprof profile in the body, if there is one.
+pub(super) fn ingest(shared: &Shared, pushed: Option<&Pushed>, ingested: Ingested) -> SinkResponse {
+    let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
     if let Some(pushed) = pushed.filter(|_| !settings.accept_all)
         && let Err(text) = shared.pyroscope().ingest(&settings.pyroscope, pushed, now())
     {

@@ -1,14 +1,14 @@
-//! What the simulated servers are set to: their own defaults, unless a test specifies otherwise.
+//! The settings of the simulated servers, which default to those of the real ones.
 //!
-//! Keys are named as in the server's own configuration, where it has one. `POST /settings` replaces all of them; a key that is left out goes
-//! back to its default. `accept_all` turns every check off, for benchmarks that measure the sender alone.
+//! Keys have the names of the real server's configuration where possible. `POST /settings` replaces all of them, so an
+//! omitted key returns to its default. `accept_all` disables every check, for benchmarks that measure only the sender.
 
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// Store every well-formed request and answer with success.
+    /// Stores every well-formed request and responds with success.
     pub accept_all: bool,
     pub loki: Loki,
     pub otlp: Otlp,
@@ -21,7 +21,7 @@ impl Settings {
     }
 }
 
-/// `limits_config` of Loki 3.7 and what else decides about a push. Sizes in bytes, 0 in a limit of sizes or counts: no limit.
+/// The `limits_config` of Loki 3.7 and related settings. Sizes are in bytes, and a size or count of 0 means no limit.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Loki {
@@ -39,13 +39,14 @@ pub struct Loki {
     pub max_structured_metadata_entries_count: usize,
     pub per_stream_rate_limit: u64,
     pub per_stream_rate_limit_burst: u64,
-    /// `shard_streams.enabled`: a stream over its rate is refused whole, otherwise entry by entry. Streams are not divided here.
+    /// With `shard_streams.enabled`, a stream over its rate is refused as a whole instead of entry by entry. Streams
+    /// are not actually sharded.
     pub shard_streams: bool,
     pub max_global_streams_per_user: usize,
-    /// Unix seconds; 0: not blocked.
+    /// The Unix time until which ingestion is blocked. 0 disables blocking.
     pub block_ingestion_until_s: u64,
     pub block_ingestion_status_code: u16,
-    /// `ingester.max_chunk_age`; entries more than half of it behind the newest of their stream are refused.
+    /// Entries are refused if they are more than half of `ingester.max_chunk_age` behind the newest of their stream.
     pub max_chunk_age_s: u32,
     /// `server.grpc_server_max_recv_msg_size`, which bounds the message from distributor to ingester.
     pub grpc_server_max_recv_msg_size: usize,
@@ -82,9 +83,9 @@ impl Default for Loki {
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Otlp {
-    /// A message over gRPC, before and after decompression, bytes.
+    /// The maximum size of a gRPC message in bytes, before and after decompression.
     pub grpc_max_recv_msg_size: usize,
-    /// A body over HTTP, after decompression, bytes.
+    /// The maximum size of an HTTP body in bytes, after decompression.
     pub http_max_request_body_size: usize,
 }
 
@@ -94,13 +95,13 @@ impl Default for Otlp {
     }
 }
 
-/// `limits` of Pyroscope 2.0.
+/// The `limits` of Pyroscope 2.0.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Pyroscope {
     pub ingestion_rate_mb: f64,
     pub ingestion_burst_size_mb: f64,
-    /// One profile, decompressed.
+    /// The maximum size of one decompressed profile.
     pub max_profile_size_bytes: usize,
     pub reject_older_than_s: u32,
     pub reject_newer_than_s: u32,

@@ -1,7 +1,7 @@
-//! Thousands of scrape targets in one process, each with an address of its own.
+//! Simulates thousands of scrape targets in one process, each with its own address.
 //!
-//! One listener serves all of 127.0.0.0/8 (Linux only), and the dialled address selects the target: [`generated`] or from a [`script`].
-//! Requests are recorded, so lateness is measured outside the scraper.
+//! One listener serves all of 127.0.0.0/8 (Linux only), and the destination address selects the target: [`generated`]
+//! or from a [`script`]. Requests are recorded, so lateness is measured outside the scraper.
 
 pub mod generated;
 pub mod script;
@@ -28,108 +28,110 @@ use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-/// Generated targets, at most: 127.16.0.0 to 127.31.255.255 hold many more than a machine has descriptors.
+/// The maximum number of generated targets. Their range, 127.16.0.0 to 127.31.255.255, has room for many more.
 pub const COUNT_MAX: usize = 100_000;
-/// Connections that wait for `accept`; a starting scraper opens very many.
+/// The listen backlog is large, because a starting scraper opens many connections at once.
 const BACKLOG: u32 = 4_096;
 
 /// The targets to simulate.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// 0 picks a free one; the same for all targets.
+    /// The port of all targets. 0 picks a free port.
     pub port: u16,
-    /// Generated targets.
+    /// The number of generated targets.
     pub count: usize,
-    /// Series of each.
+    /// The number of series per generated target.
     pub series: usize,
     /// Compress generated bodies for a client that accepts gzip, as client libraries do.
     pub gzip: bool,
     pub scripts: Vec<Script>,
-    /// `GET /report?interval_ms=10000`, `POST /reset`.
+    /// The address that serves `GET /report?interval_ms=10000` and `POST /reset`.
     pub control: Option<SocketAddr>,
 }
 
 struct TargetServer {
-    form: BodyTemplate,
+    template: BodyTemplate,
     count: usize,
     gzip: bool,
     scripts: Vec<Script>,
-    begun: Instant,
+    started: Instant,
     request_log: RequestLog,
 }
 
-/// Targets that answer until this is dropped.
+/// Running targets. Dropping this stops them.
 pub struct Targets {
-    fixture: Arc<TargetServer>,
+    server: Arc<TargetServer>,
     port: u16,
     pub control: Option<SocketAddr>,
     _tasks: JoinSet<()>,
 }
 
-/// The address of generated target `i`.
 fn generated_address(i: usize) -> Ipv4Addr {
     let [_, a, b, c] = (i as u32).to_be_bytes();
     Ipv4Addr::new(127, 16 + a, b, c)
 }
 
-/// The address of script `i`.
 fn script_address(i: usize) -> Ipv4Addr {
     let [_, _, b, c] = (i as u32 + 1).to_be_bytes();
     Ipv4Addr::new(127, 2, b, c)
 }
 
 impl Targets {
-    /// Opens the listeners. Errors: a port that is taken, more than [`COUNT_MAX`] targets, a control address off loopback.
+    /// Opens the listeners. Fails if the port is in use, there are more than [`COUNT_MAX`] targets, or the control
+    /// address is not loopback.
     pub async fn start(options: Options) -> io::Result<Targets> {
         if options.count > COUNT_MAX {
-            return Err(io::Error::other(format!("{} targets are more than {COUNT_MAX}", options.count)));
+            return Err(io::Error::other(format!("{} targets exceed the maximum of {COUNT_MAX}", options.count)));
         }
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
-        // Every address of 127/8, and none that another machine could reach.
+        // Binding to `lo` covers all of 127/8, and no address that another machine could reach.
         socket.bind_device(Some(b"lo"))?;
-        let refused = |e: io::Error| io::Error::new(e.kind(), format!("cannot listen on port {}: {e}", options.port));
-        socket.bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, options.port))).map_err(refused)?;
+        let listen_error =
+            |e: io::Error| io::Error::new(e.kind(), format!("cannot listen on port {}: {e}", options.port));
+        socket.bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, options.port))).map_err(listen_error)?;
         let listener = socket.listen(BACKLOG)?;
         let port = listener.local_addr()?.port();
-        let fixture = Arc::new(TargetServer {
-            form: BodyTemplate::new(options.series),
+        let server = Arc::new(TargetServer {
+            template: BodyTemplate::new(options.series),
             count: options.count,
             gzip: options.gzip,
             request_log: RequestLog::default(),
             scripts: options.scripts,
-            begun: Instant::now(),
+            started: Instant::now(),
         });
         let mut tasks = JoinSet::new();
         let control = match options.control {
-            Some(at) if !at.ip().is_loopback() => return Err(io::Error::other(format!("{at} is not loopback"))),
+            Some(at) if !at.ip().is_loopback() => {
+                return Err(io::Error::other(format!("{at} is not a loopback address")));
+            }
             Some(at) => {
                 let listener = TcpListener::bind(at).await?;
                 let bound = listener.local_addr()?;
-                tasks.spawn(serve(listener, fixture.clone(), true));
+                tasks.spawn(serve(listener, server.clone(), true));
                 Some(bound)
             }
             None => None,
         };
-        tasks.spawn(serve(listener, fixture.clone(), false));
-        Ok(Targets { fixture, port, control, _tasks: tasks })
+        tasks.spawn(serve(listener, server.clone(), false));
+        Ok(Targets { server, port, control, _tasks: tasks })
     }
 
-    /// `127.16.0.0:PORT` and so on, in the order of their numbers.
+    /// Returns the addresses of the generated targets in order, starting with `127.16.0.0:PORT`.
     pub fn generated(&self) -> impl Iterator<Item = SocketAddr> {
-        (0..self.fixture.count).map(|i| SocketAddr::from((generated_address(i), self.port)))
+        (0..self.server.count).map(|i| SocketAddr::from((generated_address(i), self.port)))
     }
 
-    /// Name and address of every script.
+    /// Returns the name and address of every script.
     pub fn scripts(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
-        let scripts = self.fixture.scripts.iter().enumerate();
+        let scripts = self.server.scripts.iter().enumerate();
         scripts.map(|(i, script)| (script.name.as_str(), SocketAddr::from((script_address(i), self.port))))
     }
 
-    /// All targets as a `file_sd` list; those of a script carry the label `script`.
+    /// Returns all targets as a `file_sd` list. Scripted targets have the label `script`.
     pub fn file_sd(&self) -> serde_json::Value {
         let mut groups = Vec::new();
-        if self.fixture.count > 0 {
+        if self.server.count > 0 {
             groups.push(serde_json::json!({ "targets": self.generated().collect::<Vec<_>>() }));
         }
         groups.extend(
@@ -138,24 +140,24 @@ impl Targets {
         groups.into()
     }
 
-    /// Forgets the recorded requests.
+    /// Clears the recorded requests.
     pub fn forget(&self) {
-        self.fixture.request_log.forget();
+        self.server.request_log.forget();
     }
 
-    /// The recorded requests. `interval`: the configured scrape interval; zero leaves lateness out.
+    /// Summarises the recorded requests. `interval` is the scrape interval; with zero, lateness is not computed.
     pub fn report(&self, interval: Duration) -> Report {
-        self.fixture.report(interval)
+        self.server.report(interval)
     }
 }
 
-async fn serve(listener: TcpListener, fixture: Arc<TargetServer>, control: bool) {
+async fn serve(listener: TcpListener, server: Arc<TargetServer>, control: bool) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => drop(connections.spawn(connection(socket, fixture.clone(), control))),
-                // Out of descriptors, most likely: give the closing ones a moment.
+                Ok((socket, _)) => drop(connections.spawn(connection(socket, server.clone(), control))),
+                // The likely cause is a lack of file descriptors, so wait for other connections to close.
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             },
             Some(_) = connections.join_next() => {}
@@ -163,19 +165,19 @@ async fn serve(listener: TcpListener, fixture: Arc<TargetServer>, control: bool)
     }
 }
 
-async fn connection(socket: TcpStream, fixture: Arc<TargetServer>, control: bool) {
+async fn connection(socket: TcpStream, server: Arc<TargetServer>, control: bool) {
     let _ = socket.set_nodelay(true);
-    let Ok(dialled) = socket.local_addr() else { return };
+    let Ok(destination) = socket.local_addr() else { return };
     let service = service_fn(move |request: Request<Incoming>| {
-        let fixture = fixture.clone();
+        let server = server.clone();
         async move {
             Ok::<_, Infallible>(match control {
-                true => fixture.control(&request),
-                false => fixture.answer(dialled.ip(), &request).await,
+                true => server.control(&request),
+                false => server.respond(destination.ip(), &request).await,
             })
         }
     });
-    // No timer: a connection may idle for as long as the interval is long.
+    // There is no idle timeout, because a connection may idle for a whole scrape interval.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service).await;
 }
 
@@ -186,36 +188,40 @@ fn plain(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
 }
 
 impl TargetServer {
-    async fn answer(&self, dialled: IpAddr, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn respond(&self, destination: IpAddr, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         let headers = request.headers();
         let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok()).unwrap_or_default();
         let scraper = text(USER_AGENT).split('/').next().unwrap_or_default();
-        let IpAddr::V4(dialled) = dialled else { return plain(StatusCode::NOT_FOUND, "no such target\n") };
-        let [_, kind, b, c] = dialled.octets();
+        let IpAddr::V4(destination) = destination else { return plain(StatusCode::NOT_FOUND, "no such target\n") };
+        let [_, kind, b, c] = destination.octets();
         let number = usize::from(b) << 8 | usize::from(c);
         if kind == 2 {
             let Some(script) = number.checked_sub(1).and_then(|i| self.scripts.get(i)) else {
                 return plain(StatusCode::NOT_FOUND, "no such script\n");
             };
-            let step = script.step(self.request_log.note(scraper, dialled, self.begun.elapsed()));
+            let step = script.step(self.request_log.note(scraper, destination, self.started.elapsed()));
             tokio::time::sleep(step.delay).await;
             let mut response = plain(StatusCode::OK, step.body.clone());
-            // Scripts are read before the server listens, but a status of 99 is a number, too.
+            // Parsing a script accepts any number as a status, including invalid ones such as 99.
             *response.status_mut() = StatusCode::from_u16(step.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             let content_type = step.content_type.as_deref().and_then(|t| HeaderValue::from_str(t).ok());
-            label(response.headers_mut(), content_type, step.gzip);
+            set_headers(response.headers_mut(), content_type, step.gzip);
             return response;
         }
         let target = usize::from(kind.saturating_sub(16)) << 16 | number;
         if kind < 16 || target >= self.count {
-            return plain(StatusCode::NOT_FOUND, "no target lives here\n");
+            return plain(StatusCode::NOT_FOUND, "no such target\n");
         }
-        self.request_log.note(scraper, dialled, self.begun.elapsed());
-        let body = self.form.fill(target, self.begun.elapsed().as_secs());
+        self.request_log.note(scraper, destination, self.started.elapsed());
+        let body = self.template.fill(target, self.started.elapsed().as_secs());
         let zip = self.gzip && text(ACCEPT_ENCODING).contains("gzip");
         let body = if zip { script::gzip(body.as_bytes()) } else { body.into_bytes() };
         let mut response = plain(StatusCode::OK, body);
-        label(response.headers_mut(), Some(HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8")), zip);
+        set_headers(
+            response.headers_mut(),
+            Some(HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8")),
+            zip,
+        );
         response
     }
 
@@ -228,7 +234,7 @@ impl TargetServer {
             }
             ("POST", "/reset") => {
                 self.request_log.forget();
-                plain(StatusCode::OK, "forgotten\n")
+                plain(StatusCode::OK, "reset\n")
             }
             _ => plain(StatusCode::NOT_FOUND, "paths: GET /report?interval_ms=10000, POST /reset\n"),
         }
@@ -240,7 +246,7 @@ impl TargetServer {
     }
 }
 
-fn label(headers: &mut HeaderMap, content_type: Option<HeaderValue>, gzip: bool) {
+fn set_headers(headers: &mut HeaderMap, content_type: Option<HeaderValue>, gzip: bool) {
     if let Some(content_type) = content_type {
         headers.insert(CONTENT_TYPE, content_type);
     }

@@ -1,6 +1,6 @@
-//! A scripted target: its n-th answer is the n-th step of a script.
+//! A scripted target, which responds to the n-th request with the n-th step of a script.
 //!
-//! A script is a text file. A line `=== WORDS` begins a step, what follows is the body, byte for byte:
+//! A script is a text file. A line `=== WORDS` begins a step, and the following lines are its exact body:
 //!
 //! ```text
 //! # Lines before the first step are comments.
@@ -12,10 +12,10 @@
 //! # EOF
 //! ```
 //!
-//! Words: a status; `text`, `openmetrics` or `type=REST OF THE LINE` for the content type (without one there is none); `gzip`; `delay=NUMBERms`;
-//! `base64` for a body that is no text. `<+1500ms>` becomes a time after the start of the process, in the unit of the format. Each scraper
-//! (identified by its user agent) sees the steps in order, and the last one again and again. Limitation: one scraper must not send concurrent
-//! requests.
+//! The words are a status, `gzip`, `delay=NUMBERms`, `base64` for a binary body, and the content type as `text`,
+//! `openmetrics` or `type=REST OF THE LINE`. By default there is no content type. `<+1500ms>` becomes a time relative
+//! to the start of the process, in the unit of the format. Each scraper, identified by its user agent, gets the steps
+//! in order, and then the last one repeatedly. A scraper must not send concurrent requests.
 
 use crate::wire::base64_decode;
 use bytes::Bytes;
@@ -26,18 +26,17 @@ use std::time::Duration;
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// One answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptedResponse {
     pub status: u16,
     pub content_type: Option<String>,
     pub gzip: bool,
     pub delay: Duration,
-    /// As it goes over the wire.
+    /// The body as it is sent, after compression.
     pub body: Bytes,
 }
 
-/// The answers of one target, at least one.
+/// The responses of one target. There is at least one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
     pub name: String,
@@ -45,7 +44,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Reads a script. `start_ms`: what times in bodies count from, Unix milliseconds. Errors: the line and what it should have been.
+    /// Parses a script. Times in bodies are relative to `start_ms`, in Unix milliseconds. An error names its line.
     pub fn read(name: &str, text: &str, start_ms: i64) -> Result<Script, String> {
         let mut steps = Vec::new();
         let mut open: Option<(usize, &str, String)> = None;
@@ -65,12 +64,12 @@ impl Script {
         Ok(Script { name: name.to_owned(), steps })
     }
 
-    /// How many different steps there are.
+    /// Returns the number of steps.
     pub fn count(&self) -> usize {
         self.steps.len()
     }
 
-    /// The step of a scraper's n-th request, counted from 0.
+    /// Returns the step for a scraper's n-th request, counted from 0.
     pub fn step(&self, n: usize) -> &ScriptedResponse {
         &self.steps[n.min(self.steps.len() - 1)]
     }
@@ -96,13 +95,15 @@ fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, Stri
             ("gzip", ..) => step.gzip = true,
             ("base64", ..) => base64 = true,
             _ => {
-                return Err(format!("`{word}` is no status, text, openmetrics, type=..., gzip, base64 or delay=...ms"));
+                return Err(format!(
+                    "unknown word `{word}`; write a status, text, openmetrics, type=..., gzip, base64 or delay=...ms"
+                ));
             }
         }
     }
     let raw = if base64 {
         let encoded: Vec<u8> = body.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-        base64_decode(&encoded).ok_or("the body is not base64")?
+        base64_decode(&encoded).ok_or("the body is not valid base64")?
     } else {
         let seconds = step.content_type.as_ref().is_some_and(|t| t.starts_with("application/openmetrics-text"));
         times(body, start_ms, seconds)?.into_bytes()
@@ -111,13 +112,13 @@ fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, Stri
     Ok(step)
 }
 
-/// Puts times where `<+NUMBERms>` or `<-NUMBERms>` occurs.
+/// Replaces each `<+NUMBERms>` or `<-NUMBERms>` with a timestamp.
 fn times(body: &str, start_ms: i64, seconds: bool) -> Result<String, String> {
     let mut out = String::with_capacity(body.len());
     let mut rest = body;
     while let Some(at) = rest.find("<+").into_iter().chain(rest.find("<-")).min() {
         let (before, blank) = rest.split_at(at);
-        let (inner, after) = blank.split_once("ms>").ok_or("a time is written <+1500ms>")?;
+        let (inner, after) = blank.split_once("ms>").ok_or("invalid time; write it like <+1500ms>")?;
         let offset: i64 = inner[1..].parse().map_err(|e| format!("`{inner}ms>`: {e}"))?;
         let at_ms = start_ms + offset;
         out.push_str(before);
@@ -128,10 +129,10 @@ fn times(body: &str, start_ms: i64, seconds: bool) -> Result<String, String> {
     Ok(out)
 }
 
-/// The fastest level: only the scraper's decompression is measured.
+/// Compresses at the fastest level, since only the scraper's decompression is measured.
 pub(super) fn gzip(raw: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::with_capacity(raw.len() / 4), Compression::fast());
-    // A vector takes every byte.
+    // Writing to a vector cannot fail.
     let _ = encoder.write_all(raw);
     encoder.finish().unwrap_or_default()
 }
@@ -141,8 +142,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_come_in_order_with_their_words_and_the_last_one_stays() {
-        let text = "for people\n=== text\na 1 <+1500ms>\n=== 503 delay=20ms\n=== openmetrics\na 1 <-500ms>\n# EOF\n=== type=x/y; a=b\n";
+    fn steps_are_served_in_order_and_the_last_one_repeats() {
+        let text = "for people\n=== text\na 1 <+1500ms>\n=== 503 delay=20ms\n=== openmetrics\na 1 <-500ms>\n# EOF\n\
+            === type=x/y; a=b\n";
         let script = Script::read("s", text, 10_000).unwrap();
         assert_eq!(script.count(), 4);
         assert_eq!((&script.step(0).body[..], script.step(0).status), (&b"a 1 11500\n"[..], 200));
@@ -153,12 +155,12 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named_with_its_line() {
+    fn an_error_names_its_line() {
         for (text, error_text) in [
             ("a 1\n", "s: no line begins with `=== `"),
-            ("=== text\n=== tixt\n", "s, line 2: `tixt` is no status"),
-            ("=== text\na 1 <+soon>\n", "s, line 1: a time is written"),
-            ("=== base64\n!\n", "s, line 1: the body is not base64"),
+            ("=== text\n=== tixt\n", "s, line 2: unknown word `tixt`"),
+            ("=== text\na 1 <+soon>\n", "s, line 1: invalid time"),
+            ("=== base64\n!\n", "s, line 1: the body is not valid base64"),
         ] {
             let reported = Script::read("s", text, 0).unwrap_err();
             assert!(reported.starts_with(error_text), "{reported}");

@@ -1,12 +1,12 @@
-//! Stream labels as Loki reads, completes and prints them, and names of structured metadata as it rewrites them.
+//! Parses, completes and prints stream labels, and normalises the names of structured metadata, as Loki does.
 //!
-//! Limitation: only what a push may hold is read, `name="value"` pairs with Go's short escapes.
+//! Only the syntax of a push is supported, which is `name="value"` pairs with Go's short escapes.
 
 use crate::sink::go_format::quote;
 use std::borrow::Cow;
 use std::fmt;
 
-/// Where Loki takes `service_name` from when a stream has none: `discover_service_name`, in its order.
+/// The labels from which Loki derives a missing `service_name`, in the order of `discover_service_name`.
 const SERVICE: [&str; 13] = [
     "service",
     "app",
@@ -23,7 +23,7 @@ const SERVICE: [&str; 13] = [
     "k8s_job_name",
 ];
 
-/// Names and values in the order of their names.
+/// Names and values, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Labels(pub(super) Vec<(String, String)>);
 
@@ -55,7 +55,7 @@ impl Labels {
         self.0.iter().find(|(n, _)| n == name).map(|(_, value)| value.as_str())
     }
 
-    /// With the `service_name` that Loki adds.
+    /// Adds `service_name` if it is missing, as Loki does.
     pub(super) fn with_service_name(mut self) -> Labels {
         if self.get("service_name").is_none() {
             let found = SERVICE.iter().find_map(|name| self.get(name).filter(|value| !value.is_empty()));
@@ -78,7 +78,7 @@ impl fmt::Display for Labels {
     }
 }
 
-/// The value in double quotes at the start, and what follows it.
+/// Parses the quoted value at the start of `text`, and returns it with the rest.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.strip_prefix('"')?.char_indices();
@@ -102,7 +102,7 @@ fn unquote(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// A metadata or attribute name in the characters that Loki keeps. Errors: Loki's message for a name of which nothing is left.
+/// Normalises a metadata or attribute name as Loki does. Fails with Loki's message if no valid character remains.
 pub(super) fn normalize(name: &str) -> Result<Cow<'_, str>, String> {
     let keeps = |b: u8| b.is_ascii_alphanumeric();
     let is_plain = |pair: &[u8]| keeps(pair[0]) || pair[0] == b'_' && keeps(pair[1]);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn names_keep_letters_and_digits_and_something_must_be_left() {
+    fn names_are_normalised_and_need_a_letter_or_digit() {
         let written = |name| normalize(name).map(Cow::into_owned);
         for (name, expected) in [
             ("trace_id", "trace_id"),

@@ -1,9 +1,9 @@
-//! Loki's validation of a push: what it stores, what it discards, and what it answers.
+//! Simulates Loki's validation of a push, which determines the stored entries and the response.
 //!
-//! The order of the checks is Loki's: labels and entries in the distributor, the tenant's rate, the size of the message to the ingester, then
-//! each stream's own rate and times. The answer describes the last stream alone, as Loki's does; [`Verdict::unreported`] counts what was
-//! discarded and is not in the answer. Limitations: streams are not sharded, one tenant, and of earlier lines only the last of a stream is
-//! recognised when it comes again.
+//! The checks run in Loki's order: labels and entries in the distributor, the tenant's rate, the size of the message to
+//! the ingester, and then each stream's rate and timestamps. As in Loki, the response describes only the last stream.
+//! [`Verdict::unreported`] counts the discarded entries that it does not mention. There is one tenant, streams are not
+//! sharded, and a duplicate is recognised only if it repeats the last entry of its stream.
 
 mod labels;
 pub(super) mod otlp;
@@ -18,16 +18,16 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
-/// Streams remembered when their number is not limited.
+/// The maximum number of streams if `max_global_streams_per_user` is 0.
 const STREAMS_MAX: usize = 1 << 20;
-/// Entries that an ingester names in one answer.
+/// The maximum number of entries that an ingester names in one response.
 const NAMED_MAX: usize = 10;
 const SECOND_NS: i64 = 1_000_000_000;
 
 /// One stream of a push.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stream<'a> {
-    /// As they were sent.
+    /// The labels as they were sent.
     pub(super) labels: Cow<'a, str>,
     pub(super) entries: Vec<Entry<'a>>,
 }
@@ -39,25 +39,24 @@ pub(super) struct Entry<'a> {
     pub(super) metadata: Vec<(Cow<'a, str>, Cow<'a, str>)>,
 }
 
-/// What becomes of a push.
+/// The result of a push.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Verdict {
-    /// 0: everything is fine.
+    /// The HTTP status of the error, or 0 for success.
     pub(super) status: u16,
     pub(super) text: String,
-    /// For each stream, for each entry: whether it is stored.
+    /// Whether each entry of each stream is stored.
     pub(super) stored: Vec<Vec<bool>>,
-    /// Entries by reason, as in `loki_discarded_samples_total`.
+    /// The discarded entries by reason, as in `loki_discarded_samples_total`.
     pub(super) discarded: Vec<(&'static str, u64)>,
     /// Discarded entries that the response does not mention.
     pub(super) unreported: u64,
 }
 
-/// What is remembered of a stream.
-struct Known {
+struct StreamState {
     bucket: Bucket,
     newest_ns: i64,
-    /// Time and hash of the last entry.
+    /// The time and hash of the last entry.
     last: Option<(i64, u64)>,
 }
 
@@ -65,14 +64,14 @@ struct Known {
 #[derive(Default)]
 pub(super) struct Loki {
     tenant: Option<Bucket>,
-    streams: HashMap<String, Known>,
+    streams: HashMap<String, StreamState>,
 }
 
-/// A stream behind the distributor.
-struct Passed {
+/// A stream that has passed the distributor's checks.
+struct ValidStream {
     index: usize,
     labels: String,
-    /// Place, size and hash of each entry.
+    /// The index, size and hash of each entry.
     entries: Vec<(usize, usize, u64)>,
 }
 
@@ -80,7 +79,7 @@ struct Passed {
 type EntryError = (i64, bool, String);
 
 impl Loki {
-    /// Errors: labels that cannot be read.
+    /// Fails if a stream's labels cannot be parsed.
     pub(super) fn push(
         &mut self,
         limits: &Limits,
@@ -89,7 +88,7 @@ impl Loki {
     ) -> Result<Verdict, Malformed> {
         let mut verdict =
             Verdict { stored: streams.iter().map(|s| vec![false; s.entries.len()]).collect(), ..Verdict::default() };
-        let (mut errors, mut blocked) = (Grouped::default(), None);
+        let (mut errors, mut blocked) = (GroupedErrors::default(), None);
         let (mut passed, mut total, mut lines, mut message) = (Vec::new(), 0, 0, 0);
         let labels: Vec<_> =
             streams.iter().map(|s| Labels::parse(&s.labels).ok_or(Malformed)).collect::<Result<_, _>>()?;
@@ -110,7 +109,7 @@ impl Loki {
                 continue;
             }
             let (mut entries, mut bytes) = (Vec::with_capacity(stream.entries.len()), printed.len() + 16);
-            for (place, entry) in stream.entries.iter().enumerate() {
+            for (position, entry) in stream.entries.iter().enumerate() {
                 if let Err((reason, text)) = check_entry(limits, entry, &printed, now_ns) {
                     verdict.discard(reason, 1);
                     errors.add(text, 1);
@@ -118,15 +117,15 @@ impl Loki {
                 }
                 let (size, encoded, hash) = match measure(entry) {
                     Ok(measured) => measured,
-                    // Ends the whole push, also for the streams before this one.
+                    // This fails the whole push, including the earlier streams.
                     Err(text) => return Ok(Verdict { status: 500, text, ..verdict }),
                 };
                 (total, lines, bytes) = (total + size, lines + 1, bytes + encoded);
-                entries.push((place, size, hash));
+                entries.push((position, size, hash));
             }
             if !entries.is_empty() {
                 message += bytes + prefix(bytes);
-                passed.push(Passed { index, labels: printed, entries });
+                passed.push(ValidStream { index, labels: printed, entries });
             }
         }
         let invalid = errors.count;
@@ -154,16 +153,18 @@ impl Loki {
         if !tenant.take((rate, burst), total as f64, now) {
             verdict.discard("rate_limited", lines);
             let text = format!(
-                "ingestion rate limit exceeded for user fake (limit: {} bytes/sec) while attempting to ingest '{lines}' lines totaling \
-                 '{total}' bytes, reduce log volume or contact your Loki administrator to see if the limit can be increased",
+                "ingestion rate limit exceeded for user fake (limit: {} bytes/sec) while attempting to ingest \
+                 '{lines}' lines totaling '{total}' bytes, reduce log volume or contact your Loki administrator to \
+                 see if the limit can be increased",
                 rate as u64
             );
             return Ok(Verdict { status: 429, text, unreported: 0, ..verdict });
         }
-        let most = limits.grpc_server_max_recv_msg_size;
-        if message > most {
+        let max = limits.grpc_server_max_recv_msg_size;
+        if message > max {
             let text = format!(
-                "rpc error: code = ResourceExhausted desc = grpc: received message larger than max ({message} vs. {most})"
+                "rpc error: code = ResourceExhausted desc = grpc: received message larger than max ({message} vs. \
+                 {max})"
             );
             return Ok(Verdict { status: 500, text, unreported: 0, ..verdict });
         }
@@ -171,12 +172,12 @@ impl Loki {
         Ok(verdict)
     }
 
-    /// The ingester's part: each stream separately. Only the last one's error becomes the response.
+    /// Simulates the ingester, which handles each stream separately. Only the last stream's error becomes the response.
     fn ingest(
         &mut self,
         limits: &Limits,
         streams: &[Stream<'_>],
-        passed: &[Passed],
+        passed: &[ValidStream],
         now: Instant,
         invalid: u64,
         verdict: &mut Verdict,
@@ -184,7 +185,7 @@ impl Loki {
         for (n, stream) in passed.iter().enumerate() {
             let (stored, entries) = (&mut verdict.stored[stream.index], &streams[stream.index].entries);
             let before: u64 = verdict.discarded.iter().map(|(_, count)| count).sum();
-            let answer = match self.stream(limits, &stream.labels, now) {
+            let error = match self.stream(limits, &stream.labels, now) {
                 Some(known) => {
                     let (entry_errors, late) = known.append(limits, stream, entries, now, stored);
                     verdict.discard("too_far_behind", late);
@@ -199,15 +200,16 @@ impl Loki {
                     Some((
                         429,
                         format!(
-                            "maximum active stream limit exceeded when trying to create stream {}, reduce the number of active streams (reduce \
-                         labels or reduce label values), or contact your Loki administrator to see if the limit can be increased, user: 'fake'",
+                            "maximum active stream limit exceeded when trying to create stream {}, reduce the number \
+                             of active streams (reduce labels or reduce label values), or contact your Loki \
+                             administrator to see if the limit can be increased, user: 'fake'",
                             stream.labels
                         ),
                     ))
                 }
             };
             let discarded = verdict.discarded.iter().map(|(_, count)| count).sum::<u64>() - before;
-            match answer {
+            match error {
                 Some((status, text)) if n + 1 == passed.len() => {
                     (verdict.status, verdict.text) = (status, text);
                     verdict.unreported += invalid;
@@ -217,15 +219,14 @@ impl Loki {
         }
     }
 
-    fn stream(&mut self, limits: &Limits, labels: &str, now: Instant) -> Option<&mut Known> {
-        let most =
-            if limits.max_global_streams_per_user > 0 { limits.max_global_streams_per_user } else { STREAMS_MAX };
+    fn stream(&mut self, limits: &Limits, labels: &str, now: Instant) -> Option<&mut StreamState> {
+        let max = if limits.max_global_streams_per_user > 0 { limits.max_global_streams_per_user } else { STREAMS_MAX };
         if !self.streams.contains_key(labels) {
-            if self.streams.len() >= most {
+            if self.streams.len() >= max {
                 return None;
             }
             let (rate, burst) = (limits.per_stream_rate_limit as f64, limits.per_stream_rate_limit_burst as f64);
-            let known = Known { bucket: Bucket::new(rate, burst, now), newest_ns: 0, last: None };
+            let known = StreamState { bucket: Bucket::new(rate, burst, now), newest_ns: 0, last: None };
             self.streams.insert(labels.to_owned(), known);
         }
         self.streams.get_mut(labels)
@@ -242,36 +243,37 @@ impl Verdict {
     }
 }
 
-impl Known {
-    /// Marks in `stored` what is kept. Returns the errors, and how many entries were too old for the stream.
+impl StreamState {
+    /// Marks the kept entries in `stored`. Returns the errors, and the number of entries that were too far behind.
     fn append(
         &mut self,
         limits: &Limits,
-        stream: &Passed,
+        stream: &ValidStream,
         entries: &[Entry<'_>],
         now: Instant,
         stored: &mut [bool],
     ) -> (Vec<EntryError>, u64) {
         let rates = (limits.per_stream_rate_limit as f64, limits.per_stream_rate_limit_burst as f64);
-        let limited = |place: usize, size: usize| {
+        let limited = |position: usize, size: usize| {
             let text = format!(
-                "Per stream rate limit exceeded (limit: {}/sec) while attempting to ingest for stream '{}' totaling {}, consider splitting a \
-                 stream via additional labels or contact your Loki administrator to see if the limit can be increased",
+                "Per stream rate limit exceeded (limit: {}/sec) while attempting to ingest for stream '{}' totaling \
+                 {}, consider splitting a stream via additional labels or contact your Loki administrator to see if \
+                 the limit can be increased",
                 whole_size(limits.per_stream_rate_limit),
                 stream.labels,
                 whole_size(size as u64)
             );
-            (entries[place].at_ns, true, text)
+            (entries[position].at_ns, true, text)
         };
         let (mut newest, mut last) = (self.newest_ns, self.last);
         let (mut entry_errors, mut kept, mut late, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
-        for &(place, size, hash) in &stream.entries {
-            let at_ns = entries[place].at_ns;
+        for &(position, size, hash) in &stream.entries {
+            let at_ns = entries[position].at_ns;
             if last == Some((at_ns, hash)) {
                 continue;
             }
             if !limits.shard_streams && !self.bucket.take(rates, size as f64, now) {
-                entry_errors.push(limited(place, size));
+                entry_errors.push(limited(position, size));
                 continue;
             }
             let oldest = newest - i64::from(limits.max_chunk_age_s) * SECOND_NS / 2;
@@ -286,18 +288,18 @@ impl Known {
                 continue;
             }
             (newest, last, bytes) = (newest.max(at_ns), Some((at_ns, hash)), bytes + size);
-            kept.push((place, size));
+            kept.push((position, size));
         }
         if limits.shard_streams && !self.bucket.take(rates, bytes as f64, now) {
-            return (kept.into_iter().map(|(place, size)| limited(place, size)).collect(), late);
+            return (kept.into_iter().map(|(position, size)| limited(position, size)).collect(), late);
         }
         (self.newest_ns, self.last) = (newest, last);
-        kept.into_iter().for_each(|(place, _)| stored[place] = true);
+        kept.into_iter().for_each(|(position, _)| stored[position] = true);
         (entry_errors, late)
     }
 }
 
-/// The response of an ingester; its status is that of the last error.
+/// Returns the response of an ingester, which has the status of the last error.
 fn error_text(entry_errors: &[EntryError], total: usize, labels: &str) -> Option<(u16, String)> {
     let status = if entry_errors.last()?.1 { 429 } else { 400 };
     let mut text = String::new();
@@ -311,10 +313,10 @@ fn error_text(entry_errors: &[EntryError], total: usize, labels: &str) -> Option
 type Discarded = (&'static str, String);
 
 fn check_labels(limits: &Limits, labels: &Labels, printed: &str) -> Result<(), Discarded> {
-    // The one that Loki adds does not count, even if the sender added it.
-    let (names, most) = (labels.0.len() - 1, limits.max_label_names_per_series);
-    if names > most {
-        let text = format!("entry for stream '{printed}' has {names} label names; limit {most}");
+    // `service_name` does not count, even if the sender set it.
+    let (names, max) = (labels.0.len() - 1, limits.max_label_names_per_series);
+    if names > max {
+        let text = format!("entry for stream '{printed}' has {names} label names; limit {max}");
         return Err(("max_label_names_per_series", text));
     }
     let mut before = "";
@@ -346,11 +348,12 @@ fn check_entry(limits: &Limits, entry: &Entry<'_>, labels: &str, now_ns: i64) ->
         let text = format!("entry for stream '{labels}' has timestamp too new: {}", rfc3339(entry.at_ns));
         return Err(("too_far_in_future", text));
     }
-    let is_over = |size: usize, most: usize| most != 0 && size > most;
-    let (length, most) = (entry.line.len(), limits.max_line_size);
-    if is_over(length, most) {
+    let is_over = |size: usize, max: usize| max != 0 && size > max;
+    let (length, max) = (entry.line.len(), limits.max_line_size);
+    if is_over(length, max) {
         let text = format!(
-            "max entry size '{most}' bytes exceeded for stream '{labels}' while adding an entry with length '{length}' bytes"
+            "max entry size '{max}' bytes exceeded for stream '{labels}' while adding an entry with length '{length}' \
+             bytes"
         );
         return Err(("line_too_long", text));
     }
@@ -365,18 +368,18 @@ fn check_entry(limits: &Limits, entry: &Entry<'_>, labels: &str, now_ns: i64) ->
         return Err(("disallowed_structured_metadata", text));
     }
     let sizes = entry.metadata.iter().filter(|(name, _)| name != LEVEL).map(|(name, value)| name.len() + value.len());
-    let (size, most) = (sizes.sum::<usize>(), limits.max_structured_metadata_size);
-    if is_over(size, most) {
+    let (size, max) = (sizes.sum::<usize>(), limits.max_structured_metadata_size);
+    if is_over(size, max) {
         let text = format!(
-            "stream '{labels}' has structured metadata too large: '{size}' bytes, limit: '{most}' bytes. Please see \
+            "stream '{labels}' has structured metadata too large: '{size}' bytes, limit: '{max}' bytes. Please see \
              `limits_config.max_structured_metadata_size` or contact your Loki administrator to increase it"
         );
         return Err(("structured_metadata_too_large", text));
     }
-    let (count, most) = (entry.metadata.len(), limits.max_structured_metadata_entries_count);
-    if is_over(count, most) {
+    let (count, max) = (entry.metadata.len(), limits.max_structured_metadata_entries_count);
+    if is_over(count, max) {
         let text = format!(
-            "stream '{labels}' has too many structured metadata labels: '{count}', limit: '{most}'. Please see \
+            "stream '{labels}' has too many structured metadata labels: '{count}', limit: '{max}'. Please see \
              `limits_config.max_structured_metadata_entries_count` or contact your Loki administrator to increase it"
         );
         return Err(("structured_metadata_too_many", text));
@@ -384,10 +387,11 @@ fn check_entry(limits: &Limits, entry: &Entry<'_>, labels: &str, now_ns: i64) ->
     Ok(())
 }
 
-/// What Loki adds to each entry; it is part of the message to the ingester and of no other size.
+/// Loki adds this metadata to each entry. It counts only towards the size of the message to the ingester.
 const LEVEL: &str = "detected_level";
 
-/// Size of line and metadata, size in the message to the ingester, and a hash. Errors: a metadata name of which nothing is left.
+/// Returns the size of line and metadata, the size in the message to the ingester, and a hash. Fails on an invalid
+/// metadata name.
 fn measure(entry: &Entry<'_>) -> Result<(usize, usize, u64), String> {
     let field = |length: usize| length + prefix(length);
     let mut hasher = DefaultHasher::new();
@@ -405,25 +409,25 @@ fn measure(entry: &Entry<'_>) -> Result<(usize, usize, u64), String> {
     Ok((size, field(encoded), hasher.finish()))
 }
 
-/// Bytes of a protobuf field before its content.
+/// Returns the size of a protobuf field's tag and length.
 fn prefix(length: usize) -> usize {
     2 + (length.max(1).ilog2() / 7) as usize
 }
 
-/// Errors of the distributor, equal ones counted: `N errors like: ...`.
+/// The distributor's errors, with equal ones grouped as `N errors like: ...`.
 #[derive(Default)]
-struct Grouped {
+struct GroupedErrors {
     texts: Vec<(String, u64)>,
     places: HashMap<String, usize>,
-    /// Entries concerned.
+    /// The number of affected entries.
     count: u64,
 }
 
-impl Grouped {
+impl GroupedErrors {
     fn add(&mut self, text: String, entries: u64) {
         self.count += entries;
-        if let Some(place) = self.places.get(&text) {
-            self.texts[*place].1 += 1;
+        if let Some(position) = self.places.get(&text) {
+            self.texts[*position].1 += 1;
             return;
         }
         self.places.insert(text.clone(), self.texts.len());

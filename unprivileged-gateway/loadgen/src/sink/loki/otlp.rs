@@ -1,7 +1,7 @@
-//! Loki's own OTLP endpoint: a request of log records becomes streams, which are then checked as those of a push.
+//! Simulates Loki's OTLP endpoint, which converts log records to streams and validates them like a push.
 //!
-//! Resource attributes of [`INDEXED`] are labels, all others structured metadata of each line. Limitation: attributes that are lists or maps are
-//! one value, where Loki writes maps as several.
+//! The resource attributes in [`INDEXED`] become labels, and all others become structured metadata of each line. A list
+//! or a map becomes one value, whereas Loki flattens a map into several.
 
 use super::labels::normalize;
 use super::{Entry, Stream};
@@ -34,7 +34,7 @@ const INDEXED: [&str; 18] = [
 
 type Pair = (Cow<'static, str>, Cow<'static, str>);
 
-/// Errors: Loki's message for an attribute without a usable name.
+/// Fails with Loki's message if an attribute has no valid name.
 pub(in crate::sink) fn streams(request: ExportLogsServiceRequest, now_ns: i64) -> Result<Vec<Stream<'static>>, String> {
     let mut streams: BTreeMap<String, Vec<Entry<'static>>> = BTreeMap::new();
     for logs in request.resource_logs {
