@@ -1,4 +1,4 @@
-# The smallest collector that does the gateway's job, for OpenTelemetry's builder.
+# The manifest for OpenTelemetry's builder: the smallest collector that does the same work as the gateway.
 dist: { name: otelcol, version: 0.165.0, output_path: . }
 receivers:
   - gomod: go.opentelemetry.io/collector/receiver/otlpreceiver v0.165.0

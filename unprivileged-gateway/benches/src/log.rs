@@ -1,7 +1,7 @@
-//! An append-only log in 64 MiB files: a group of records, one write, one sync, and the group stays in memory for the reader.
+//! A WAL in 64 MiB files. Each group of records takes one write and one sync, and stays in memory for the reader.
 //!
-//! Record: length u32, CRC32C of the payload u32, time u64, payload; little-endian. Delivered files are deleted. Limitation: it is
-//! started empty every time and cannot recover, unlike the gateway's WAL.
+//! A record is its length (u32), the CRC32C of its payload (u32), its time (u64) and the payload, all little-endian.
+//! Delivered files are deleted. Unlike the gateway's WAL, it always starts empty and has no recovery.
 
 use bytes::{Buf, Bytes};
 use crc32c::crc32c_append;
@@ -13,15 +13,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-const HEADER: usize = 16;
-/// A file is not begun again before it holds this many bytes.
-const SEGMENT: u64 = 64 << 20;
-/// Groups kept in memory for a reader that keeps up, bytes.
-const TAIL: usize = 6 << 20;
+const HEADER_BYTES: usize = 16;
+/// A new file is started once the current one has reached this size.
+const SEGMENT_BYTES: u64 = 64 << 20;
+/// The total size of the groups that are kept in memory for a reader that keeps up.
+const TAIL_BYTES: usize = 6 << 20;
 
 #[derive(Default)]
 struct State {
-    /// Start positions of the files held, oldest first.
+    /// The start positions of the existing files, oldest first.
     segments: VecDeque<u64>,
     /// Groups in memory with the position of their first byte, oldest first.
     tail: VecDeque<(u64, Bytes)>,
@@ -30,7 +30,7 @@ struct State {
 }
 
 struct Shared {
-    folder: PathBuf,
+    directory: PathBuf,
     state: Mutex<State>,
     grown: Condvar,
 }
@@ -41,7 +41,7 @@ impl Shared {
     }
 
     fn path(&self, start: u64) -> PathBuf {
-        self.folder.join(format!("{start:016x}.seg"))
+        self.directory.join(format!("{start:016x}.seg"))
     }
 }
 
@@ -59,11 +59,11 @@ pub(crate) struct Reader {
     pub(crate) position: u64,
 }
 
-/// A fresh, empty log.
-pub(crate) fn create(folder: &Path) -> io::Result<(Writer, Reader)> {
-    let _ = fs::remove_dir_all(folder);
-    fs::create_dir_all(folder)?;
-    let shared = Arc::new(Shared { folder: folder.to_owned(), state: Mutex::default(), grown: Condvar::new() });
+/// Creates an empty WAL, and deletes any previous content of `directory`.
+pub(crate) fn create(directory: &Path) -> io::Result<(Writer, Reader)> {
+    let _ = fs::remove_dir_all(directory);
+    fs::create_dir_all(directory)?;
+    let shared = Arc::new(Shared { directory: directory.to_owned(), state: Mutex::default(), grown: Condvar::new() });
     let file = new_segment(&shared, 0)?;
     let reader = Reader { shared: shared.clone(), file: None, position: 0 };
     Ok((Writer { shared, file, start: 0, end: 0, group: Vec::new() }, reader))
@@ -71,7 +71,8 @@ pub(crate) fn create(folder: &Path) -> io::Result<(Writer, Reader)> {
 
 fn new_segment(shared: &Shared, start: u64) -> io::Result<File> {
     let file = File::create(shared.path(start))?;
-    File::open(&shared.folder)?.sync_all()?; // the name must survive too
+    // The directory is synced so that the file's name survives a crash.
+    File::open(&shared.directory)?.sync_all()?;
     shared.state().segments.push_back(start);
     Ok(file)
 }
@@ -90,12 +91,12 @@ impl Writer {
         self.group.len()
     }
 
-    /// One write, one sync. When it returns, answers may be given.
+    /// Writes and syncs the group. Its requests may be acknowledged once this returns.
     pub(crate) fn commit(&mut self) -> io::Result<()> {
         if self.group.is_empty() {
             return Ok(());
         }
-        if self.end - self.start >= SEGMENT {
+        if self.end - self.start >= SEGMENT_BYTES {
             self.file = new_segment(&self.shared, self.end)?;
             self.start = self.end;
         }
@@ -106,7 +107,7 @@ impl Writer {
         let mut state = self.shared.state();
         state.tail_bytes += group.len();
         state.tail.push_back((self.end, group));
-        while state.tail_bytes > TAIL && state.tail.len() > 1 {
+        while state.tail_bytes > TAIL_BYTES && state.tail.len() > 1 {
             state.tail_bytes -= state.tail.pop_front().map_or(0, |g| g.1.len());
         }
         self.end += capacity as u64;
@@ -118,7 +119,7 @@ impl Writer {
 }
 
 impl Reader {
-    /// Waits for synced bytes, up to `linger` for `enough` of them. Gives how many there are.
+    /// Waits for any synced bytes, and then up to `linger` for `enough` of them. Returns how many are unread.
     pub(crate) fn wait(&self, enough: u64, linger: Duration) -> u64 {
         let state = self.shared.state();
         let waited = self.shared.grown.wait_while(state, |s| s.synced == self.position);
@@ -128,26 +129,26 @@ impl Reader {
         waited.unwrap_or_else(PoisonError::into_inner).0.synced - self.position
     }
 
-    /// Hands over whole records, about `limit` bytes of them or to the end of a contiguous range.
+    /// Passes whole records to `each`, up to about `limit` bytes or the end of a contiguous range.
     pub(crate) fn read(&mut self, limit: u64, mut each: impl FnMut(&[u8], u64)) -> io::Result<()> {
         let mut chunk = self.chunk(limit)?;
-        while chunk.len() >= HEADER {
+        while chunk.len() >= HEADER_BYTES {
             let (length, crc, at) = {
-                let mut head = &chunk[..HEADER];
+                let mut head = &chunk[..HEADER_BYTES];
                 (head.get_u32_le() as usize, head.get_u32_le(), head.get_u64_le())
             };
-            let Some(payload) = chunk.get(HEADER..HEADER + length) else { break };
+            let Some(payload) = chunk.get(HEADER_BYTES..HEADER_BYTES + length) else { break };
             if crc32c_append(0, payload) != crc {
                 return Err(io::Error::other("a record does not match its checksum"));
             }
             each(payload, at);
-            chunk.advance(HEADER + length);
-            self.position += (HEADER + length) as u64;
+            chunk.advance(HEADER_BYTES + length);
+            self.position += (HEADER_BYTES + length) as u64;
         }
         Ok(())
     }
 
-    /// Synced bytes from the position on: from memory, or from the file for a reader that is behind.
+    /// Returns synced bytes from the current position. They come from memory, or from the file if the reader is behind.
     fn chunk(&mut self, limit: u64) -> io::Result<Bytes> {
         let (start, end) = {
             let state = self.shared.state();
@@ -164,11 +165,11 @@ impl Reader {
             self.file = Some((start, File::open(self.shared.path(start))?));
         }
         let Some((_, file)) = &self.file else { return Ok(Bytes::new()) };
-        let mut length = (end - self.position).min(limit.max(HEADER as u64)) as usize;
+        let mut length = (end - self.position).min(limit.max(HEADER_BYTES as u64)) as usize;
         loop {
             let mut bytes = vec![0; length];
             file.read_exact_at(&mut bytes, self.position - start)?;
-            let whole = HEADER + (&bytes[..]).get_u32_le() as usize;
+            let whole = HEADER_BYTES + (&bytes[..]).get_u32_le() as usize;
             if whole <= length {
                 return Ok(bytes.into());
             }
@@ -176,7 +177,7 @@ impl Reader {
         }
     }
 
-    /// Everything before the position has been taken by the receiver: whole files before it go.
+    /// Deletes the files that end before the current position, since the receiver has accepted their records.
     pub(crate) fn delivered(&mut self) {
         let mut state = self.shared.state();
         while state.segments.get(1).is_some_and(|next| *next <= self.position) {
@@ -193,16 +194,16 @@ mod tests {
 
     #[test]
     fn records_come_back_in_order_from_memory_and_from_disk_across_files() {
-        let folder = std::env::temp_dir().join(format!("floor-twin-{}", std::process::id()));
-        let (mut writer, mut reader) = create(&folder).expect("a folder");
+        let directory = std::env::temp_dir().join(format!("floor-twin-{}", std::process::id()));
+        let (mut writer, mut reader) = create(&directory).expect("failed to create the WAL");
         let payload = |i: u32| Bytes::from(vec![i as u8; 100_000 + i as usize]);
         for i in 0..1_500u32 {
             writer.append(&[payload(i).slice(..7), payload(i).slice(7..)], 100_000 + i as usize);
             if i % 3 == 0 {
-                writer.commit().expect("a synced group");
+                writer.commit().expect("failed to commit");
             }
         }
-        writer.commit().expect("a synced group");
+        writer.commit().expect("failed to commit");
         let mut seen = 0;
         while seen < 1_500 {
             reader.wait(1, Duration::ZERO);
@@ -210,11 +211,11 @@ mod tests {
                 assert!(p == payload(seen), "record {seen} differs");
                 seen += 1;
             });
-            read.expect("whole records");
+            read.expect("failed to read records");
             reader.delivered();
         }
-        let files = fs::read_dir(&folder).expect("the folder").count();
-        assert_eq!(files, 1, "delivered files are gone");
-        fs::remove_dir_all(&folder).expect("ours");
+        let files = fs::read_dir(&directory).expect("failed to list the directory").count();
+        assert_eq!(files, 1, "delivered files must be deleted");
+        fs::remove_dir_all(&directory).expect("failed to remove the directory");
     }
 }

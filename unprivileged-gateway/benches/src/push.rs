@@ -1,4 +1,4 @@
-//! The reader's thread: follow the log, transcode with the product's codec, POST. Plain blocking IO: one request is in flight.
+//! The thread that reads the WAL, transcodes it with the product's codec and posts it, one blocking request at a time.
 
 use crate::log::Reader;
 use model::envelope::IntakeMetadata;
@@ -7,19 +7,19 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// OTLP bytes that make a push worth its fixed cost.
-const BATCH: u64 = 1 << 20;
-/// Records already are on disk and their senders have their answers: no client notices the wait.
+/// The amount of OTLP data that makes a push worth its fixed cost.
+const BATCH_BYTES: u64 = 1 << 20;
+/// The records are already on disk and acknowledged, so no client notices this delay.
 const LINGER: Duration = Duration::from_millis(200);
-const RETRY: Duration = Duration::from_millis(250);
-const ANSWER: Duration = Duration::from_secs(120);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn run(mut log: Reader, sink: SocketAddr) {
     let mut loki = Encoder::new(Options::default());
     let mut client = Client { sink, stream: None };
     let mut seq = 0;
     loop {
-        let mut left = log.wait(BATCH, LINGER).min(BATCH);
+        let mut left = log.wait(BATCH_BYTES, LINGER).min(BATCH_BYTES);
         while left > 0 {
             let before = log.position;
             let read = log.read(left, |request, received_at| {
@@ -34,9 +34,9 @@ pub(crate) fn run(mut log: Reader, sink: SocketAddr) {
         }
         for push in loki.finish(&model::loki::Packing::default()) {
             while let Err(e) = client.post(&push.body) {
-                eprintln!("floor-twin: push: {e}");
+                eprintln!("floor-twin: push failed: {e}");
                 client.stream = None;
-                std::thread::sleep(RETRY);
+                std::thread::sleep(RETRY_DELAY);
             }
         }
         log.delivered();
@@ -55,7 +55,7 @@ impl Client {
             empty => {
                 let stream = TcpStream::connect_timeout(&self.sink, Duration::from_secs(5))?;
                 stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(ANSWER))?;
+                stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
                 empty.insert(stream)
             }
         };
@@ -68,15 +68,15 @@ impl Client {
         let sent = stream.write_vectored(&[IoSlice::new(head.as_bytes()), IoSlice::new(body)])?;
         let rest = body.get(sent.wrapping_sub(head.len())..).ok_or(io::ErrorKind::WriteZero)?;
         stream.write_all(rest)?;
-        match answer(stream)? {
+        match read_response(stream)? {
             200..300 => Ok(()),
             status => Err(io::Error::other(format!("status {status}"))),
         }
     }
 }
 
-/// Reads one answer to its end, so that the connection can be used again. Gives the status.
-fn answer(stream: &mut TcpStream) -> io::Result<u16> {
+/// Reads one whole response, so that the connection can be reused, and returns its status.
+fn read_response(stream: &mut TcpStream) -> io::Result<u16> {
     let mut buffer = [0; 8192];
     let mut have = 0;
     let head = loop {

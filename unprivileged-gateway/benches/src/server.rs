@@ -1,8 +1,8 @@
-//! OTLP gRPC on hyper's HTTP/2, request bodies kept as the bytes that came.
+//! Receives OTLP over gRPC on hyper's HTTP/2, and stores request bodies without decoding them.
 //!
-//! One thread does all of it, commit included. Tokio reports when it has run out of work (`on_thread_park`): by then all that was in the sockets has
-//! been appended, so that is the moment to commit, inline. While the sync runs, the next group gathers in the socket buffers. No channel, no second
-//! thread, no timer.
+//! One thread does everything, including the commit. When Tokio runs out of work (`on_thread_park`), all data from the
+//! sockets has been appended, so the group is committed inline. During the sync, the next group collects in the socket
+//! buffers. This needs no channel, second thread or timer.
 
 use crate::log::Writer;
 use bytes::{Bytes, BytesMut};
@@ -20,8 +20,8 @@ use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
 const REQUEST_MAX: usize = 16 << 20;
-/// A group is committed at the latest at this size: larger ones bring writeback stalls, not savings.
-const GROUP: usize = 1 << 20;
+/// The size at which a group is committed immediately. Larger groups cause writeback stalls and save nothing.
+const GROUP_BYTES_MAX: usize = 1 << 20;
 
 struct Group {
     writer: Writer,
@@ -32,7 +32,7 @@ struct Group {
 thread_local! { static GROUP_OF_THIS_LISTENER: RefCell<Option<Group>> = const { RefCell::new(None) } }
 
 fn with_group<R>(f: impl FnOnce(&mut Group) -> R) -> R {
-    GROUP_OF_THIS_LISTENER.with_borrow_mut(|g| f(g.as_mut().expect("set before the runtime starts")))
+    GROUP_OF_THIS_LISTENER.with_borrow_mut(|g| f(g.as_mut().expect("the group is set before the runtime starts")))
 }
 
 impl Group {
@@ -41,7 +41,8 @@ impl Group {
             return;
         }
         if let Err(e) = self.writer.commit() {
-            eprintln!("floor-twin: {e}"); // a failed sync must not be retried on the same file, so the baseline exits
+            // A failed sync must not be retried on the same file, so the baseline exits.
+            eprintln!("floor-twin: {e}");
             std::process::exit(74);
         }
         self.commits += 1;
@@ -49,7 +50,7 @@ impl Group {
     }
 
     fn append(&mut self, parts: &[Bytes], length: usize) -> u64 {
-        if self.writer.pending() >= GROUP {
+        if self.writer.pending() >= GROUP_BYTES_MAX {
             self.commit();
         }
         self.writer.append(parts, length);
@@ -62,11 +63,12 @@ async fn accept(parts: Vec<Bytes>, length: usize) {
     if length == 0 {
         return;
     }
-    let mine = with_group(|g| g.append(&parts, length));
-    drop(parts); // copied into the group: the receive buffers are free before the sync
+    let commits_before = with_group(|g| g.append(&parts, length));
+    // The parts were copied into the group, so the receive buffers can be freed before the sync.
+    drop(parts);
     poll_fn(|cx| {
         with_group(|g| {
-            if g.commits > mine {
+            if g.commits > commits_before {
                 return Poll::Ready(());
             }
             g.waiters.push(cx.waker().clone());
@@ -87,14 +89,14 @@ pub(crate) fn run(at: SocketAddr, writer: Writer) -> io::Result<()> {
             let _ = socket.set_nodelay(true);
             let mut http2 = http2::Builder::new(TokioExecutor::new());
             http2.initial_stream_window_size(8 << 20).initial_connection_window_size(24 << 20).max_frame_size(1 << 20);
-            tokio::spawn(http2.serve_connection(TokioIo::new(socket), service_fn(call)));
+            tokio::spawn(http2.serve_connection(TokioIo::new(socket), service_fn(handle_request)));
         }
     })
 }
 
-type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+type GrpcResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-async fn call(request: Request<Incoming>) -> Result<Answer, hyper::Error> {
+async fn handle_request(request: Request<Incoming>) -> Result<GrpcResponse, hyper::Error> {
     let served = request.uri().path() == "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
     let mut body = request.into_body();
     let (mut parts, mut length) = (Vec::with_capacity(1), 0);
@@ -102,20 +104,20 @@ async fn call(request: Request<Incoming>) -> Result<Answer, hyper::Error> {
         if let Ok(data) = frame?.into_data() {
             length += data.len();
             if length > REQUEST_MAX {
-                return Ok(answer(8));
+                return Ok(grpc_response(8));
             }
             parts.push(data);
         }
     }
     if !served {
-        return Ok(answer(12));
+        return Ok(grpc_response(12));
     }
-    let Some(message) = unframe(&mut parts, length) else { return Ok(answer(13)) };
+    let Some(message) = unframe(&mut parts, length) else { return Ok(grpc_response(13)) };
     accept(parts, message).await;
-    Ok(answer(0))
+    Ok(grpc_response(0))
 }
 
-/// Takes off the five bytes before a gRPC message; only one, uncompressed message is a logs request here.
+/// Removes the five-byte gRPC prefix. Returns `None` unless the body is exactly one uncompressed message.
 fn unframe(parts: &mut Vec<Bytes>, length: usize) -> Option<usize> {
     if parts.first().is_some_and(|p| p.len() < 5) {
         let mut joined = BytesMut::with_capacity(length);
@@ -127,7 +129,7 @@ fn unframe(parts: &mut Vec<Bytes>, length: usize) -> Option<usize> {
     (flag == 0 && u32::from_be_bytes([a, b, c, d]) as usize == length - 5).then_some(length - 5)
 }
 
-fn answer(status: u16) -> Answer {
+fn grpc_response(status: u16) -> GrpcResponse {
     let body = Full::new(Bytes::from_static(&[0; 5])); // an empty, uncompressed message
     let trailers = async move {
         let mut trailers = HeaderMap::with_capacity(1);

@@ -1,7 +1,7 @@
 //! The naive baseline: turns a text exposition into a record in the most obvious way.
 //!
-//! Every line is split, every label becomes two `String`s in a `BTreeMap`, and the maps are compared with those of the previous scrape. It supports
-//! neither escapes nor timestamps, and is correct otherwise.
+//! Every line is split, every label becomes two `String`s in a `BTreeMap`, and the maps are compared with those of the
+//! previous scrape. It supports neither escapes nor timestamps, and is correct otherwise.
 
 use model::series::{STALE, SeriesWriter, Type};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -14,12 +14,12 @@ pub(crate) struct Naive {
 }
 
 impl Naive {
-    /// The record of a scrape, without the series that are reported of every scrape. Errors: a line that is no exposition.
+    /// Returns the record of a scrape, without report series such as `up`. Fails on an invalid line.
     pub(crate) fn scraped(&mut self, target: &[(&str, &str)], body: &str, at_ms: i64) -> Result<Vec<u8>, String> {
         let mut writer = SeriesWriter::new(&[]);
         let (mut seen, mut help) = (BTreeSet::new(), HashMap::new());
         for line in body.lines().filter(|line| !line.is_empty()) {
-            let wrong = || format!("what is {line:?}?");
+            let invalid = || format!("cannot parse the line {line:?}");
             if let Some(comment) = line.strip_prefix("# ") {
                 let words: Vec<&str> = comment.splitn(3, ' ').collect();
                 match words[..] {
@@ -32,15 +32,16 @@ impl Naive {
                 }
                 continue;
             }
-            let (series, value) = line.rsplit_once(' ').ok_or_else(wrong)?;
-            let value: f64 = value.parse().map_err(|_| wrong())?;
-            let labels = labels(series, target).ok_or_else(wrong)?;
+            let (series, value) = line.rsplit_once(' ').ok_or_else(invalid)?;
+            let value: f64 = value.parse().map_err(|_| invalid())?;
+            let labels = labels(series, target).ok_or_else(invalid)?;
             let pairs: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
             writer.series(&pairs, value, at_ms);
             seen.insert(labels);
         }
-        for gone in self.last.difference(&seen) {
-            let pairs: Vec<(&str, &str)> = gone.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        for vanished in self.last.difference(&seen) {
+            let pairs: Vec<(&str, &str)> =
+                vanished.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
             writer.series(&pairs, f64::from_bits(STALE), at_ms);
         }
         self.last = seen;
@@ -54,12 +55,12 @@ fn labels(series: &str, target: &[(&str, &str)]) -> Option<Labels> {
     labels.insert("__name__".to_owned(), name.to_owned());
     let mut rest = inner.strip_suffix('}')?;
     while !rest.is_empty() {
-        let (name, behind) = rest.split_once("=\"")?;
-        let (value, behind) = behind.split_once('"')?;
+        let (name, after) = rest.split_once("=\"")?;
+        let (value, after) = after.split_once('"')?;
         if !value.is_empty() {
             labels.insert(name.to_owned(), value.to_owned());
         }
-        rest = behind.strip_prefix(',').unwrap_or(behind);
+        rest = after.strip_prefix(',').unwrap_or(after);
     }
     for (name, value) in target {
         if let Some(clash) = labels.insert((*name).to_owned(), (*value).to_owned()) {
