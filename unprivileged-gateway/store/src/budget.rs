@@ -1,8 +1,8 @@
-//! The byte budget: how much memory records in flight may use, all parts of the gateway together.
+//! The memory budget, which limits the total size of the records in flight in the gateway.
 //!
-//! Each [`BudgetShare`] has a guaranteed part; one permit at a time may borrow from the others, which can delay their guarantee briefly.
-//! Memory is reserved before use and every wait has a timeout, so growing permits cannot deadlock. They are served before new ones,
-//! since they free their memory only when they finish.
+//! Each [`BudgetShare`] has a guaranteed part. One permit at a time may borrow from other shares, which can briefly
+//! delay them. Memory is reserved before use and every wait has a timeout, so growing permits cannot deadlock. Growing
+//! permits are served before new ones, because they release their memory only when they finish.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,15 +14,15 @@ use tokio::time::Instant;
 /// A user of the budget. Each share has a guaranteed part; any share may borrow the remaining 10 %.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BudgetShare {
-    /// Requests being read, inflated, checked, and waiting for their sync.
+    /// Requests that are being read, decompressed or validated, or that wait for their sync.
     Ingest,
     /// Frames that wait for a commit.
     Commit,
-    /// Batches on their way to destinations.
+    /// Batches that are being delivered to destinations.
     ReadAhead,
-    /// Bodies of scraped targets.
+    /// Responses of scrape targets.
     Scrape,
-    /// Gossip and control.
+    /// Gossip and control messages.
     Cluster,
 }
 
@@ -40,7 +40,7 @@ impl BudgetShare {
         }
     }
 
-    /// Guaranteed part of the budget, in percent.
+    /// Returns the guaranteed percentage of the budget.
     const fn percent(self) -> u64 {
         match self {
             BudgetShare::Ingest => 25,
@@ -52,18 +52,20 @@ impl BudgetShare {
     }
 }
 
-/// The memory was not available in time; the sender still holds the bytes.
+/// The memory could not be reserved. The sender still has the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetExceeded {
-    /// Others hold the memory; trying again later helps.
-    #[error("no room in the memory budget for {wanted} more bytes within {timeout_ms} ms ({used} of {limit} in use)")]
+    /// The memory is in use, and a retry may succeed.
+    #[error(
+        "timed out after {timeout_ms} ms waiting for {wanted} bytes of the memory budget ({used} of {limit} in use)"
+    )]
     Busy { wanted: u64, timeout_ms: u64, used: u64, limit: u64 },
-    /// It would not fit even into an unused budget.
-    #[error("{wanted} bytes do not fit in a memory budget of {limit}; raise memory.budget")]
+    /// The request is larger than the whole budget.
+    #[error("{wanted} bytes exceed the memory budget of {limit} bytes; raise memory.budget")]
     Never { wanted: u64, limit: u64 },
 }
 
-/// A handle on the one budget of the process; clones share it.
+/// A handle to the memory budget of the process. Clones share the budget.
 #[derive(Clone)]
 pub struct Budget(Arc<Inner>);
 
@@ -75,12 +77,12 @@ struct Inner {
 #[derive(Default)]
 struct State {
     used: [u64; BudgetShare::ALL.len()],
-    /// The permit that took more than its share's guarantee. Only one: what it needs to finish is then always bounded.
+    /// The permit that exceeds its share's guarantee. Only one may, which bounds the memory needed for it to finish.
     overdraft_holder: Option<(BudgetShare, u64)>,
     next_id: u64,
     queue: VecDeque<QueuedRequest>,
     /// Readers that wait in [`Permit::poll_capacity`] for any free memory.
-    gate: Vec<Waker>,
+    capacity_wakers: Vec<Waker>,
 }
 
 /// A request that waits for memory.
@@ -92,34 +94,34 @@ struct QueuedRequest {
 }
 
 impl Budget {
-    /// `limit` in bytes.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: u64) -> Budget {
         Budget(Arc::new(Inner { limit, state: Mutex::default() }))
     }
 
-    /// Bytes that may be held at a time.
+    /// Returns the size of the budget in bytes.
     pub fn limit(&self) -> u64 {
         self.0.limit
     }
 
-    /// Bytes held now, all shares together.
+    /// Returns the bytes reserved by all shares.
     pub fn used(&self) -> u64 {
         self.0.state().used.iter().sum()
     }
 
-    /// Bytes held now by one share.
+    /// Returns the bytes reserved by one share.
     pub fn used_by(&self, share: BudgetShare) -> u64 {
         self.0.state().used[share as usize]
     }
 
-    /// An empty permit: costs nothing, grows as bytes come.
+    /// Returns an empty permit, which can grow as data arrives.
     pub fn permit(&self, share: BudgetShare) -> Permit {
         let mut state = self.0.state();
         state.next_id += 1;
         Permit { inner: self.0.clone(), share, id: state.next_id, bytes: 0 }
     }
 
-    /// A permit for `bytes`, waiting at most `max_wait` for memory to be released.
+    /// Reserves `bytes`, waiting at most `max_wait` for memory to be released.
     pub async fn take(&self, share: BudgetShare, bytes: u64, max_wait: Duration) -> Result<Permit, BudgetExceeded> {
         let mut permit = self.permit(share);
         permit.grow(bytes, max_wait).await?;
@@ -129,7 +131,7 @@ impl Budget {
 
 impl Inner {
     fn state(&self) -> MutexGuard<'_, State> {
-        // The counts are plain numbers changed in one step each: a panic elsewhere cannot leave them half changed.
+        // Each counter is updated in one step, so a panic cannot leave the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -153,8 +155,8 @@ impl Inner {
         self.limit * share.percent() / 100
     }
 
-    /// Serves the queue in order; the first that does not fit stops those of its own share, so that a large request is not starved by a stream of
-    /// small ones.
+    /// Grants queued requests in order. A request that does not fit blocks the later ones of its share, so that small
+    /// requests cannot starve a large one.
     fn serve_queue(&self, state: &mut State) {
         let mut blocked = [false; BudgetShare::ALL.len()];
         let mut at = 0;
@@ -171,7 +173,7 @@ impl Inner {
         }
     }
 
-    fn give_back(&self, share: BudgetShare, bytes: u64, finished: Option<u64>) {
+    fn release(&self, share: BudgetShare, bytes: u64, finished: Option<u64>) {
         let mut state = self.state();
         let used = &mut state.used[share as usize];
         *used = used.saturating_sub(bytes);
@@ -180,7 +182,7 @@ impl Inner {
             state.overdraft_holder = None;
         }
         self.serve_queue(&mut state);
-        let woken = std::mem::take(&mut state.gate);
+        let woken = std::mem::take(&mut state.capacity_wakers);
         drop(state);
         woken.into_iter().for_each(Waker::wake);
     }
@@ -205,7 +207,7 @@ impl Permit {
         self.bytes
     }
 
-    /// Reserves `more` bytes, waiting at most `max_wait`. On an error the permit is unchanged. Safe to cancel.
+    /// Reserves `more` bytes, waiting at most `max_wait`. On an error the permit is unchanged. This is cancel safe.
     pub async fn grow(&mut self, more: u64, max_wait: Duration) -> Result<(), BudgetExceeded> {
         if self.bytes.saturating_add(more) > self.inner.limit {
             return Err(BudgetExceeded::Never { wanted: self.bytes.saturating_add(more), limit: self.inner.limit });
@@ -213,17 +215,17 @@ impl Permit {
         if self.try_grow(more) {
             return Ok(());
         }
-        let place = self.queue(more);
-        if tokio::time::timeout_at(Instant::now() + max_wait, place.granted.notified()).await.is_ok() {
-            place.keep();
+        let ticket = self.queue(more);
+        if tokio::time::timeout_at(Instant::now() + max_wait, ticket.granted.notified()).await.is_ok() {
+            ticket.keep();
             self.bytes += more;
             return Ok(());
         }
-        drop(place);
+        drop(ticket);
         Err(self.short(more, max_wait))
     }
 
-    /// The error for a request that timed out, with the current usage.
+    /// Returns the error for a request that timed out, with the current usage.
     pub fn short(&self, wanted: u64, max_wait: Duration) -> BudgetExceeded {
         let used = self.inner.state().used.iter().sum();
         BudgetExceeded::Busy { wanted, timeout_ms: max_wait.as_millis() as u64, used, limit: self.inner.limit }
@@ -232,41 +234,41 @@ impl Permit {
     /// Reserves `more` bytes if they are free now and no request is queued for them.
     pub fn try_grow(&mut self, more: u64) -> bool {
         let mut state = self.inner.state();
-        let line = state
+        let is_queued = state
             .queue
             .iter()
             .any(|request| request.share == self.share && (self.bytes == 0 || request.permit == self.id));
-        let fits = !line && self.inner.charge(&mut state, self.share, self.id, more);
+        let fits = !is_queued && self.inner.charge(&mut state, self.share, self.id, more);
         if fits {
             self.bytes += more;
         }
         fits
     }
 
-    /// Releases all but `bytes`; does nothing if it holds fewer.
+    /// Releases all but `bytes`. A smaller permit is unchanged.
     pub fn shrink_to(&mut self, bytes: u64) {
         if let Some(surplus @ 1..) = self.bytes.checked_sub(bytes) {
             self.bytes = bytes;
-            self.inner.give_back(self.share, surplus, None);
+            self.inner.release(self.share, surplus, None);
         }
     }
 
-    /// True if at least one byte is free; otherwise the task is woken when memory is released.
+    /// Returns whether any memory is free. If not, the task is woken when memory is released.
     ///
-    /// Called in the very poll that takes a chunk off a socket, and followed by [`Permit::force_charge`] in the same poll: what is read without a
-    /// declared length overshoots the budget by at most one chunk a worker thread.
+    /// Call this, read a chunk from the socket and call [`Permit::force_charge`] within one poll. Bodies without a
+    /// declared length then exceed the budget by at most one chunk per worker thread.
     pub fn poll_capacity(&self, context: &mut Context<'_>) -> bool {
         let mut state = self.inner.state();
         let full = state.used.iter().sum::<u64>() >= self.inner.limit;
         let lent = state.overdraft_holder.is_some_and(|(_, borrower)| borrower != self.id);
         let open = !full && (!lent || state.used[self.share as usize] < self.inner.guarantee(self.share));
-        if !open && !state.gate.iter().any(|waker| waker.will_wake(context.waker())) {
-            state.gate.push(context.waker().clone());
+        if !open && !state.capacity_wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+            state.capacity_wakers.push(context.waker().clone());
         }
         open
     }
 
-    /// Charges bytes that are already here.
+    /// Charges bytes that are already in memory, even if they exceed the budget.
     pub fn force_charge(&mut self, bytes: u64) {
         let mut state = self.inner.state();
         state.used[self.share as usize] += bytes;
@@ -280,7 +282,7 @@ impl Permit {
         let granted = Arc::new(Notify::new());
         let request = QueuedRequest { share: self.share, permit: self.id, bytes, granted: granted.clone() };
         let mut state = self.inner.state();
-        // Half-read requests go first: they hold bytes that only their completion frees.
+        // Partly read requests go first, because they release their memory only when they complete.
         let at = if self.bytes > 0 {
             state.queue.iter().take_while(|a| a.share != self.share).count()
         } else {
@@ -295,7 +297,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.inner.give_back(self.share, self.bytes, Some(self.id));
+        self.inner.release(self.share, self.bytes, Some(self.id));
     }
 }
 
@@ -328,7 +330,7 @@ impl Drop for QueueTicket {
             }
             None => {
                 drop(state);
-                self.inner.give_back(self.share, self.bytes, None);
+                self.inner.release(self.share, self.bytes, None);
             }
         }
     }
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_waiting_request_is_served_when_bytes_come_back() -> Result<(), BudgetExceeded> {
+    async fn a_waiting_request_is_served_when_memory_is_released() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
         let mut holder = budget.take(BudgetShare::Ingest, 8 * MIB, SHORT).await?;
         let mut waiting = pin!(budget.take(BudgetShare::Commit, MIB, LONG));
@@ -387,7 +389,8 @@ mod tests {
         }
         let mut after = Box::pin(budget.take(BudgetShare::Ingest, MIB, LONG));
         assert!(timeout(SHORT, after.as_mut()).await.is_err());
-        drop(holder); // grants, but the waiter is never polled again
+        // This grants the request, but the waiter is never polled again.
+        drop(holder);
         assert_eq!(budget.used(), MIB);
         drop(after);
         assert_eq!(budget.used(), 0);
@@ -395,12 +398,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_half_read_requests_cannot_wait_for_each_other_for_ever() -> Result<(), BudgetExceeded> {
+    async fn two_half_read_requests_cannot_deadlock() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
         let mut left = budget.take(BudgetShare::Ingest, 2 * MIB, SHORT).await?;
         let mut right = budget.take(BudgetShare::Ingest, 4 * MIB, SHORT).await?;
         let (left, right) = tokio::join!(left.grow(4 * MIB, SHORT), right.grow(4 * MIB, SHORT));
-        assert!(left.is_err() && right.is_err(), "both are refused in time: {left:?} {right:?}");
+        assert!(left.is_err() && right.is_err(), "both requests should time out: {left:?} {right:?}");
         Ok(())
     }
 
@@ -417,7 +420,7 @@ mod tests {
             drop(blocker);
             growing.await?;
         }
-        assert!(timeout(SHORT, new.as_mut()).await.is_err(), "there is one borrower");
+        assert!(timeout(SHORT, new.as_mut()).await.is_err(), "only one permit may borrow at a time");
         drop(half);
         new.await?;
         Ok(())
@@ -457,13 +460,13 @@ mod tests {
         let budget = Budget::new(8 * MIB);
         let mut reader = budget.permit(BudgetShare::Ingest);
         let holder = budget.take(BudgetShare::ReadAhead, 8 * MIB, SHORT).await?;
-        let mut gate = pin!(std::future::poll_fn(|context| match reader.poll_capacity(context) {
+        let mut capacity = pin!(std::future::poll_fn(|context| match reader.poll_capacity(context) {
             true => std::task::Poll::Ready(()),
             false => std::task::Poll::Pending,
         }));
-        assert!(timeout(SHORT, gate.as_mut()).await.is_err());
+        assert!(timeout(SHORT, capacity.as_mut()).await.is_err());
         drop(holder);
-        assert!(timeout(LONG, gate.as_mut()).await.is_ok());
+        assert!(timeout(LONG, capacity.as_mut()).await.is_ok());
         reader.force_charge(9 * MIB);
         assert_eq!(budget.used(), 9 * MIB);
         drop(reader);

@@ -1,10 +1,11 @@
 //! The commit thread of one WAL: one write and one `fdatasync` for all waiting requests.
 //!
-//! A request that finds the disk idle is committed immediately. While requests keep arriving, commits start at least a [`CommitWindow`] apart, or as
-//! soon as [`ENOUGH`] bytes wait, so that many requests share one sync. Records for which no sender waits, such as scraped ones, wait up to
-//! [`TIMEOUT`] for another commit. Moved cursors are committed once a second even without requests. This thread also reopens a closed intake.
+//! A request that finds the disk idle is committed immediately. While requests keep arriving, a commit starts one
+//! [`CommitWindow`] after the previous one, or as soon as [`FULL_GROUP_BYTES`] are pending, so that many requests share
+//! one sync. Records that need no acknowledgement, such as scraped samples, wait up to [`DEFERRED_WAIT_MAX`] for
+//! another commit. Cursors are committed every second even without requests. This thread also reopens a closed intake.
 //!
-//! Limitation: the pace is per log, not per device; five logs on one disk may sync five times in a window.
+//! Limitation: the window applies per WAL, not per device, so five WALs on one disk may sync five times per window.
 
 use crate::commit_window::{Arrivals, CommitWindow};
 use std::collections::BTreeMap;
@@ -17,14 +18,14 @@ use telemetry::{Commit, Telemetry, now_ns};
 use tokio::sync::watch;
 use wal::Log;
 
-/// A group this large is worth a sync of its own: larger ones bring writeback stalls, not savings. Unit: bytes.
-const ENOUGH: usize = 1 << 20;
-/// Records that no sender waits for may wait this long for a sync: five commits a second carry the samples of thousands of targets, where two hundred
-/// would cost a fifth of the processor time that scraping takes.
-const TIMEOUT: Duration = Duration::from_millis(200);
-/// Cursors that moved are written at the latest after this time.
+/// A group of this size is committed immediately. Larger groups save nothing and cause writeback stalls.
+const FULL_GROUP_BYTES: usize = 1 << 20;
+/// The maximum delay of records that need no acknowledgement. Five commits per second suffice for thousands of targets;
+/// two hundred would add a fifth to the CPU time of scraping.
+const DEFERRED_WAIT_MAX: Duration = Duration::from_millis(200);
+/// The maximum time before a changed cursor is committed.
 const IDLE_COMMIT: Duration = Duration::from_secs(1);
-/// First and longest pause between attempts to reopen a closed intake.
+/// The initial and the maximum delay between attempts to reopen a closed intake.
 const REOPEN_FIRST: Duration = Duration::from_millis(500);
 const REOPEN_MAX: Duration = Duration::from_secs(10);
 
@@ -38,40 +39,40 @@ struct Shared {
     stop: Mutex<bool>,
     wake: Condvar,
     phase: AtomicU8,
-    /// A sender waits for an answer that the next sync allows.
+    /// Whether a sender's response depends on the next sync.
     urgent: AtomicBool,
     rounds: watch::Sender<u64>,
-    pace: Mutex<Pace>,
-    /// A copy of the window's, since every receiving thread reads that of every WAL.
+    window_state: Mutex<WindowState>,
+    /// A lock-free copy of [`CommitWindow::read_pause`], because every receiving thread reads it for every WAL.
     read_pause_ns: AtomicU64,
 }
 
-struct Pace {
+struct WindowState {
     window: CommitWindow,
-    /// Urgent requests since the last commit began, and when the last of them came.
+    /// The number of urgent requests since the last commit began.
     requests: u64,
     last_request: Instant,
 }
 
 impl Shared {
-    fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    fn window_state(&self) -> MutexGuard<'_, WindowState> {
+        self.window_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Handle to a log's commit thread. Dropping it does not stop the thread; [`Committer::stop`] does.
+/// A handle to the commit thread of a WAL. Dropping it does not stop the thread; call [`Committer::stop`].
 pub struct Committer {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Committer {
-    /// Errors: the thread cannot be spawned.
+    /// Fails if the thread cannot be spawned.
     pub fn start(name: &'static str, log: Log, window: Duration, telemetry: Telemetry) -> std::io::Result<Committer> {
-        Committer::paced(name, log, (window, TIMEOUT), telemetry)
+        Committer::with_timing(name, log, (window, DEFERRED_WAIT_MAX), telemetry)
     }
 
-    fn paced(
+    fn with_timing(
         name: &'static str,
         log: Log,
         (window, max_wait): (Duration, Duration),
@@ -83,13 +84,17 @@ impl Committer {
             phase: AtomicU8::new(BUSY),
             urgent: AtomicBool::new(false),
             rounds: watch::Sender::new(0),
-            pace: Mutex::new(Pace { window: CommitWindow::new(window), requests: 0, last_request: Instant::now() }),
+            window_state: Mutex::new(WindowState {
+                window: CommitWindow::new(window),
+                requests: 0,
+                last_request: Instant::now(),
+            }),
             read_pause_ns: AtomicU64::new(NO_READ_PAUSE),
         });
         let thread = std::thread::Builder::new().name(format!("wal-{}", log.name()));
         let worker = Worker { name, log, window, max_wait, telemetry, shared: shared.clone() };
         let thread = thread.spawn(move || {
-            // After a panic in here only recovery can determine what is on the disk (ADR 0012).
+            // After a panic in this thread, only recovery can determine the state on disk (ADR 12).
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run())).is_err() {
                 std::process::abort();
             }
@@ -97,16 +102,16 @@ impl Committer {
         Ok(Committer { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Signals that `waiting` bytes wait now, and whether a sender waits with them. Costs a system call only if the thread sleeps and has reason to
-    /// wake.
-    pub fn wake(&self, waiting: usize, urgent: bool) {
+    /// Reports that `pending_bytes` are waiting for a commit. `urgent` means that a sender waits for the sync. This
+    /// makes a system call only if the thread is asleep and needs to wake.
+    pub fn wake(&self, pending_bytes: usize, urgent: bool) {
         if urgent {
-            let mut pace = self.shared.pace();
-            (pace.requests, pace.last_request) = (pace.requests + 1, Instant::now());
+            let mut window_state = self.shared.window_state();
+            (window_state.requests, window_state.last_request) = (window_state.requests + 1, Instant::now());
         }
         let is_first_urgent = urgent && !self.shared.urgent.swap(true, SeqCst);
         let phase = self.shared.phase.load(SeqCst);
-        if phase == IDLE || phase == GATHERING && (is_first_urgent || waiting >= ENOUGH) {
+        if phase == IDLE || phase == GATHERING && (is_first_urgent || pending_bytes >= FULL_GROUP_BYTES) {
             let _held = self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner);
             self.shared.wake.notify_one();
         }
@@ -116,18 +121,18 @@ impl Committer {
         Some(self.shared.read_pause_ns.load(Relaxed)).filter(|ns| *ns != NO_READ_PAUSE).map(Duration::from_nanos)
     }
 
-    /// Changes after every commit, successful or not: then query the log for the outcome.
+    /// Returns a counter that changes after every commit, successful or not. [`Log::outcome`] has the result.
     pub fn rounds(&self) -> watch::Receiver<u64> {
         self.shared.rounds.subscribe()
     }
 
-    /// Commits what waits, then ends the thread.
+    /// Commits the pending frames and stops the thread.
     pub fn stop(&self) {
         *self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.shared.wake.notify_one();
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
-            // It cannot have panicked: a panic in there ends the process.
+            // `join` cannot fail, because a panic in the thread aborts the process.
             let _ = thread.join();
         }
     }
@@ -146,14 +151,14 @@ impl Worker {
     fn run(self) {
         let mut last = Instant::now().checked_sub(self.window).unwrap_or_else(Instant::now);
         let (mut reopen, mut damage) = (Reopen::default(), BTreeMap::new());
-        let mut looked = last;
+        let mut checked_at = last;
         loop {
             let stopping = self.wait(last);
             last = Instant::now();
-            // Querying the log costs a list of its destinations: once a second is often enough.
-            if last.duration_since(looked) >= IDLE_COMMIT {
-                looked = last;
-                self.look_after(&mut reopen, &mut damage);
+            // `Log::stats` allocates a list of destinations, so it is called only once per second.
+            if last.duration_since(checked_at) >= IDLE_COMMIT {
+                checked_at = last;
+                self.check_wal(&mut reopen, &mut damage);
             }
             self.commit(last);
             self.shared.rounds.send_modify(|n| *n += 1);
@@ -168,7 +173,7 @@ impl Worker {
     }
 
     /// Counts damage that readers found since the last call, and tries to reopen a closed intake.
-    fn look_after(&self, reopen: &mut Reopen, seen: &mut BTreeMap<&'static str, u64>) {
+    fn check_wal(&self, reopen: &mut Reopen, seen: &mut BTreeMap<&'static str, u64>) {
         let stats = self.log.stats();
         for (kind, count) in stats.damage {
             let before = seen.insert(kind, count).unwrap_or_default();
@@ -190,11 +195,15 @@ impl Worker {
                 self.trace(seconds, Some(&synced));
             }
             Ok(_) => self.log.release_memory(),
-            // The attempts to reopen the log report why it stays closed.
+            // `Reopen::attempt` logs why the WAL is still closed.
             Err(_) if !was_writable => {}
             Err(e) => {
                 self.trace(started.elapsed().as_secs_f64(), None);
-                tracing::error!(log = self.log.name(), error = %e, "commit failed; senders keep what was not acknowledged")
+                tracing::error!(
+                    log = self.log.name(),
+                    error = %e,
+                    "commit failed; its records were not acknowledged, so senders will retry them"
+                )
             }
         }
     }
@@ -206,10 +215,10 @@ impl Worker {
         self.telemetry.traced(&commit, now_ns());
     }
 
-    /// Returns when a commit is due; true when the thread is to end.
+    /// Blocks until a commit is due. Returns `true` if the thread should exit.
     fn wait(&self, last: Instant) -> bool {
         let mut stop = self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner);
-        let (window, ended) = (self.shared.pace().window, Instant::now());
+        let (window, ended) = (self.shared.window_state().window, Instant::now());
         self.shared.phase.store(IDLE, SeqCst);
         let idle_until = ended + IDLE_COMMIT;
         // At the widest window more requests are expected, and the first need not wake this thread.
@@ -220,7 +229,7 @@ impl Worker {
         }
         self.shared.phase.store(GATHERING, SeqCst);
         let begun = Instant::now();
-        while !*stop && self.log.pending().bytes < ENOUGH {
+        while !*stop && self.log.pending().bytes < FULL_GROUP_BYTES {
             let urgent = self.shared.urgent.load(SeqCst) || self.log.pending().frames == 0;
             let due = if urgent { last + window.current } else { begun + self.max_wait.max(self.window) };
             let Some(rest) = due.checked_duration_since(Instant::now()) else { break };
@@ -230,18 +239,18 @@ impl Worker {
             stop = self.shared.wake.wait_timeout(stop, rest).unwrap_or_else(PoisonError::into_inner).0;
         }
         self.shared.phase.store(BUSY, SeqCst);
-        // Before the commit: an urgent request from now on may come too late for it.
+        // This is reset before the commit, because an urgent request that arrives from now on may miss it.
         self.shared.urgent.store(false, SeqCst);
-        let (bytes, mut pace) = (self.log.pending().bytes, self.shared.pace());
-        let (requests, silence) = (std::mem::take(&mut pace.requests), pace.last_request.elapsed());
-        pace.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
-        let pause = pace.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);
+        let (bytes, mut window_state) = (self.log.pending().bytes, self.shared.window_state());
+        let (requests, silence) = (std::mem::take(&mut window_state.requests), window_state.last_request.elapsed());
+        window_state.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
+        let pause = window_state.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);
         self.shared.read_pause_ns.store(pause, Relaxed);
         *stop
     }
 }
 
-/// When to try again to open an intake that two failed segments have closed.
+/// The backoff for reopening an intake that was closed after two segments failed.
 struct Reopen {
     not_before: Instant,
     pause: Duration,
@@ -260,11 +269,13 @@ impl Reopen {
         }
         match log.reopen(now_ns()) {
             Ok(()) => {
-                tracing::info!(log = name, "intake open again");
+                tracing::info!(log = name, "WAL reopened; accepting records again");
                 *self = Reopen::default();
             }
             Err(e) => {
-                tracing::warn!(log = name, error = %e, "intake stays closed; records on disk are still read and sent");
+                tracing::warn!(
+                    log = name, error = %e, "failed to reopen the WAL for writing; stored records are still delivered"
+                );
                 self.pause = (self.pause * 2).min(REOPEN_MAX);
                 self.not_before = Instant::now() + self.pause;
             }
@@ -279,19 +290,19 @@ mod tests {
 
     #[test]
     fn records_that_are_not_urgent_join_the_next_urgent_commit() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let disk = Arc::new(RealDisk::open(dir.path()).expect("a fresh folder opens"));
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+        let disk = Arc::new(RealDisk::open(dir.path()).expect("failed to open the directory"));
         let space = Space::new(64 << 20, &["metrics"]);
         let epoch = Epoch { counter: 1, random: 1 };
         let options = LogOptions::new("metrics", NodeId([1; 16]), epoch, space, Box::new(|| fastrand::u64(..)));
-        let (log, _) = Log::open(disk, options, 1).expect("a fresh log opens");
+        let (log, _) = Log::open(disk, options, 1).expect("failed to open the WAL");
         let hour = Duration::from_secs(3600);
-        let committer =
-            Committer::paced("metrics", log.clone(), (Duration::ZERO, hour), Telemetry::new()).expect("a thread");
+        let committer = Committer::with_timing("metrics", log.clone(), (Duration::ZERO, hour), Telemetry::new())
+            .expect("failed to start the commit thread");
         let append_frames = |urgent| {
             let Ok(Appended::New { seq }) = log.append(NewFrame { parts: &[b"x"], items: 1, ..NewFrame::default() })
             else {
-                panic!("an empty log has space")
+                panic!("failed to append to an empty WAL")
             };
             committer.wake(1, urgent);
             seq
@@ -299,18 +310,18 @@ mod tests {
         let until = |what: &str, reached: &dyn Fn() -> bool| {
             let begun = Instant::now();
             while !reached() {
-                assert!(begun.elapsed() < Duration::from_secs(30), "{what}");
+                assert!(begun.elapsed() < Duration::from_secs(30), "timed out waiting until {what}");
                 std::thread::yield_now();
             }
         };
-        until("the thread rests", &|| committer.shared.phase.load(SeqCst) == IDLE);
+        until("the thread is idle", &|| committer.shared.phase.load(SeqCst) == IDLE);
         let before = log.stats().commits;
         let scraped = append_frames(false);
-        until("the thread gathers", &|| committer.shared.phase.load(SeqCst) == GATHERING);
+        until("the thread is gathering frames", &|| committer.shared.phase.load(SeqCst) == GATHERING);
         let pushed = append_frames(true);
-        until("a sender is answered", &|| log.outcome(pushed) == Outcome::Synced);
+        until("the urgent frame is synced", &|| log.outcome(pushed) == Outcome::Synced);
         assert_eq!(log.outcome(scraped), Outcome::Synced);
-        assert_eq!(log.stats().commits - before, 1, "one sync for both");
+        assert_eq!(log.stats().commits - before, 1, "both frames should share one sync");
         committer.stop();
     }
 }

@@ -1,22 +1,22 @@
 //! Chooses the time between commits, from a quarter of `storage.commit_window` to all of it.
 //!
-//! A sync costs as much CPU as hundreds of records, so waiting pays while requests keep arriving. Senders that wait for each response send nothing
-//! meanwhile, and waiting would only slow them.
+//! A sync costs as much CPU as hundreds of records, so waiting pays while requests keep arriving. Senders that wait for
+//! each response send nothing meanwhile, and waiting would only slow them.
 
 use std::time::Duration;
 
-/// A group of this size is worth its sync.
+/// A group of this size is large enough to amortise its sync.
 const LARGE_GROUP_BYTES: usize = 512 << 10;
-/// A handshake or a body that waits for flow control meets the pause several times.
+/// The pause is capped because a handshake or a flow-controlled body incurs it several times.
 const READ_PAUSE_MAX: Duration = Duration::from_millis(25);
 
 /// How the requests of one commit arrived.
 pub(super) struct Arrivals {
     pub(super) requests: u64,
     pub(super) bytes: usize,
-    /// Since the end of the commit before.
+    /// The time since the previous commit ended.
     pub(super) waited: Duration,
-    /// Since the last request.
+    /// The time since the last request.
     pub(super) silence: Duration,
 }
 
@@ -44,7 +44,7 @@ impl CommitWindow {
         self.current == self.max && self.max / 4 < self.max
     }
 
-    /// See [`crate::Store::read_pause`]. None: a pause neither helps nor harms this WAL.
+    /// See [`crate::Store::read_pause`]. Returns `None` if a pause makes no difference to this WAL.
     pub(super) fn read_pause(&self) -> Option<Duration> {
         if self.is_group_large {
             Some(Duration::ZERO)
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_widens_only_while_small_requests_keep_arriving() {
+    fn the_window_widens_only_while_small_requests_keep_arriving() {
         let mut window = CommitWindow::new(Duration::from_millis(20));
         let mut after_two = |requests, bytes, silent_share| {
             for _ in 0..2 {
@@ -70,7 +70,7 @@ mod tests {
         };
         assert_eq!(after_two(1, 100, 0.0), (5, None), "one request at a time");
         assert_eq!(after_two(9, 100, 0.1), (20, Some(5)));
-        assert_eq!(after_two(9, 100, 0.8), (5, None), "all senders wait for their answers");
+        assert_eq!(after_two(9, 100, 0.8), (5, None), "all senders wait for their responses");
         assert_eq!(after_two(9, 1 << 20, 0.0), (5, Some(0)));
         assert!(!CommitWindow::new(Duration::ZERO).is_widest(), "the commit thread would never sleep");
     }

@@ -5,15 +5,15 @@ use model::signal::Signal;
 use telemetry::{DestinationInfo, ExportProtocol};
 use wal::{Destination, DestinationId, From, OnRemove};
 
-/// Kind and name of the local view, which is registered like any destination and is evicted when space is needed.
+/// The kind and name of the local view. It is registered like a destination, but its backlog is evicted for space.
 pub const VIEW: (&str, &str) = ("view", "local");
 
-/// Every destination that the configuration gives a signal, the local view included.
+/// Returns the configured destinations of a signal, including the local view.
 pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
     let mut out: Vec<Destination> =
-        each(config, signal).map(|(kind, name, common)| destination(kind, name, common)).collect();
+        configured(config, signal).map(|(kind, name, common)| destination(kind, name, common)).collect();
     if config.local_view.is_some() {
-        // It re-reads its window after a start whatever its cursor is, and leaves nothing behind when it is switched off.
+        // The view rereads its window at startup regardless of its cursor, and needs no backlog once it is disabled.
         out.push(Destination {
             kind: VIEW.0.into(),
             name: VIEW.1.into(),
@@ -25,12 +25,15 @@ pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
     out
 }
 
-/// Those of them with `intake: false`.
+/// Returns the destinations of a signal that have `intake: false`.
 pub(super) fn draining(config: &Config, signal: Signal) -> Vec<DestinationId> {
-    each(config, signal).filter(|(_, _, c)| !c.intake).map(|(kind, name, _)| DestinationId::new(kind, name)).collect()
+    configured(config, signal)
+        .filter(|(_, _, c)| !c.intake)
+        .map(|(kind, name, _)| DestinationId::new(kind, name))
+        .collect()
 }
 
-fn each(config: &Config, signal: Signal) -> impl Iterator<Item = (&'static str, &String, &Common)> {
+fn configured(config: &Config, signal: Signal) -> impl Iterator<Item = (&'static str, &String, &Common)> {
     let all = config.send.all().filter(move |(_, to)| to.signals().contains(&signal));
     all.map(|(name, to)| (to.kind().name(), name, to.common()))
 }
@@ -51,7 +54,7 @@ fn destination(kind: &str, name: &str, common: &Common) -> Destination {
     }
 }
 
-/// The ledger's labels. A destination that is no longer configured is an orphan: it keeps its name.
+/// Returns the labels of a destination's ledger. A destination that is no longer configured has only its name.
 pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> DestinationInfo {
     let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
     let orphan = DestinationInfo::orphan(kind, name, vec![signal]);
@@ -71,14 +74,14 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     DestinationInfo { wire, signals: to.signals().to_vec(), host: host(&url), url, tenant, ..orphan }
 }
 
-/// `host:port` of a URL.
+/// Returns the `host:port` part of a URL.
 fn host(url: &str) -> String {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
     authority.rsplit('@').next().unwrap_or_default().to_owned()
 }
 
-/// Kind of these destinations: `send.edge.NAME`.
+/// The kind of the destinations under `send.edge`.
 pub const KIND: &str = DestinationKind::Edge.name();
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Updates the sled index of segments and offsets once a second, off the commit threads.
+//! Updates the sled index of segments and offsets once per second, in a thread of its own.
 //!
-//! It only speeds up readers that are behind, is opened after the WALs, and is rebuilt on any error (ADR 13).
+//! The index only speeds up readers that are behind. It is opened after the WALs and rebuilt on any error (ADR 13).
 
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -8,46 +8,46 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use wal::{Index, Log};
 
-/// Pause between two walks when nothing old is left to read.
-const WALK_EVERY: Duration = Duration::from_secs(1);
-/// Folder of the index, next to the logs.
-const FOLDER: &str = "index";
+/// The interval between updates once all old segments are indexed.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+/// The directory of the index, next to those of the WALs.
+const INDEX_DIRECTORY: &str = "index";
 
 /// Commands to the indexer thread.
 #[derive(Default)]
 struct IndexerState {
     stop: bool,
-    /// Logs that were opened since.
+    /// The WALs that were opened since the last update.
     new: Vec<Log>,
 }
 
-/// Handle of the index thread.
+/// A handle to the index thread.
 pub(super) struct Indexer {
     shared: Arc<(Mutex<IndexerState>, Condvar)>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Indexer {
-    /// Errors: the thread cannot be spawned.
+    /// Fails if the thread cannot be spawned.
     pub(super) fn start(storage: PathBuf, mut logs: Vec<Log>) -> std::io::Result<Indexer> {
         let shared = Arc::new((Mutex::<IndexerState>::default(), Condvar::new()));
-        let mine = shared.clone();
+        let thread_state = shared.clone();
         let thread = std::thread::Builder::new().name("wal-index".into()).spawn(move || {
-            let index = Index::open(&storage.join(FOLDER));
+            let index = Index::open(&storage.join(INDEX_DIRECTORY));
             logs.iter().for_each(|log| index.attach(log));
             loop {
                 let left: usize = logs.iter().map(|log| index.update(log)).sum();
-                // Old segments are read one a walk, so that catching up never floods the disk.
-                let pause = if left > 0 { WALK_EVERY / 10 } else { WALK_EVERY };
-                let notified = mine.0.lock().unwrap_or_else(PoisonError::into_inner);
-                let notified =
-                    mine.1.wait_timeout_while(notified, pause, |notified| !notified.stop && notified.new.is_empty());
-                let mut notified = notified.unwrap_or_else(PoisonError::into_inner).0;
-                if notified.stop {
+                // Each update reads one old segment, so that catching up does not saturate the disk.
+                let pause = if left > 0 { UPDATE_INTERVAL / 10 } else { UPDATE_INTERVAL };
+                let state = thread_state.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let state =
+                    thread_state.1.wait_timeout_while(state, pause, |state| !state.stop && state.new.is_empty());
+                let mut state = state.unwrap_or_else(PoisonError::into_inner).0;
+                if state.stop {
                     return;
                 }
-                let new = std::mem::take(&mut notified.new);
-                drop(notified);
+                let new = std::mem::take(&mut state.new);
+                drop(state);
                 new.iter().for_each(|log| index.attach(log));
                 logs.extend(new);
             }
@@ -55,7 +55,6 @@ impl Indexer {
         Ok(Indexer { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// One more log to walk.
     pub(super) fn add(&self, log: Log) {
         self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).new.push(log);
         self.shared.1.notify_one();
@@ -67,7 +66,7 @@ impl Indexer {
         if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take()
             && thread.join().is_err()
         {
-            tracing::error!("the index thread ended by panic; the index is rebuilt at the next start");
+            tracing::error!("the index thread panicked; the index will be rebuilt at the next start");
         }
     }
 }

@@ -8,10 +8,10 @@ use std::future::Future;
 use std::time::Duration;
 use telemetry::source::Source;
 
-/// One checked request on its way into the log.
+/// A validated request that is ready to be appended to the WAL.
 ///
-/// Shape: the raw protobuf bytes in the pieces in which they came, `items` records in all, and what was known at receipt. The caller has already
-/// charged the bytes against the byte budget and validated them.
+/// `body` holds the raw protobuf bytes in the chunks in which they arrived, and `items` is the number of records. The
+/// caller has already charged the bytes to the memory budget.
 #[derive(Debug)]
 pub struct IncomingFrame {
     pub signal: Signal,
@@ -20,22 +20,22 @@ pub struct IncomingFrame {
     pub intake_meta: IntakeMetadata,
     pub body: Vec<Bytes>,
     pub source: Source,
-    /// Its place in the source, where a source numbers its records: what is held already is not stored twice.
+    /// The frame's position in a source that numbers its records. It is used to detect duplicates.
     pub origin: Option<wal::Origin>,
 }
 
-/// The class of a refusal: decides the gRPC status and the HTTP code.
+/// The class of a refusal, which determines the gRPC and HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalClass {
-    /// gRPC UNAVAILABLE, HTTP 503: starting, draining, the disk does not answer.
+    /// The gateway is starting or draining, or the disk is slow: gRPC UNAVAILABLE, HTTP 503.
     Unavailable,
-    /// gRPC RESOURCE_EXHAUSTED with RetryInfo, HTTP 429 with Retry-After: no capacity.
+    /// There is no capacity: gRPC RESOURCE_EXHAUSTED with RetryInfo, HTTP 429 with Retry-After.
     Exhausted,
-    /// gRPC INVALID_ARGUMENT, HTTP 400: sending it again will not help.
+    /// A retry would fail too: gRPC INVALID_ARGUMENT, HTTP 400.
     Invalid,
 }
 
-/// The sender still holds the data. `reason` is a metric label from a small fixed set; `message` names the problem and the fix.
+/// Why a frame was not accepted. `reason` is a metric label from a fixed set; `message` names the problem and the fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub class: RefusalClass,
@@ -50,16 +50,16 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The write path into the WAL, as receivers see it.
+/// The write path into the WAL that receivers use.
 pub trait Intake: Clone + Send + Sync + 'static {
-    /// False: OTLP of this signal is refused, since it has neither a destination nor a local view.
+    /// Whether the signal has a destination or the local view. If not, its requests are refused.
     fn serves(&self, signal: Signal) -> bool;
 
-    /// Whether what is pushed to `/ingest` has a destination: Pyroscope alone understands it.
+    /// Whether pushes to `/ingest` have a destination. Only Pyroscope understands their format.
     fn serves_ingest(&self) -> bool {
         self.serves(Signal::Profiles)
     }
 
-    /// Resolves only after the `fdatasync` that covers the frame; an error means nothing of it was kept.
-    fn accept(&self, offered: IncomingFrame) -> impl Future<Output = Result<(), Refusal>> + Send;
+    /// Resolves only after the `fdatasync` that covers the frame. After an error, nothing of the frame was stored.
+    fn accept(&self, incoming: IncomingFrame) -> impl Future<Output = Result<(), Refusal>> + Send;
 }

@@ -1,10 +1,10 @@
 //! The store: the WALs of each signal, and the write path into them.
 //!
-//! Invariant: [`Store::append_and_sync`] returns success only after the [`commit`] thread has synced the frame. Before that it passes [`enrich`]
-//! and [`process`]; [`budget`] bounds its memory. A [`Ledger`] counts what became of it for each destination, [`QuarantineLog`] keeps
-//! what was rejected, and [`reader`] serves the delivery loops.
+//! Invariant: [`Store::append_and_sync`] succeeds only after the [`commit`] thread has synced the frame. Before that,
+//! the frame passes [`enrich`] and [`process`], and [`budget`] bounds its memory. A [`Ledger`] counts its outcome for
+//! each destination, [`QuarantineLog`] keeps rejected records, and [`reader`] supports the delivery loops.
 //!
-//! Logs and traces have `storage.shards` WALs, the other signals one. What does not come as OTLP is in the first (ADR 23).
+//! Logs and traces have `storage.shards` WALs, the other signals one. Non-OTLP data goes to the first shard (ADR 23).
 //!
 //! While a sync hangs, pending bytes are bounded and further requests are refused.
 
@@ -49,14 +49,13 @@ use std::time::Duration;
 use telemetry::{Processed, Telemetry, now_ns};
 use wal::{DestinationId, Folder, FolderError, Log, LogOptions, Space};
 
-/// Rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
+/// The rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
 pub const DISCARDED: &str = "discarded";
 
-/// Recent commits kept in memory for readers that keep up, per log. Unit: bytes.
+/// The size of the recent commits that each WAL keeps in memory for readers that are up to date.
 const TAIL_BYTES: usize = 4 << 20;
-/// How long a start waits for a process that is just ending to release the folder.
+/// How long startup waits for an exiting process to release the storage directory.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
-/// Name of the fifth log.
 use wal::QUARANTINE;
 
 /// Why the store could not be opened. The exit code is 74 for all of them.
@@ -64,11 +63,11 @@ use wal::QUARANTINE;
 pub enum StoreError {
     #[error(transparent)]
     Folder(#[from] FolderError),
-    #[error("the {log} log in {path} cannot be opened: {source}")]
+    #[error("cannot open the {log} WAL in {path}: {source}")]
     Open { log: String, path: String, source: wal::OpenError },
-    #[error("the {log} log could not register its destinations: {source}")]
+    #[error("cannot register the destinations of the {log} WAL: {source}")]
     Register { log: String, source: wal::CommitFailed },
-    #[error("storage folder {path}: {source}")]
+    #[error("cannot use the storage directory {path} (storage.path): {source}")]
     Io { path: String, source: std::io::Error },
 }
 
@@ -79,23 +78,23 @@ pub struct SignalLog {
     pub log: Log,
     pub committer: Committer,
     ledgers: ArcSwap<Ledgers>,
-    /// Destinations with `intake: false`: every new frame is marked as done for them.
+    /// The destinations with `intake: false`. Every new frame is marked as done for them.
     draining: ArcSwap<Vec<DestinationId>>,
-    /// Something in the configuration takes this signal. Without it the log stays open for what it holds, and takes nothing.
+    /// Whether the signal has a destination or the local view. If not, the WAL stays open but accepts no frames.
     served: AtomicBool,
-    /// By `storage.compress`, or because another gateway gets the frames as they are stored.
+    /// Whether `storage.compress` is set, or the frames are forwarded to another gateway as they are stored.
     compresses: AtomicBool,
 }
 
-/// Of every registered destination, those that left the configuration included.
+/// The ledgers of all registered destinations, including those that are no longer configured.
 pub type Ledgers = BTreeMap<DestinationId, Arc<Ledger>>;
 
 struct Inner {
     folder: Folder,
     space: Arc<Space>,
-    /// One slot per signal; filled when the signal is first served, and never emptied.
+    /// Each signal has one slot, which is filled when the signal is first served and is never emptied.
     logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>>,
-    /// `storage.shards`. Further shards are left from an earlier start: they are delivered, and take nothing new.
+    /// The value of `storage.shards`. Additional shards from an earlier run are delivered, but get no new frames.
     intake_shards: usize,
     quarantine: QuarantineLog,
     indexer_thread: indexer::Indexer,
@@ -105,31 +104,31 @@ struct Inner {
     stages: ArcSwapOption<Stages>,
 }
 
-/// A cheap handle to all logs.
+/// A cheaply cloneable handle to all WALs.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
 impl Store {
-    /// Opens the folder, recovers every served log, registers the destinations and starts the commit threads.
+    /// Opens the storage directory, recovers the WALs, registers the destinations and starts the commit threads.
     ///
-    /// Nothing is acknowledged before this start's registrations are synced. A WAL on a full disk opens with its
-    /// intake closed.
+    /// Nothing is acknowledged before the registrations are synced. On a full disk, a WAL opens with its intake closed.
     pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
         let path: &Path = &config.storage.path;
         let shown = path.display().to_string();
-        let folder = folder(path)?;
+        let folder = open_directory(path)?;
         let (served, later): (Vec<Signal>, Vec<Signal>) = Signal::ALL.into_iter().partition(|s| serves(config, *s));
         let mut names: Vec<&str> = served.iter().map(|s| s.name()).collect();
         names.push(QUARANTINE);
         let later: Vec<&str> = later.iter().map(|s| s.name()).collect();
         let space = Space::with_later(config.storage.max, &names, &later);
         let intake_shards = config.storage.shards.into();
-        let place = LogLocation { path: &shown, folder: &folder, space: &space, telemetry: &telemetry, intake_shards };
+        let location =
+            LogLocation { path: &shown, folder: &folder, space: &space, telemetry: &telemetry, intake_shards };
         let logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
         for signal in served {
-            let _ = logs[&signal].set(place.signal(signal, config)?);
+            let _ = logs[&signal].set(location.signal(signal, config)?);
         }
-        let log = place.open(QUARANTINE, 0, Duration::ZERO)?;
+        let log = location.open(QUARANTINE, 0, Duration::ZERO)?;
         log.register(&[QuarantineLog::retaining_destination()], now_ns())
             .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
         let io = |source| StoreError::Io { path: shown.clone(), source };
@@ -154,18 +153,19 @@ impl Store {
         Ok(store)
     }
 
-    /// Makes the registered destinations those of `config`, synced before it returns unless the disk refuses; a newly
-    /// served signal gets its log. The delivery loop of a removed, renamed or replaced destination must have ended.
+    /// Registers the destinations of `config` and opens the WAL of any newly served signal. The registration is synced
+    /// on return unless the disk fails. The delivery loop of a removed, renamed or replaced destination must have
+    /// stopped.
     pub fn reconfigure(&self, config: &Config) -> Result<(), StoreError> {
         let Inner { folder, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
-        for (signal, place) in logs {
-            match place.get() {
+        for (signal, slot) in logs {
+            match slot.get() {
                 Some(shards) => shards.iter().try_for_each(|shard| shard.register(config, telemetry))?,
                 None if serves(config, *signal) => {
                     let location = LogLocation { path, folder, space, telemetry, intake_shards: self.0.intake_shards };
                     let shards = location.signal(*signal, config)?;
                     shards.iter().for_each(|shard| indexer_thread.add(shard.log.clone()));
-                    let _ = place.set(shards);
+                    let _ = slot.set(shards);
                 }
                 None => {}
             }
@@ -181,38 +181,38 @@ impl Store {
         self.0.stages.store(stages);
     }
 
-    /// Records that the stages dropped since the start: they are in no log, but counted in every destination's ledger.
+    /// Returns the records that stages have dropped since startup. They are in no WAL, but every ledger counts them.
     pub fn processed(&self) -> Processed {
         self.0.telemetry.processed_so_far()
     }
 
-    /// Whether anything takes this signal now.
+    /// Whether the signal currently has a destination or the local view.
     pub fn is_served(&self, signal: Signal) -> bool {
         self.log(signal).is_some_and(|log| log.served.load(Ordering::Relaxed))
     }
 
-    /// The first shard of a signal.
+    /// Returns the first shard of a signal.
     pub fn log(&self, signal: Signal) -> Option<&SignalLog> {
         self.shards(signal).first()
     }
 
-    /// Empty: the signal has not been served since the start.
+    /// Returns the shards of a signal, or none if it has not been served since startup.
     pub fn shards(&self, signal: Signal) -> &[SignalLog] {
         self.0.logs.get(&signal).and_then(OnceLock::get).map_or(&[], Vec::as_slice)
     }
 
-    /// The most shards that a signal has; at least 1.
+    /// Returns the highest number of shards of any signal, which is at least 1.
     pub fn shard_count(&self) -> usize {
         self.logs().map(|l| l.shard).max().unwrap_or_default() + 1
     }
 
-    /// All shards of all signals.
+    /// Returns all shards of all signals.
     pub fn logs(&self) -> impl Iterator<Item = &SignalLog> {
         self.0.logs.values().filter_map(OnceLock::get).flatten()
     }
 
-    /// How long an idle receiver should pause before reading its sockets. While many small requests wait for the next commit anyway, reading several
-    /// together is much cheaper than waking for each.
+    /// Returns how long an idle receiver should pause before reading. While many small requests wait for the next
+    /// commit anyway, reading several together is much cheaper than waking for each.
     pub fn read_pause(&self) -> Duration {
         self.logs().filter_map(|l| l.committer.read_pause()).min().unwrap_or_default()
     }
@@ -229,7 +229,7 @@ impl Store {
         &self.0.folder
     }
 
-    /// Commits what waits and ends the commit threads. Call when nothing is accepted or sent any more.
+    /// Commits the pending frames and stops the commit threads. Call it after intake and delivery have stopped.
     pub fn close(&self) {
         self.0.indexer_thread.stop();
         self.logs().for_each(|l| l.committer.stop());
@@ -237,7 +237,7 @@ impl Store {
     }
 }
 
-/// Where logs are opened.
+/// The storage directory and the shared state needed to open a WAL in it.
 struct LogLocation<'a> {
     path: &'a str,
     folder: &'a Folder,
@@ -265,15 +265,15 @@ impl LogLocation<'_> {
         Ok(log)
     }
 
-    /// Opens the configured shards of a signal, and those that the folder holds.
+    /// Opens the configured shards of a signal, and any others that exist on disk.
     fn signal(&self, signal: Signal, config: &Config) -> Result<Vec<SignalLog>, StoreError> {
         let wanted = if is_sharded(signal) { self.intake_shards } else { 1 };
-        let folder = |shard| self.folder.path().join(wal::shard_name(signal.name(), shard));
-        let exists = |shard: &usize| is_sharded(signal) && folder(*shard).is_dir();
+        let directory = |shard| self.folder.path().join(wal::shard_name(signal.name(), shard));
+        let exists = |shard: &usize| is_sharded(signal) && directory(*shard).is_dir();
         let count = (wanted..config::SHARDS_MAX.into()).rfind(exists).map_or(wanted, |last| last + 1);
         self.space.activate(signal.name(), count);
         let mut shards = vec![self.shard(signal, 0, config, &[])?];
-        // A destination that is out of the configuration for a while must find the records of a new shard too.
+        // A destination that is temporarily unconfigured must also get the records of a new shard.
         let absent = shards[0].log.stats().destinations.into_iter().filter(|d| !d.configured);
         let absent: Vec<DestinationId> = absent.map(|d| d.id).collect();
         for shard in 1..count {
@@ -322,13 +322,13 @@ impl SignalLog {
         self.report_registration(&registration, telemetry);
         let known = self.ledgers();
         // A ledger continues unless its destination was replaced, or was removed and added again.
-        let goes_on = |d: &wal::DestinationStats| {
+        let existing_ledger = |d: &wal::DestinationStats| {
             let ledger = known.get(&d.id).filter(|_| before.contains(&d.id))?;
             let same = || **ledger.account().info() == destination_config::info_of(config, &d.id, signal);
             (!d.configured || same()).then(|| ledger.clone())
         };
         let ledger = |d: wal::DestinationStats| {
-            let ledger = goes_on(&d).unwrap_or_else(|| {
+            let ledger = existing_ledger(&d).unwrap_or_else(|| {
                 let account = telemetry.register(destination_config::info_of(config, &d.id, signal));
                 let before = telemetry.processed_so_far().remove(&signal).unwrap_or_default();
                 Arc::new(Ledger::new(d.id.clone(), signal, &self.log, account, before))
@@ -356,13 +356,17 @@ impl SignalLog {
         }
         if let Some(failed) = &registration.unsaved {
             let why = &failed.why;
-            tracing::warn!(log, why, "destinations are in effect, and will be saved once the disk accepts writes");
+            tracing::warn!(
+                log,
+                why,
+                "failed to save the destinations; they are active and will be saved when the disk is writable"
+            );
         }
     }
 }
 
-/// The folder, once its last owner has released it: the kernel takes a moment to end a process that was killed.
-fn folder(path: &Path) -> Result<Folder, FolderError> {
+/// Opens the storage directory. It waits briefly for the lock, because a killed process takes a moment to exit.
+fn open_directory(path: &Path) -> Result<Folder, FolderError> {
     let begun = std::time::Instant::now();
     loop {
         match Folder::open(path, &mut || fastrand::u64(..)) {
@@ -372,21 +376,21 @@ fn folder(path: &Path) -> Result<Folder, FolderError> {
     }
 }
 
-/// What recovery found, logged once and counted.
+/// Logs and counts the result of a WAL's recovery.
 fn report(signal: &'static str, name: &str, recovery: &wal::Recovery, telemetry: &Telemetry) {
     tracing::info!(
         log = name,
         segments = recovery.segments,
         tail_frames = recovery.tail_frames,
         state = ?recovery.state,
-        "recovered"
+        "WAL recovered"
     );
     for range in &recovery.torn {
         tracing::error!(
             log = name,
             from = range.from,
             to = range.to,
-            "unreadable at the tail; it may have been acknowledged"
+            "unreadable records at the end of the WAL; they may have been acknowledged"
         );
         telemetry.damaged(signal, "torn_tail_records", range.to.saturating_sub(range.from));
     }
@@ -395,26 +399,26 @@ fn report(signal: &'static str, name: &str, recovery: &wal::Recovery, telemetry:
             log = name,
             from = range.from,
             to = range.to,
-            "unreadable below a synced offset: acknowledged records are damaged"
+            "unreadable records in the synced part of the WAL; acknowledged records are damaged"
         );
         telemetry.damaged(signal, "damaged_records", range.to.saturating_sub(range.from));
     }
     if let Some(why) = &recovery.closed {
-        tracing::error!(log = name, why, "intake is closed; records on disk are read and sent");
+        tracing::error!(log = name, why, "WAL intake is closed; stored records are still delivered");
     }
 }
 
-/// A series must reach its backend in order even if it has several senders, and profiles are few.
+/// Metrics are not sharded because a series with several senders must stay in order. Profiles have too little volume.
 fn is_sharded(signal: Signal) -> bool {
     matches!(signal, Signal::Logs | Signal::Traces)
 }
 
-/// A signal is served if something takes it: a destination, or the local view.
+/// Whether the signal has a destination or the local view.
 fn serves(config: &Config, signal: Signal) -> bool {
     !destinations_of(config, signal).is_empty()
 }
 
-/// How long delivered records stay. Without a destination the local view's window is what keeps them at all.
+/// Returns how long delivered records are retained. Without a destination, this is at least the local view's window.
 fn retain(config: &Config, signal: Signal) -> Duration {
     let requested = config.storage.retain.get(&signal).copied().unwrap_or_default();
     match &config.local_view {

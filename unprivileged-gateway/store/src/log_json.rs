@@ -1,7 +1,8 @@
-//! Describes a WAL as JSON, in the shapes of docs/http-api.md.
+//! Describes a WAL as JSON, in the formats of docs/http-api.md.
 //!
-//! A running gateway and `gateway wal` on a stopped one both use this code, so their output is the same. Times are Unix milliseconds as numbers.
-//! Quarantine is listed from its end; a running gateway keeps its totals ([`Summary`]), while for a stopped one all of it is read.
+//! A running gateway and `gateway wal` on a stopped one both use this code, so their output is the same. Times are
+//! numbers in Unix milliseconds. The quarantine is listed newest first. A running gateway caches its totals
+//! ([`Summary`]); for a stopped one the whole quarantine is read.
 
 use crate::QuarantineLog;
 use crate::frame_json::{EpochName, ExportedFrame, Payload, QuarantinedItem};
@@ -14,22 +15,23 @@ use wal::inspect::{
 };
 use wal::{DestinationId, Frame, OnRemove, QUARANTINE, StateFound};
 
-/// Segments of one log that are listed, the newest ones; all are counted.
+/// The maximum number of segments listed per WAL. The newest are listed, and all are counted.
 pub const SEGMENTS_SHOWN_MAX: usize = 1_000;
-/// Bytes of a backend's error text and of labels that a row of the list shows.
+/// The maximum length of the error text and of the labels in a row of the quarantine list.
 const ROW_TEXT_BYTES_MAX: usize = 1_024;
-/// A quarantined piece larger than this is shown as base64 instead of being decoded. Unit: bytes.
+/// A quarantined item larger than this is shown as base64 instead of being decoded.
 pub const DECODED_BYTES_MAX: usize = 1 << 20;
-/// The same holds for a piece whose JSON would take more memory than this.
+/// An item is also shown as base64 if its JSON would take more memory than this.
 const TREE_BYTES_MAX: usize = 32 << 20;
-/// Payload bytes of one page of an export, at least one frame.
+/// The payload size of one page of an export. A page has at least one frame.
 pub const PAGE_BYTES: usize = 1 << 20;
 
 fn ms(ns: u64) -> u64 {
     ns / 1_000_000
 }
 
-/// Bytes, segments and destinations of one log. `configured`: whether a destination is in the configuration, if it is known.
+/// Describes the size, segments and destinations of a WAL. `configured` returns whether a destination is in the
+/// configuration, if that is known.
 pub fn stats(view: &LogView, now_ns: u64, configured: &dyn Fn(&DestinationId) -> Option<bool>) -> Value {
     let segments: Vec<&SegmentInfo> = view.segments().collect();
     let shown = &segments[segments.len().saturating_sub(SEGMENTS_SHOWN_MAX)..];
@@ -91,7 +93,7 @@ fn segment(s: &SegmentInfo) -> Value {
     })
 }
 
-/// The result of a verification.
+/// Describes the result of verifying a WAL.
 pub fn verified(name: &str, v: &Verified) -> Value {
     let shown = &v.segments[v.segments.len().saturating_sub(SEGMENTS_SHOWN_MAX)..];
     let one = |s: &wal::inspect::SegmentCheck| {
@@ -124,17 +126,17 @@ pub fn verified(name: &str, v: &Verified) -> Value {
     })
 }
 
-/// One stretch that cannot be read.
+/// Describes an unreadable byte range.
 pub fn unreadable(log: &str, u: &Unreadable) -> Value {
     json!({"file": format!("{log}/{}", u.file), "from": u.from, "to": u.to, "was_synced": u.was_synced, "why": u.why})
 }
 
-/// The first sequence number of the quarantine: items below it are resolved.
+/// Returns the first sequence number of the quarantine. All items below it are resolved.
 pub fn quarantine_start(view: &LogView) -> u64 {
     view.cursor(&QuarantineLog::retaining_destination().id()).map_or(0, |cursor| cursor.seq)
 }
 
-/// The newest `limit` quarantined pieces older than `before`, newest first. `summary`: of this log; it is brought up to date.
+/// Lists up to `limit` quarantined items older than `before`, newest first. It updates `summary`.
 pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, before: Option<u64>) -> Value {
     summary.update(view);
     let start = quarantine_start(view);
@@ -143,9 +145,9 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     // Sequence numbers are mostly consecutive, so a range of the wanted length usually suffices.
     while rows.len() < limit && end > start {
         let from = end.saturating_sub(width).max(start);
-        let pieces = frames(view, from).take_while(|frame| frame.seq < end);
+        let items = frames(view, from).take_while(|frame| frame.seq < end);
         let mut older: Vec<Value> =
-            pieces.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame, summary)).collect();
+            items.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame, summary)).collect();
         older.reverse();
         rows.append(&mut older);
         (end, width) = (from, width.saturating_mul(2));
@@ -155,7 +157,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     json!({"total": total.pieces, "bytes": total.bytes, "records": total.records, "items": rows})
 }
 
-/// Every frame from this number on: items and markers.
+/// Returns the frames from sequence number `from` on, both items and markers.
 pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
     view.walk(from).filter_map(|found| match found {
         Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(*frame),
@@ -170,7 +172,7 @@ fn row(frame: &Frame, summary: &Summary) -> Option<Value> {
 }
 
 fn head(id: u64, h: &quarantine::Header, bytes: u64, text_max: usize) -> Value {
-    let cut = |text: &str| text[..text.floor_char_boundary(text_max)].to_owned();
+    let truncated = |text: &str| text[..text.floor_char_boundary(text_max)].to_owned();
     json!({
         "id": id,
         "at_ms": ms(h.at),
@@ -179,15 +181,15 @@ fn head(id: u64, h: &quarantine::Header, bytes: u64, text_max: usize) -> Value {
         "node": h.node,
         "seq": h.seq,
         "reason": h.reason,
-        "text": cut(&h.text),
-        "labels": cut(&h.labels),
+        "text": truncated(&h.text),
+        "labels": truncated(&h.labels),
         "records": h.items,
         "format": h.format,
         "bytes": bytes,
     })
 }
 
-/// One quarantined piece with its payload. `None`: it is not held. `summary`: of this log; it is brought up to date.
+/// Describes a quarantined item with its payload, or returns `None` if it does not exist. It updates `summary`.
 pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option<Value> {
     summary.update(view);
     let frame = frames(view, id.max(quarantine_start(view))).next();
@@ -227,7 +229,7 @@ impl Write for TreeSize {
     }
 }
 
-/// A quarantined piece with its payload, which is decoded while it is written.
+/// A quarantined item with its payload, which is decoded while it is written.
 #[derive(Serialize)]
 pub struct Piece<'a> {
     #[serde(flatten)]
@@ -235,17 +237,20 @@ pub struct Piece<'a> {
     payload: &'a Payload,
 }
 
-/// Returns the JSON form of a whole quarantined piece.
+/// Returns the JSON form of a whole quarantined item.
 pub fn piece(piece: &QuarantinedItem) -> Piece<'_> {
     Piece { head: head(piece.id, &piece.header, piece.bytes, usize::MAX), payload: &piece.payload }
 }
 
-/// One page of an export: frames from `from` on, as stored, at least one and about `space` bytes. `next` is null at the end.
+/// Returns one page of an export: at least one stored frame from `from` on, and about `space` bytes. `next` is null on
+/// the last page.
 pub fn export_page(view: &LogView, from: u64, mut space: usize) -> Value {
-    let (mut lines, mut bad, mut next) = (Vec::new(), Vec::new(), None);
+    let (mut lines, mut unreadable_ranges, mut next) = (Vec::new(), Vec::new(), None);
     for found in view.walk(from) {
         match found {
-            Found::Unreadable(u) if bad.len() < wal::inspect::STRETCHES_MAX => bad.push(unreadable(&view.name, &u)),
+            Found::Unreadable(u) if unreadable_ranges.len() < wal::inspect::STRETCHES_MAX => {
+                unreadable_ranges.push(unreadable(&view.name, &u))
+            }
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
                 if space == 0 {
                     next = Some(frame.seq);
@@ -257,7 +262,7 @@ pub fn export_page(view: &LogView, from: u64, mut space: usize) -> Value {
             _ => {}
         }
     }
-    json!({"frames": lines, "unreadable": bad, "next": next})
+    json!({"frames": lines, "unreadable": unreadable_ranges, "next": next})
 }
 
 #[cfg(test)]
@@ -270,9 +275,9 @@ mod tests {
     use prost::Message;
 
     #[tokio::test]
-    async fn a_small_piece_with_very_many_records_is_shown_as_base64() {
-        let folder = tempfile::tempdir().unwrap();
-        let storage = config::Storage { path: folder.path().join("storage"), ..Default::default() };
+    async fn a_small_item_with_very_many_records_is_shown_as_base64() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = config::Storage { path: dir.path().join("storage"), ..Default::default() };
         let store =
             Store::open(&config::Config { storage, ..Default::default() }, telemetry::Telemetry::new()).unwrap();
         for (records, encoding) in [(5_000, "otlp"), (100_000, "base64")] {

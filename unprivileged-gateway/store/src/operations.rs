@@ -1,6 +1,6 @@
-//! Inspection of a running gateway's WALs ([`wal::inspect`]), and [`Store::forget`], which removes an unconfigured destination.
+//! Inspects a running gateway's WALs ([`wal::inspect`]), and removes unconfigured destinations ([`Store::forget`]).
 //!
-//! WALs that this start does not serve are shown and not changed. Verifying reads the disk and competes with delivery.
+//! WALs that are not served are shown but never changed. Verification competes with delivery for the disk.
 
 use crate::{QuarantineLog, Store, destinations_of, log_json};
 use config::Config;
@@ -11,34 +11,35 @@ use telemetry::now_ns;
 use wal::inspect::{InspectError, Inspection, LogView};
 use wal::{DestinationId, Log, QUARANTINE};
 
-/// Rule under which records of a forgotten destination are counted as dropped.
+/// The rule under which the records of a forgotten destination are counted as dropped.
 pub const FORGET_RULE: &str = "forget";
 
-/// Why a log could not be inspected.
+/// Why a WAL could not be inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum LookError {
     #[error(transparent)]
     Folder(#[from] InspectError),
-    #[error("the {log} log cannot be read: {source}")]
+    #[error("cannot read the {log} WAL: {source}")]
     Log { log: String, source: std::io::Error },
 }
 
-/// Why nothing was forgotten.
+/// Why a destination could not be forgotten.
 #[derive(Debug, thiserror::Error)]
 pub enum ForgetError {
-    #[error("{destination} is not registered in any log; registered are {known}")]
+    #[error("{destination} is not registered in any WAL; registered destinations: {known}")]
     Unknown { destination: String, known: String },
     #[error("{destination} is still in the configuration: remove it there first, or set `on_remove: discard`")]
     Configured { destination: String },
     #[error(
-        "{destination} is registered in the {log} log only, which this gateway does not serve: stop it and try again"
+        "{destination} is registered only in the {log} WAL, which this gateway has not opened; stop the gateway and \
+         retry"
     )]
     NotOpen { destination: String, log: String },
     #[error("{0}")]
     Failed(String),
 }
 
-/// The backlog dropped with a destination, by log.
+/// The backlog that was dropped from one WAL together with its destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DroppedBacklog {
     pub log: String,
@@ -46,22 +47,24 @@ pub struct DroppedBacklog {
     pub bytes: u64,
 }
 
-/// The answer to `forget`.
-pub fn given(destination: &str, given: &[DroppedBacklog]) -> Value {
+/// Returns the JSON response of `forget`.
+pub fn given(destination: &str, dropped: &[DroppedBacklog]) -> Value {
+    let row =
+        |backlog: &DroppedBacklog| json!({"log": backlog.log, "records": backlog.records, "bytes": backlog.bytes});
     json!({
         "destination": destination,
-        "records": given.iter().map(|g| g.records).sum::<u64>(),
-        "bytes": given.iter().map(|g| g.bytes).sum::<u64>(),
-        "logs": given.iter().map(|g| json!({"log": g.log, "records": g.records, "bytes": g.bytes})).collect::<Vec<_>>(),
+        "records": dropped.iter().map(|backlog| backlog.records).sum::<u64>(),
+        "bytes": dropped.iter().map(|backlog| backlog.bytes).sum::<u64>(),
+        "logs": dropped.iter().map(row).collect::<Vec<_>>(),
     })
 }
 
-/// The signal of a WAL with this name. None: quarantine.
+/// Returns the signal of the WAL named `log`, or `None` for the quarantine.
 pub fn signal_of(log: &str) -> Option<Signal> {
     Signal::ALL.into_iter().find(|signal| signal.name() == wal::split_shard_name(log).0)
 }
 
-/// Whether the configuration gives `log` this destination. The operator's cursor in quarantine counts as configured.
+/// Whether the destination is configured for the WAL `log`. The operator's cursor in the quarantine always is.
 pub fn is_configured(config: &Config, log: &str, id: &DestinationId) -> bool {
     match signal_of(log) {
         Some(signal) => destinations_of(config, signal).iter().any(|d| d.id() == *id),
@@ -74,7 +77,7 @@ impl Store {
         self.logs().map(|l| &l.log).chain([self.quarantine().log()])
     }
 
-    /// Every log of the folder, those that are not served last.
+    /// Returns every WAL in the storage directory, with those that are not served last.
     fn views(&self) -> Result<Vec<(LogView, Option<&Log>)>, LookError> {
         let mut views = Vec::new();
         for log in self.open_logs() {
@@ -89,7 +92,7 @@ impl Store {
         Ok(views)
     }
 
-    /// Bytes, segments and destinations of every log.
+    /// Describes the size, segments and destinations of every WAL.
     pub fn wal_stats(&self) -> Result<Value, LookError> {
         let mut logs = Vec::new();
         for (view, open) in self.views()? {
@@ -106,18 +109,18 @@ impl Store {
             }
             logs.push(value);
         }
-        Ok(self.framed(json!({"max_bytes": self.space().max()}), logs))
+        Ok(self.with_node_info(json!({"max_bytes": self.space().max()}), logs))
     }
 
-    /// Reads every record of every log.
+    /// Verifies every record of every WAL.
     pub fn wal_verify(&self) -> Result<Value, LookError> {
         let logs: Vec<Value> =
             self.views()?.iter().map(|(view, _)| log_json::verified(&view.name, &view.verify())).collect();
         let ok = logs.iter().all(|log| log["ok"] == true);
-        Ok(self.framed(json!({"ok": ok}), logs))
+        Ok(self.with_node_info(json!({"ok": ok}), logs))
     }
 
-    fn framed(&self, mut value: Value, logs: Vec<Value>) -> Value {
+    fn with_node_info(&self, mut value: Value, logs: Vec<Value>) -> Value {
         value["path"] = self.folder().path().display().to_string().into();
         value["pid"] = std::process::id().into();
         value["node"] = self.folder().node().to_string().into();
@@ -130,28 +133,28 @@ impl Store {
         LogView::live(self.quarantine().log()).map_err(source)
     }
 
-    /// The newest `limit` quarantined pieces older than `before`, newest first.
+    /// Lists up to `limit` quarantined items older than `before`, newest first.
     pub fn quarantine_list(&self, limit: usize, before: Option<u64>) -> Result<Value, LookError> {
         let mut summary = self.quarantine().summary();
         Ok(log_json::quarantine_list(&self.quarantine_view()?, &mut summary, limit, before))
     }
 
-    /// One quarantined piece with its payload.
+    /// Describes one quarantined item with its payload.
     pub fn quarantine_show(&self, id: u64) -> Result<Option<Value>, LookError> {
         let mut summary = self.quarantine().summary();
         Ok(log_json::quarantine_show(&self.quarantine_view()?, &mut summary, id))
     }
 
-    /// One page of a log's frames from `from` on. `None`: there is no such log.
+    /// Returns one page of a WAL's frames from `from` on, or `None` if there is no such WAL.
     pub fn wal_export(&self, log: &str, from: u64) -> Result<Option<Value>, LookError> {
         let view = self.views()?.into_iter().map(|(view, _)| view).find(|view| view.name == log);
         let start = |view: &LogView| if log == QUARANTINE { log_json::quarantine_start(view).max(from) } else { from };
         Ok(view.map(|view| log_json::export_page(&view, start(&view), log_json::PAGE_BYTES)))
     }
 
-    /// Drops a destination's backlog in every log where it is no longer configured; synced when it returns.
+    /// Drops a destination's backlog from every WAL for which it is no longer configured, and syncs the change.
     pub fn forget(&self, destination: &DestinationId, config: &Config) -> Result<Vec<DroppedBacklog>, ForgetError> {
-        let (mut known, mut kept, mut done) = (BTreeSet::new(), false, Vec::new());
+        let (mut known, mut is_still_configured, mut done) = (BTreeSet::new(), false, Vec::new());
         for log in self.open_logs() {
             for d in log.stats().destinations {
                 known.insert(d.id.to_string());
@@ -159,15 +162,15 @@ impl Store {
                     continue;
                 }
                 if d.configured || is_configured(config, log.name(), destination) {
-                    kept = true;
+                    is_still_configured = true;
                     continue;
                 }
-                let gone = log.forget(destination, now_ns()).map_err(|e| ForgetError::Failed(e.to_string()))?;
-                done.push(DroppedBacklog { log: log.name().to_owned(), records: gone.items, bytes: gone.bytes });
+                let removed = log.forget(destination, now_ns()).map_err(|e| ForgetError::Failed(e.to_string()))?;
+                done.push(DroppedBacklog { log: log.name().to_owned(), records: removed.items, bytes: removed.bytes });
             }
         }
         let destination = destination.to_string();
-        match (done.is_empty(), kept) {
+        match (done.is_empty(), is_still_configured) {
             (false, _) => Ok(done),
             (true, true) => Err(ForgetError::Configured { destination }),
             (true, false) => Err(self.unknown(destination, known)),

@@ -1,6 +1,7 @@
 //! Appends the frames of other gateways unchanged, with one more hop and their node, epoch and sequence number.
 //!
-//! Duplicates are recognised by that origin. The payload is not validated again; a reader that cannot decode it quarantines it.
+//! Duplicates are recognised by that origin. The payload is not validated again; a reader that cannot decode it
+//! quarantines it.
 
 use crate::Store;
 use crate::append::unavailable;
@@ -10,7 +11,7 @@ use telemetry::now_ns;
 use telemetry::source::Source;
 use wal::{Appended, Codec, DestinationId, Epoch, NewFrame, NodeId, Origin, Stream, StreamProgress};
 
-/// A frame of another gateway's log.
+/// A frame from another gateway's WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct Relayed<'a> {
     pub node: NodeId,
@@ -19,19 +20,19 @@ pub struct Relayed<'a> {
     pub items: u32,
     pub codec: Codec,
     pub raw_len: u32,
-    /// Including this gateway.
+    /// The hop count, including this gateway.
     pub hops: u8,
-    /// Destinations that have it from the sender, as [`DestinationId::delivered`] writes them.
+    /// The destinations to which the sender has delivered the frame, in the form of [`DestinationId::delivered`].
     pub done: &'a [DestinationId],
     pub payload: &'a [u8],
 }
 
 impl Store {
-    /// Appends a frame behind the one before it. False: it is held already. Err: the sender still holds it.
+    /// Appends a sender's next frame, and returns `false` for a duplicate. After an error the sender still has it.
     pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
-        let l = self.log_for(signal)?;
-        self.check_capacity(l, source)?;
-        let draining = l.draining.load();
+        let signal_log = self.log_for(signal)?;
+        self.check_capacity(signal_log, source)?;
+        let draining = signal_log.draining.load();
         let both: Vec<DestinationId>;
         let done = match frame.done {
             [] => &**draining,
@@ -52,20 +53,20 @@ impl Store {
             appended_at: now_ns(),
             after: 0,
         };
-        match l.log.append(new).map_err(|e| self.refusal(l, &e))? {
+        match signal_log.log.append(new).map_err(|e| self.refusal(signal_log, &e))? {
             Appended::New { .. } => {
-                l.committer.wake(l.log.pending().bytes, true);
+                signal_log.committer.wake(signal_log.log.pending().bytes, true);
                 Ok(true)
             }
             Appended::Duplicate { .. } => Ok(false),
             // An earlier frame was refused after its append, because the disk failed.
             Appended::Rewind { to } | Appended::Trim { from: to, .. } => {
-                Err(unavailable("order", format!("the {signal} log needs frame {to} before frame {}", frame.seq)))
+                Err(unavailable("order", format!("the {signal} WAL needs frame {to} before frame {}", frame.seq)))
             }
         }
     }
 
-    /// Another gateway begins to send the frames of one of its starts: see [`wal::Log::begin_epoch`].
+    /// Registers an epoch of another gateway before its frames arrive. See [`wal::Log::begin_epoch`].
     pub fn begin_relay(
         &self,
         signal: Signal,
@@ -73,38 +74,40 @@ impl Store {
         first: u64,
         next: u64,
     ) -> Result<(), Refusal> {
-        let l = self.log_for(signal)?;
-        l.log.begin_epoch(node, epoch, (first, next), now_ns()).map_err(|e| self.refusal(l, &e))
+        let signal_log = self.log_for(signal)?;
+        signal_log.log.begin_epoch(node, epoch, (first, next), now_ns()).map_err(|e| self.refusal(signal_log, &e))
     }
 
-    /// Registers and syncs the destinations of another member's frames before the first frame arrives. Blocks on the disk if one is new.
+    /// Registers and syncs the destinations of another member's frames before the first frame arrives. Blocks on the
+    /// disk if one is new.
     pub fn adopt(&self, signal: Signal, ids: &[DestinationId]) -> Result<(), Refusal> {
-        let l = self.log_for(signal)?;
-        l.log.adopt(ids, now_ns()).map_err(|e| unavailable("closed", e.to_string()))
+        let signal_log = self.log_for(signal)?;
+        signal_log.log.adopt(ids, now_ns()).map_err(|e| unavailable("closed", e.to_string()))
     }
 
-    /// Everything of a node's log below this number is held here, or needed by no destination. Waits for what is on its way to the disk.
+    /// Waits for pending syncs, and returns the sequence number below which the frames of `node` are stored here or
+    /// needed by no destination.
     pub async fn stored_up_to(&self, signal: Signal, node: NodeId) -> u64 {
-        let Some(l) = self.log(signal) else { return 0 };
-        let mut rounds = l.committer.rounds();
-        let appended = l.log.node_progress(node).appended;
+        let Some(signal_log) = self.log(signal) else { return 0 };
+        let mut rounds = signal_log.committer.rounds();
+        let appended = signal_log.log.node_progress(node).appended;
         loop {
-            let synced = l.log.node_progress(node).synced;
+            let synced = signal_log.log.node_progress(node).synced;
             if synced >= appended || rounds.changed().await.is_err() {
                 return synced;
             }
         }
     }
 
-    /// Waits until every cursor is on the disk as it is in memory.
+    /// Waits until the current position of every cursor is synced.
     pub async fn wait_cursors_synced(&self) {
-        for l in self.logs() {
-            let mut rounds = l.committer.rounds();
-            while l.log.pending().cursors && rounds.changed().await.is_ok() {}
+        for signal_log in self.logs() {
+            let mut rounds = signal_log.committer.rounds();
+            while signal_log.log.pending().cursors && rounds.changed().await.is_ok() {}
         }
     }
 
-    /// The sender will never supply `[from, to)`: recorded in order with the frames.
+    /// Records, in order with the frames, that the sender will never supply `[from, to)`.
     pub fn declare_gap(
         &self,
         signal: Signal,
@@ -112,15 +115,15 @@ impl Store {
         (from, to): (u64, u64),
         cause: &str,
     ) -> Result<(), Refusal> {
-        let l = self.log_for(signal)?;
-        l.log.gap(stream, from, to, cause, now_ns()).map_err(|e| self.refusal(l, &e))?;
-        l.committer.wake(l.log.pending().bytes, true);
+        let signal_log = self.log_for(signal)?;
+        signal_log.log.gap(stream, from, to, cause, now_ns()).map_err(|e| self.refusal(signal_log, &e))?;
+        signal_log.committer.wake(signal_log.log.pending().bytes, true);
         Ok(())
     }
 
-    /// How far a stream is held without a hole.
+    /// Returns how far a stream is stored without a gap.
     pub fn reach(&self, signal: Signal, stream: &Stream) -> StreamProgress {
-        self.log(signal).map(|l| l.log.stream_progress(stream)).unwrap_or_default()
+        self.log(signal).map(|signal_log| signal_log.log.stream_progress(stream)).unwrap_or_default()
     }
 }
 
@@ -132,17 +135,17 @@ mod tests {
 
     const NODE: NodeId = NodeId([3; 16]);
 
-    fn start(counter: u64) -> Epoch {
+    fn epoch_of(counter: u64) -> Epoch {
         Epoch { counter, random: 7 }
     }
 
     fn store(dir: &std::path::Path) -> Store {
         let file = dir.join("gateway.yaml");
         let text = format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{}}\n", dir.join("wal").display());
-        std::fs::write(&file, text).expect("a temporary folder takes a file");
+        std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        Store::open(&loaded.config, Telemetry::new()).expect("a fresh folder opens")
+        Store::open(&loaded.config, Telemetry::new()).expect("failed to open the store")
     }
 
     fn append_frames(store: &Store, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
@@ -154,28 +157,28 @@ mod tests {
 
     #[test]
     fn only_finished_epochs_are_forgotten() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let store = store(dir.path());
-        let appended = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, start(counter))).appended;
-        let begin = |counter, first, next| store.begin_relay(Signal::Logs, (NODE, start(counter)), first, next);
+        let appended = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, epoch_of(counter))).appended;
+        let begin = |counter, first, next| store.begin_relay(Signal::Logs, (NODE, epoch_of(counter)), first, next);
         assert!(begin(1, 5, 5).is_ok());
         assert_eq!(
-            [5, 6, 5, 8].map(|seq| append_frames(&store, start(1), seq)),
+            [5, 6, 5, 8].map(|seq| append_frames(&store, epoch_of(1), seq)),
             [Ok(true), Ok(true), Ok(false), Err("order")]
         );
         // The edge has restarted. Its synced cursor lags our acknowledgement, so the old epoch may be sent again.
         assert!(begin(2, 6, 7).is_ok());
-        assert_eq!(append_frames(&store, start(2), 7), Ok(true));
+        assert_eq!(append_frames(&store, epoch_of(2), 7), Ok(true));
         assert_eq!((appended(1), appended(2)), (7, 8));
-        assert_eq!(append_frames(&store, start(1), 6), Ok(false));
-        // Now it is over.
+        assert_eq!(append_frames(&store, epoch_of(1), 6), Ok(false));
+        // The edge's cursor has now passed the old epoch.
         assert!(begin(2, 8, 8).is_ok());
-        let _ = store.log(Signal::Logs).expect("it is served").log.commit(now_ns()).expect("the disk works");
+        let _ = store.log(Signal::Logs).expect("logs should be served").log.commit(now_ns()).expect("failed to commit");
         assert!(begin(2, 8, 8).is_ok());
         assert_eq!((appended(1), appended(2)), (0, 8));
-        // What another core has confirmed in between is not waited for.
+        // Frames that another core has acknowledged in the meantime are not expected here.
         assert!(begin(2, 9, 20).is_ok());
-        assert_eq!([19, 20].map(|seq| append_frames(&store, start(2), seq)), [Ok(false), Ok(true)]);
+        assert_eq!([19, 20].map(|seq| append_frames(&store, epoch_of(2), seq)), [Ok(false), Ok(true)]);
         store.close();
     }
 }

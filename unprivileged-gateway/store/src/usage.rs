@@ -1,4 +1,5 @@
-//! Attributes a stored frame to its senders. Only resources and labels are read; records are counted only in a request of several resources.
+//! Attributes a stored frame to its senders. Only resources and labels are read; records are counted only in a request
+//! of several resources.
 
 use crate::intake::IncomingFrame;
 use model::chunk::LogFileInfo;
@@ -51,7 +52,7 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
             senders.into_iter().for_each(|(names, amount)| add(names, amount));
         }
         (Kind::Series, _) => {
-            // All series of a scrape are of one target.
+            // All series of a scrape come from one target.
             add(names_of_series(top_level().next().unwrap_or_default()), whole);
         }
         (_, Some(file)) => {
@@ -63,7 +64,7 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
     }
 }
 
-/// Service, namespace and application; a later pair wins.
+/// Returns the service, namespace and application. A later pair overrides an earlier one.
 fn names<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> [&'a str; 3] {
     let mut names = [""; 3];
     for (key, value) in pairs {

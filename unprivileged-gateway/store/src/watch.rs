@@ -1,8 +1,8 @@
-//! Runs once a second, off the data path: limits the destinations' backlogs, logs their state and counts quarantine.
+//! A task that limits the backlogs, logs the destinations' state and counts the quarantine, once per second.
 //!
-//! `at_most` holds for all signals and shards of a destination together, and the oldest records of them all are dropped
-//! first. `max_age` counts from the time at which this gateway received a record. This module only sets the floors
-//! ([`Ledger::drop_below`]); each delivery loop drops and counts the records.
+//! `at_most` applies to all signals and shards of a destination together, and the oldest records of them all are
+//! dropped first. `max_age` counts from the time at which this gateway received a record. This module only sets the
+//! floors ([`Ledger::drop_below`]); each delivery loop drops and counts the records.
 
 use crate::{DropRule, Ledger, PUSH_REFUSED_FROM, Store};
 use arc_swap::ArcSwap;
@@ -14,7 +14,7 @@ use telemetry::now_ns;
 use tokio::sync::watch::Receiver;
 use wal::{DestinationId, Log};
 
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until `stopped` turns true.
 pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Receiver<bool>) {
@@ -22,23 +22,28 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Rece
     while !*stopped.borrow() {
         report_intake(&store, &mut refusing);
         let (store, config) = (store.clone(), config.load_full());
-        // A place in an old segment may have to be looked up on the disk.
-        let round = tokio::task::spawn_blocking(move || look(&store, &config, Instant::now()));
+        // Finding a position in an old segment may read from disk.
+        let round = tokio::task::spawn_blocking(move || check_destinations(&store, &config, Instant::now()));
         if let Err(e) = round.await {
-            tracing::error!(error = %e, "watching the destinations failed; trying again");
+            tracing::error!(error = %e, "the periodic check of the destinations failed, will retry");
         }
-        let _ = tokio::time::timeout(EVERY, stopped.wait_for(|stopped| *stopped)).await;
+        let _ = tokio::time::timeout(CHECK_INTERVAL, stopped.wait_for(|stopped| *stopped)).await;
     }
 }
 
-/// Logs when a signal's senders begin to be refused for lack of space, and when that is over.
+/// Logs when a signal's senders begin to be refused for lack of space, and when they are accepted again.
 fn report_intake(store: &Store, refusing: &mut [bool]) {
-    /// Hysteresis: a WAL at its limit crosses the threshold constantly.
+    /// The margin prevents repeated log lines, because a WAL at its limit crosses the threshold constantly.
     const MARGIN: f64 = 0.05;
     for signal in Signal::ALL.into_iter().filter(|signal| store.log(*signal).is_some()) {
         let (fill, refusing) = (store.space().pressure(signal.name()).fraction, &mut refusing[signal as usize]);
         if !*refusing && fill >= PUSH_REFUSED_FROM {
-            tracing::warn!(%signal, "senders are refused: this signal's share of storage.max is {:.0} % full; fix its destinations or raise storage.max", fill * 100.0);
+            tracing::warn!(
+                %signal,
+                "senders are refused because this signal's share of storage.max is {:.0} % full; fix its destinations \
+                 or raise storage.max",
+                fill * 100.0
+            );
             *refusing = true;
         } else if *refusing && fill < PUSH_REFUSED_FROM - MARGIN {
             tracing::warn!(%signal, "senders are accepted again");
@@ -47,12 +52,12 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
     }
 }
 
-fn look(store: &Store, config: &Config, now: Instant) {
+fn check_destinations(store: &Store, config: &Config, now: Instant) {
     limit_backlogs(store, config);
     for log in store.logs() {
         log.ledgers().values().for_each(|ledger| ledger.announce(now));
     }
-    // This covers a start, and a rename that the disk did not accept at the reload.
+    // This handles renames at startup, and those that could not be written during a reload.
     store.quarantine().follow_renames(config);
     store.quarantine().count_some();
 }
@@ -78,12 +83,12 @@ fn limit_age(store: &Store, id: &DestinationId, max_age: Duration) {
         match log.first_since(start, since) {
             Ok(seq) if seq > start => ledger.drop_below(seq, DropRule::MaxAge),
             Ok(_) => {}
-            Err(error) => tracing::error!(destination = %id, %error, "`max_age` cannot be applied; retrying"),
+            Err(error) => tracing::error!(destination = %id, %error, "failed to apply `max_age`, will retry"),
         }
     }
 }
 
-/// Sets a destination's floors so that at most `at_most` bytes wait for it.
+/// Sets a destination's floors so that its backlog is at most `at_most` bytes.
 fn limit_size(store: &Store, id: &DestinationId, at_most: u64) {
     let ledgers: Vec<(&Log, Arc<Ledger>)> = ledgers_of(store, id).collect();
     if ledgers.iter().map(|(log, _)| log.waiting(id).bytes).sum::<u64>() <= at_most {
@@ -99,7 +104,7 @@ fn limit_size(store: &Store, id: &DestinationId, at_most: u64) {
                 }
             }
         }
-        Err(error) => tracing::error!(destination = %id, %error, "`at_most` cannot be applied; retrying"),
+        Err(error) => tracing::error!(destination = %id, %error, "failed to apply `at_most`, will retry"),
     }
 }
 
@@ -107,7 +112,7 @@ fn ledgers_of<'a>(store: &'a Store, id: &DestinationId) -> impl Iterator<Item = 
     store.logs().filter_map(move |shard| Some((&shard.log, shard.ledger(id)?)))
 }
 
-/// The first record that is neither finished nor due to be dropped.
+/// Returns the first record that is neither finished nor due to be dropped.
 fn backlog_start(log: &Log, ledger: &Ledger) -> u64 {
     log.cursor(&ledger.id).map_or(u64::MAX, |cursor| cursor.seq.max(ledger.floor()))
 }
@@ -131,37 +136,40 @@ mod tests {
         let limited = settings.map(|settings| format!(", limited: {{ {endpoint}, {settings} }}")).unwrap_or_default();
         let storage = format!("storage: {{ path: '{}/s', max: 1GiB }}", dir.display());
         let text = format!("{storage}\nsend: {{ otlp: {{ unlimited: {{ {endpoint} }}{limited} }} }}\n");
-        std::fs::write(&file, text).expect("written");
+        std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config
     }
 
-    async fn offer(store: &Store, signal: Signal, bytes: usize, minutes_ago: u64) {
+    async fn append(store: &Store, signal: Signal, bytes: usize, minutes_ago: u64) {
         let kind = if signal == Signal::Logs { Kind::OtlpLogs } else { Kind::OtlpTraces };
         let received_at = now_ns() - minutes_ago * MINUTE_NS;
         let intake_meta = IntakeMetadata { received_at, ..IntakeMetadata::default() };
         let body = vec![vec![7_u8; bytes].into()];
-        let offered =
+        let incoming =
             IncomingFrame { signal, kind, items: 1, intake_meta, body, source: Source::OtlpHttp, origin: None };
-        store.accept(offered).await.expect("there is space");
+        store.accept(incoming).await.expect("failed to append the frame");
     }
 
     fn ledger(store: &Store, name: &str, signal: Signal) -> Arc<Ledger> {
-        store.log(signal).and_then(|log| log.ledger(&DestinationId::new("otlp", name))).expect("registered")
+        store
+            .log(signal)
+            .and_then(|log| log.ledger(&DestinationId::new("otlp", name)))
+            .expect("the destination should be registered")
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn at_most_drops_the_oldest_records_of_a_busy_and_a_quiet_signal_alike() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let config = configured(dir.path(), Some("at_most: 6MiB"));
-        let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
+        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
         let floors = |name| [Signal::Logs, Signal::Traces].map(|signal| ledger(&store, name, signal).floor());
         for (rounds, expected) in [(50, [0, 0]), (30, [20, 19])] {
             for _ in 0..rounds {
-                offer(&store, Signal::Logs, 100 << 10, 0).await;
-                offer(&store, Signal::Traces, 10, 0).await;
+                append(&store, Signal::Logs, 100 << 10, 0).await;
+                append(&store, Signal::Traces, 10, 0).await;
             }
-            look(&store, &config, Instant::now());
+            check_destinations(&store, &config, Instant::now());
             // 6 MiB hold 61 of the large frames, and the small ones between and before them.
             assert_eq!(floors("limited"), expected);
         }
@@ -171,37 +179,37 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn max_age_is_in_place_after_a_start_and_a_reload_and_spares_younger_records() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let config = configured(dir.path(), Some("max_age: 20m"));
-        let first = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
+        let first = Store::open(&config, Telemetry::new()).expect("failed to open the store");
         for minutes_ago in [60, 21, 19, 30, 0] {
-            offer(&first, Signal::Logs, 10, minutes_ago).await;
+            append(&first, Signal::Logs, 10, minutes_ago).await;
         }
-        look(&first, &config, Instant::now());
+        check_destinations(&first, &config, Instant::now());
         assert_eq!(ledger(&first, "limited", Signal::Logs).floor(), 3);
         first.close();
         drop(first);
 
-        let store = Store::open(&config, Telemetry::new()).expect("the store opens again");
+        let store = Store::open(&config, Telemetry::new()).expect("failed to reopen the store");
         let rules = |name| [1, 2, 3, 4, 5].map(|seq| ledger(&store, name, Signal::Logs).drop_rule(seq));
         let expired = Some("max_age");
         assert_eq!((rules("limited"), rules("unlimited")), ([expired, expired, None, None, None], [None; 5]));
-        store.reconfigure(&configured(dir.path(), Some("max_age: 10m"))).expect("the disk works");
+        store.reconfigure(&configured(dir.path(), Some("max_age: 10m"))).expect("failed to reconfigure the store");
         assert_eq!(rules("limited"), [expired, expired, expired, expired, None]);
         store.close();
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_backlog_that_on_remove_discards_is_counted_once() {
-        let (dir, telemetry) = (tempfile::tempdir().expect("a folder"), Telemetry::new());
+        let (dir, telemetry) = (tempfile::tempdir().expect("failed to create a temporary directory"), Telemetry::new());
         let mut config = configured(dir.path(), Some("on_remove: discard"));
         config.local_view = Some(config::LocalView::default());
-        let store = Store::open(&config, telemetry.clone()).expect("a fresh store opens");
+        let store = Store::open(&config, telemetry.clone()).expect("failed to open the store");
         for signal in [Signal::Logs, Signal::Logs, Signal::Traces] {
-            offer(&store, signal, 10, 0).await;
+            append(&store, signal, 10, 0).await;
         }
         for _ in 0..2 {
-            store.reconfigure(&configured(dir.path(), None)).expect("the disk works");
+            store.reconfigure(&configured(dir.path(), None)).expect("failed to reconfigure the store");
             let dropped = [Signal::Logs, Signal::Traces].map(|s| telemetry.dropped_by_rule(s, &Default::default()));
             assert_eq!(dropped, [2, 1].map(|records| [(DISCARDED.to_owned(), records)].into()));
         }

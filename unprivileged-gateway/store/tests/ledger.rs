@@ -1,5 +1,5 @@
-//! What a ledger reports, in its health and in the process log. The log is global, so these tests have a process of
-//! their own, and each uses another destination.
+//! Tests a ledger's health and its lines in the process log. The logger is global, so these tests have a process of
+//! their own, and each uses a different destination.
 
 use config::{FakeEnvironment, Request, load};
 use model::envelope::{IntakeMetadata, Kind};
@@ -26,41 +26,44 @@ struct Fixture {
 impl Fixture {
     async fn new(kind: &str, name: &str) -> Fixture {
         static LOG: Once = Once::new();
-        LOG.call_once(|| logging::start(Some(true), Some("warn")).expect("the filter is valid"));
-        let dir = tempfile::tempdir().expect("a directory");
+        LOG.call_once(|| logging::start(Some(true), Some("warn")).expect("failed to start logging"));
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let file = dir.path().join("c.yaml");
         let text = format!(
             "storage: {{ path: '{}/s' }}\nsend: {{ {kind}: {{ {name}: {{ url: 'http://127.0.0.1:1/push' }} }} }}\n",
             dir.path().display()
         );
-        std::fs::write(&file, text).expect("written");
+        std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
-        let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
+        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
         let (signal, frame) =
             if kind == "loki" { (Signal::Logs, Kind::OtlpLogs) } else { (Signal::Metrics, Kind::OtlpMetrics) };
         let (intake_meta, body) = (IntakeMetadata::default(), vec![vec![7_u8; 100].into()]);
         let source = Source::OtlpHttp;
         let frame = IncomingFrame { signal, kind: frame, items: 7, intake_meta, body, source, origin: None };
-        store.accept(frame).await.expect("there is space");
-        let ledger = store.log(signal).and_then(|log| log.ledger(&DestinationId::new(kind, name))).expect("registered");
+        store.accept(frame).await.expect("failed to append the frame");
+        let ledger = store
+            .log(signal)
+            .and_then(|log| log.ledger(&DestinationId::new(kind, name)))
+            .expect("the destination should be registered");
         Fixture { ledger, store, _dir: dir }
     }
 
-    /// The fields of the lines about this destination.
+    /// Returns the fields of the log lines about this destination.
     fn lines(&self) -> Vec<Value> {
-        let parse = |line| serde_json::from_str::<Value>(line).expect("the log is JSON")["fields"].take();
+        let parse = |line| serde_json::from_str::<Value>(line).expect("the log line should be JSON")["fields"].take();
         let all = logging::last_lines();
         all.lines().map(parse).filter(|fields| fields["destination"] == self.ledger.id.to_string()).collect()
     }
 
-    /// Checks that there is one line for each of `beginnings`.
+    /// Checks that there is one line for each of `prefixes`.
     #[track_caller]
-    fn assert_logged(&self, beginnings: &[&str]) {
+    fn assert_logged(&self, prefixes: &[&str]) {
         let lines = self.lines();
         let messages: Vec<&str> = lines.iter().filter_map(|line| line["message"].as_str()).collect();
-        let all_match = messages.iter().zip(beginnings).all(|(message, beginning)| message.starts_with(beginning));
-        assert!(messages.len() == beginnings.len() && all_match, "{messages:#?}");
+        let all_match = messages.iter().zip(prefixes).all(|(message, prefix)| message.starts_with(prefix));
+        assert!(messages.len() == prefixes.len() && all_match, "{messages:#?}");
     }
 }
 
@@ -82,7 +85,7 @@ async fn an_outage_that_turns_into_a_refusal_is_reported_until_the_recovery() {
     assert_eq!((ledger.health().state, ledger.health().refusal), (DestinationState::Retrying, None));
     ledger.announce(in_seconds(61));
     (0..3).for_each(|_| ledger.refused(REFUSAL.to_owned(), PAUSE));
-    let refusal = ledger.health().refusal.expect("it refuses");
+    let refusal = ledger.health().refusal.expect("the ledger should report a refusal");
     assert_eq!((ledger.health().state, refusal.status), (DestinationState::Refused, Some(400)));
     ledger.announce(in_seconds(122));
     (0..3).for_each(|_| ledger.succeeded());
@@ -110,17 +113,17 @@ async fn the_failures_of_one_program_name_it_and_do_not_flood_the_log() {
         ledger.failed("HTTP 500".to_owned(), PAUSE);
     }
     ledger.announce(in_seconds(61));
-    fixture.assert_logged(&["push failed", "destination has recovered", "push failed", "destination accepts others"]);
+    fixture.assert_logged(&["push failed", "destination has recovered", "push failed", "destination keeps failing"]);
     assert_eq!(fixture.lines()[3]["from"], "shop/cart");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_quarantine_stops_the_destination_until_there_is_room() {
+async fn a_full_quarantine_stops_the_destination_until_there_is_space() {
     let fixture = Fixture::new("loki", "full").await;
     let ledger = &fixture.ledger;
     ledger.quarantine_full(true);
     ledger.succeeded();
-    assert_eq!(ledger.health().state, DestinationState::Stopped, "a request that was under way changes nothing");
+    assert_eq!(ledger.health().state, DestinationState::Stopped, "a request that was in flight changes nothing");
     [0, 1, 61].into_iter().for_each(|second| ledger.announce(in_seconds(second)));
     ledger.quarantine_full(false);
     assert_eq!(ledger.health().state, DestinationState::Ok);

@@ -1,4 +1,4 @@
-//! What a resource says about its own origin, and whether that fits a pod.
+//! The attributes that identify the origin of a resource, and the rules for matching them to a pod.
 
 use model::wire::{Fields, Value};
 use pods::object::Pod;
@@ -17,7 +17,7 @@ pub(super) struct Identity<'a> {
     pub(super) host: &'a str,
     pub(super) node: &'a str,
     pub(super) container: &'a str,
-    /// `container.name` is the runtime's name, which may have more than the name in the pod's spec.
+    /// The runtime's `container.name`, which may contain the name in the pod's spec as a substring.
     pub(super) runtime_container: &'a str,
 }
 
@@ -77,7 +77,7 @@ impl<'a> Identity<'a> {
         is_absent_or(self.namespace, &key.namespace)
             && is_absent_or(self.pod, &key.name)
             && (is_absent_or(self.uid, &pod.meta.uid) || pod.mirror.as_deref() == Some(self.uid))
-            // A pod knows its address before the API does.
+            // A pod has its address before the API server reports it.
             && address(self.pod_ip).is_none_or(|ip| pod.ips.is_empty() || pod.has_address(ip))
     }
 
@@ -122,7 +122,7 @@ impl<'a> Identity<'a> {
             })
     }
 
-    /// The position of the resource's container in the pod: by its id, by its name, or the only one that runs.
+    /// Returns the index of the resource's container, matched by id, by name, or as the pod's only container.
     pub(super) fn container_in(&self, pod: &Pod) -> Option<usize> {
         if !self.container_id.is_empty()
             && let Some(found) = pod.container_by_id(self.container_id)

@@ -1,10 +1,10 @@
-//! Pod metadata for containers' logs.
+//! Pod metadata for container logs.
 //!
-//! Namespace, pod and container are in the file's path, so a line is never without them. The watch adds what the path cannot show: the application,
-//! the node, the runtime, and for a static pod the uid by which the API knows it. A file's first bytes may come before the watch has learned of the
-//! pod; they wait a moment, since lines with and without `app` would be two streams.
+//! The file's path provides namespace, pod and container. The watch adds the application, the node, the runtime and,
+//! for a static pod, its uid in the API. The first chunk of a file may arrive before the watch reports the pod. It then
+//! waits briefly, because lines with and without `app` would form two streams.
 //!
-//! Waiting delays the lines behind, so after a wait without result there is none for a while.
+//! Waiting delays later lines, so it is suspended for a while after a timeout.
 
 use super::names;
 use model::chunk::{POD_NAME, POD_UID, PodLogPath};
@@ -12,12 +12,12 @@ use model::pod_metadata::MetadataTarget;
 use pods::PodIndex;
 use std::time::{Duration, Instant};
 
-/// How long bytes wait for the pod's metadata, counted from their receipt.
+/// The maximum time that a chunk waits for its pod's metadata, counted from its receipt.
 pub const TIMEOUT: Duration = pods::WAIT_MAX;
-/// After a wait without success nothing waits for this long.
-const NO_WAIT_FOR: Duration = Duration::from_secs(60);
+/// How long waiting is suspended after a timeout.
+const WAIT_SUSPENSION: Duration = Duration::from_secs(60);
 
-/// What is stored with each chunk of a container's log.
+/// The metadata that is stored with each chunk of a container log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileMetadata {
     /// The pairs for [`model::envelope::IntakeMetadata::enrichment`].
@@ -30,12 +30,12 @@ pub struct FileMetadata {
 pub struct LogFileMetadata {
     pods: PodIndex,
     max_wait: Duration,
-    /// No waiting before this time.
+    /// Waiting is suspended until this time.
     next_wait_from: Option<Instant>,
 }
 
 impl LogFileMetadata {
-    /// `max_wait`: usually [`TIMEOUT`].
+    /// `max_wait` is usually [`TIMEOUT`].
     pub fn new(pods: PodIndex, max_wait: Duration) -> LogFileMetadata {
         LogFileMetadata { pods, max_wait, next_wait_from: None }
     }
@@ -44,7 +44,7 @@ impl LogFileMetadata {
         &self.pods
     }
 
-    /// What is known now. It is empty for a pod that is not known.
+    /// Returns the current metadata of the file's pod, which is empty if the pod is unknown.
     pub fn known(&self, file: &PodLogPath) -> FileMetadata {
         let Some(pod) = self.pods.by_uid(&file.uid) else { return FileMetadata::default() };
         let container = pod.containers.iter().find(|c| c.name == file.container);
@@ -67,8 +67,8 @@ impl LogFileMetadata {
         }
     }
 
-    /// Whether bytes received at `since` should wait longer for their pod's metadata. `first`: they begin their file; for later ones that wait is
-    /// already over.
+    /// Returns whether a chunk received at `since` should keep waiting for its pod's metadata. `first` marks the first
+    /// chunk of a file; later chunks do not wait for an unknown pod.
     pub fn should_wait(&mut self, file: &PodLogPath, first: bool, since: Instant) -> bool {
         let is_late = || first && self.pods.is_watched() && self.pods.by_uid(&file.uid).is_none();
         if !(self.pods.is_expected() || is_late()) {
@@ -80,7 +80,7 @@ impl LogFileMetadata {
         }
         let late = now.saturating_duration_since(since) >= self.max_wait;
         if late {
-            self.next_wait_from = Some(now + NO_WAIT_FOR);
+            self.next_wait_from = Some(now + WAIT_SUSPENSION);
         }
         !late
     }
@@ -135,12 +135,12 @@ mod tests {
         assert!(lines.should_wait(&file("late"), true, now));
         assert!(!lines.should_wait(&file("late"), false, now));
         pods.watched(false);
-        assert!(!lines.should_wait(&file("late"), true, now), "the API server is gone");
+        assert!(!lines.should_wait(&file("late"), true, now), "the API server is unreachable");
         pods.watched(true);
         pods.put(Arc::new(sample("late", "10.0.0.1")));
-        assert!(!lines.should_wait(&file("late"), true, now), "it has come");
-        let long_ago = now.checked_sub(TIMEOUT).expect("the machine runs for longer");
+        assert!(!lines.should_wait(&file("late"), true, now), "the pod is known");
+        let long_ago = now.checked_sub(TIMEOUT).expect("the uptime should exceed the timeout");
         assert!(!lines.should_wait(&file("never"), true, long_ago));
-        assert!(!lines.should_wait(&file("another"), true, now), "no waiting for a while after a timeout");
+        assert!(!lines.should_wait(&file("another"), true, now), "waiting should be suspended after a timeout");
     }
 }

@@ -1,7 +1,7 @@
-//! Adds pod metadata to OTLP requests ([`otlp`]), containers' logs ([`lines`]), [`stacks`] and pushed [`profiles`].
+//! Adds pod metadata to OTLP requests ([`otlp`]), container logs ([`lines`]), [`stacks`] and pushed [`profiles`].
 //!
-//! Invariant: it is stored with the frame at receipt, so retries send the same bytes. Records wait a moment for a pod
-//! that may be starting, and get no metadata if it is still unknown then.
+//! Invariant: metadata is stored with the frame on receipt, so retries send the same bytes. Records wait briefly for a
+//! pod that may be starting, and get no metadata if it is still unknown afterwards.
 
 mod identity;
 pub mod lines;

@@ -1,7 +1,7 @@
 //! The resource attributes that describe a pod.
 //!
-//! The attributes that the collector's `k8sattributes` takes from a pod by default, under its names, and for logs the name of the
-//! application as well: Loki's label `app`. The values of `kubernetes.metadata` follow them.
+//! These are the default attributes of the collector's `k8sattributes` processor, under the same names. Logs also get
+//! the application name, which becomes Loki's `app` label. The values of `kubernetes.metadata` come last.
 
 use model::attributes::put;
 use model::pod_metadata::{APP_ATTRIBUTE, BUILT_IN, RULES_MAX};
@@ -9,13 +9,12 @@ use model::signal::Signal;
 use pods::chosen::Selection;
 use pods::object::{Container, Pod};
 
-/// Pod label that names the application (Kubernetes, "Recommended Labels").
+/// The pod label with the application name (Kubernetes, "Recommended Labels").
 const APP: &str = "app.kubernetes.io/name";
-/// Deployments give it to their pods; it is the end of their ReplicaSet's name.
-const TEMPLATE: &str = "pod-template-hash";
+/// The label that a Deployment sets on its pods. Its value is the suffix of the ReplicaSet's name.
+const TEMPLATE_HASH: &str = "pod-template-hash";
 
-/// Typical size of a pod's attributes.
-const USUAL_BYTES: usize = 448;
+const TYPICAL_ATTRIBUTES_BYTES: usize = 448;
 
 /// The attributes that a resource has, among those that could be added: a bit for each of [`BUILT_IN`], followed by a
 /// bit for each chosen one.
@@ -40,7 +39,7 @@ fn chosen_bit(chosen: &Selection<'_>, name: &[u8]) -> Option<u64> {
     Some(1 << (BUILT_IN.len() + at))
 }
 
-/// The pod's attributes except those in `without`, for [`model::attributes::ResourceAttributes`].
+/// Encodes the pod's attributes, except those in `without`, for [`model::attributes::ResourceAttributes`].
 pub(super) fn attributes(
     pod: &Pod,
     container: Option<&Container>,
@@ -62,7 +61,7 @@ pub(super) fn attributes(
         container.map(|c| c.name.as_str()),
         (signal == Signal::Logs && !is_app_chosen()).then(|| app(pod)).flatten(),
     ];
-    let mut out = Vec::with_capacity(USUAL_BYTES);
+    let mut out = Vec::with_capacity(TYPICAL_ATTRIBUTES_BYTES);
     for (at, (name, value)) in BUILT_IN.iter().zip(values).enumerate() {
         if let Some(value) = value.filter(|value| !value.is_empty() && without.0 >> at & 1 == 0) {
             put(&mut out, name, value);
@@ -78,23 +77,22 @@ pub(super) fn attributes(
     out
 }
 
-/// The application name from the pod's labels.
 pub(super) fn app(pod: &Pod) -> Option<&str> {
     pod.meta.labels.get(APP).map(String::as_str).filter(|app| !app.is_empty())
 }
 
-/// The deployment behind a pod's ReplicaSet, whose name is the deployment's, a dash and a hash.
+/// Returns the name of a pod's Deployment. Its ReplicaSet is named `DEPLOYMENT-HASH`.
 fn deployment(pod: &Pod) -> Option<&str> {
     let (kind, name) = pod.controller.as_ref()?;
-    let hash = pod.meta.labels.get(TEMPLATE)?;
+    let hash = pod.meta.labels.get(TEMPLATE_HASH)?;
     name.strip_suffix(hash.as_str())?.strip_suffix('-').filter(|_| kind == "ReplicaSet")
 }
 
-/// `registry:5000/shop/cart`, `1.4`: as the container runtime's clients read a reference.
+/// A parsed image reference, such as `registry:5000/shop/cart` and `1.4`.
 #[derive(Debug, Default, PartialEq)]
 struct Image<'a> {
     name: &'a str,
-    /// `latest` if the reference has neither tag nor digest.
+    /// The tag is `latest` if the reference has neither tag nor digest.
     tag: &'a str,
 }
 
@@ -134,11 +132,11 @@ mod tests {
     fn a_deployment_is_known_by_its_replica_set() {
         let pod = |controller: Option<(&str, &str)>, hash: Option<&str>| {
             let mut pod = Pod { controller: controller.map(|(k, n)| (k.into(), n.into())), ..Pod::default() };
-            pod.meta.labels.extend(hash.map(|hash| (TEMPLATE.to_owned(), hash.to_owned())));
+            pod.meta.labels.extend(hash.map(|hash| (TEMPLATE_HASH.to_owned(), hash.to_owned())));
             deployment(&pod).map(str::to_owned)
         };
         assert_eq!(pod(Some(("ReplicaSet", "cart-web-5d9f")), Some("5d9f")).as_deref(), Some("cart-web"));
-        assert_eq!(pod(Some(("ReplicaSet", "cart-web")), None), None, "one that was not deployed");
+        assert_eq!(pod(Some(("ReplicaSet", "cart-web")), None), None, "the ReplicaSet has no Deployment");
         assert_eq!(pod(Some(("StatefulSet", "cart-5d9f")), Some("5d9f")), None);
         assert_eq!(pod(None, Some("5d9f")), None);
     }

@@ -7,7 +7,7 @@ use super::sender::PodFinder;
 use crate::profiles::LabelledProfile;
 use model::pod_metadata::MetadataTarget;
 
-/// Once the profiles of one request have got this many bytes of labels, the others get none.
+/// The maximum size of the labels added to one request. The remaining profiles get none.
 pub const ADDED_BYTES_MAX: usize = 1 << 20;
 
 /// The labels of a profile that identify its origin, and the attributes that mean the same.
@@ -23,7 +23,7 @@ const ORIGIN: [(&str, &str); 9] = [
     ("k8s_node_name", "k8s.node.name"),
 ];
 
-/// The chosen labels of the pod that made a profile, except those that the profile has.
+/// Returns the chosen labels of the profile's pod, except those that the profile already has.
 pub fn missing_labels<S: AsRef<str>>(finder: &mut PodFinder<'_>, labels: &[(S, S)]) -> Vec<(String, String)> {
     let Some(selection) = finder.pods.chosen().for_target(MetadataTarget::Profiles) else { return Vec::new() };
     let value_of = |name: &str| labels.iter().find(|(own, _)| own.as_ref() == name).map(|(_, value)| value.as_ref());
@@ -38,7 +38,7 @@ pub fn missing_labels<S: AsRef<str>>(finder: &mut PodFinder<'_>, labels: &[(S, S
     chosen
 }
 
-/// The [`missing_labels`] of the profiles of one OTLP request, in their order.
+/// Returns the [`missing_labels`] of each profile of an OTLP request, in order.
 pub fn of_request(finder: &mut PodFinder<'_>, profiles: &[LabelledProfile]) -> Vec<Vec<(String, String)>> {
     let mut bytes = 0;
     let fits = |labels: &Vec<(String, String)>| {
@@ -48,7 +48,7 @@ pub fn of_request(finder: &mut PodFinder<'_>, profiles: &[LabelledProfile]) -> V
     profiles.iter().map(|profile| missing_labels(finder, &profile.labels)).take_while(fits).collect()
 }
 
-/// The memory that labels take.
+/// Returns the memory used by `labels`, in bytes.
 pub fn size_of_labels(labels: &[(String, String)]) -> usize {
     size_of_val(labels) + labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
 }
@@ -62,7 +62,7 @@ mod tests {
     use pods::{PodIndex, sample};
     use std::sync::Arc;
 
-    /// The labels that are added to profiles from the pod `a`, whose team is `team`.
+    /// Returns the labels that are added to profiles sent by pod `a`, which has the label `team`.
     fn added(team: &str, profiles: &[&[(&str, &str)]]) -> Vec<Vec<(String, String)>> {
         let pods = PodIndex::default();
         pods.chosen().set_rules(&Arc::from([sample_rule("team.name", &["pod.label.team"])]));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_gets_the_labels_of_the_pod_that_made_it() {
+    fn a_profile_gets_the_labels_of_the_pod_that_sent_it() {
         let team = |value: &str| vec![("team_name".to_owned(), value.to_owned())];
         assert_eq!(added("own", &[&[], &[("team_name", "theirs")]]), [team("own"), vec![]]);
         assert_eq!(added("own", &[&[("container_id", "c-b")], &[("node", "vm-1")]]), [team("other"), vec![]]);

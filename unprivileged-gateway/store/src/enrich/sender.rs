@@ -1,7 +1,7 @@
 //! Finds the pod that wrote a resource. `docs/pod-metadata.md` has the order of the rules.
 //!
-//! In doubt a resource gets no pod, because wrong names do more harm than missing ones. The connection's address may be
-//! that of a proxy, so it counts only if neither the request nor the resource names another origin.
+//! An ambiguous resource gets no pod, because wrong names do more harm than missing ones. The connection's address may
+//! be that of a proxy, so it is used only if neither the request nor the resource names another origin.
 
 use super::identity::{Identity, address};
 use pods::hop::Via;
@@ -35,7 +35,7 @@ pub struct PodFinder<'a> {
     pub(super) pods: &'a PodIndex,
     sender: Sender,
     waiting_since: Option<Instant>,
-    /// The owner of the connection's address, once it was needed. It is `None` inside if that is a hop.
+    /// The owner of the connection's address, looked up on first use. The inner value is `None` for a forwarder.
     peer: Option<Option<AddressOwner>>,
     pub(super) counts: RequestAttribution,
     /// Whether some resource is known to come from elsewhere than the pod behind the connection.
@@ -60,7 +60,7 @@ type Found = Result<(Arc<Pod>, Attribution), Attribution>;
 impl<'a> PodFinder<'a> {
     /// Runs `work`, which calls [`PodFinder::find`] for each resource of a request.
     ///
-    /// If one resource shows that the sender forwards, the address identifies none of the others, and `work` runs again.
+    /// If one resource shows that the sender is a forwarder, `work` runs again without using the sender's address.
     pub(super) fn run<T>(
         pods: &'a PodIndex,
         sender: Sender,
@@ -81,15 +81,15 @@ impl<'a> PodFinder<'a> {
         };
         let result = work(&mut finder);
         if finder.counts.count(Attribution::ByAddress) > 0 && finder.has_seen_other_origin() {
-            let (result, mut again) =
+            let (result, mut retried) =
                 PodFinder::run(pods, Sender { via: Via::Forwarded, ..sender }, waiting_since, work);
-            again.needs_container = finder.needs_container;
-            return (result, again);
+            retried.needs_container = finder.needs_container;
+            return (result, retried);
         }
         (result, finder)
     }
 
-    /// Whether a resource has no pod that later news from the watch could give one.
+    /// Whether a later watch event could identify the pod of a resource that has none.
     pub(super) fn may_find_more(&self) -> bool {
         self.needs_container || self.needs_starting_pod && self.had_starting_pods
     }
@@ -154,7 +154,7 @@ impl<'a> PodFinder<'a> {
         }
     }
 
-    /// The keys that are never reused come first, and addresses last.
+    /// Tries identifiers that are never reused first, and addresses last.
     fn by_attributes(&mut self, identity: &Identity<'_>) -> Option<Arc<Pod>> {
         let pods = self.pods;
         stated(identity.uid)
@@ -201,7 +201,7 @@ impl<'a> PodFinder<'a> {
     }
 }
 
-/// The owner's pod. If there is none and a starting pod may have the address, `needs_starting_pod` is set.
+/// Returns the owner's pod. If there is none and a starting pod may have the address, sets `needs_starting_pod`.
 fn pod_of<'o>(owner: &'o AddressOwner, needs_starting_pod: &mut bool) -> Result<&'o Arc<Pod>, Attribution> {
     let (why, may_be_reported) = match owner {
         AddressOwner::Pod(pod, _) => return Ok(pod),

@@ -1,7 +1,8 @@
 //! Identifies the container of a window of stacks.
 //!
-//! The probe reads a container's id and its pod's uid off the path of a control group; the watch knows both. Limitation: a container that
-//! has been restarted twice since is known by its pod alone, which is enough if it is the only one in there.
+//! The probe reads the container id and the pod uid from the cgroup path, and both are looked up in the pod index.
+//! Limitation: the id of a container that has since restarted twice is unknown, so it is found only if its pod has no
+//! other container.
 
 use model::pod_metadata::MetadataTarget;
 use pods::PodIndex;
@@ -24,7 +25,8 @@ pub struct Container {
     pub chosen: Vec<(String, String)>,
 }
 
-/// Looks up a container. `uid`: of its pod; either may be empty. None: unknown, or the pod has several containers and the id is none of them.
+/// Looks up a container by its id or its pod's uid; either may be empty. Returns `None` if the pod is unknown, or has
+/// several containers and none matches `id`.
 pub fn container(pods: &PodIndex, id: &str, uid: &str) -> Option<Container> {
     let known = |text: &str| !text.is_empty();
     let by_id = Some(id).filter(|id| known(id)).and_then(|id| pods.by_container(id));

@@ -11,7 +11,7 @@ use telemetry::attribution::{PodWait, RequestAttribution};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Waiting requests may hold one part in this many of the memory budget.
+/// Waiting requests may hold the memory budget divided by this number.
 const BUDGET_DIVISOR: u64 = 8;
 /// A small request counts as this many bytes, for its task and its connection.
 const REQUEST_BYTES_MIN: usize = 8 << 10;
@@ -22,20 +22,20 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 pub struct Attributor {
     pods: PodIndex,
     /// Each permit is one byte of a waiting request.
-    room: Semaphore,
+    waiting_bytes: Semaphore,
 }
 
 impl Attributor {
     pub fn new(pods: PodIndex, budget_bytes: u64) -> Attributor {
         let bytes = u32::try_from(budget_bytes / BUDGET_DIVISOR).unwrap_or(u32::MAX);
-        Attributor { pods, room: Semaphore::new((bytes as usize).min(Semaphore::MAX_PERMITS)) }
+        Attributor { pods, waiting_bytes: Semaphore::new((bytes as usize).min(Semaphore::MAX_PERMITS)) }
     }
 
     pub fn pods(&self) -> &PodIndex {
         &self.pods
     }
 
-    /// Runs `work` on a request of `bytes` bytes, and again while the watch may bring a pod that it lacks.
+    /// Runs `work` on a request of `bytes` bytes, and repeats it while the watch may still report a missing pod.
     ///
     /// Without Kubernetes the result is `None`, for the cost of two atomic loads.
     pub async fn attribute<T>(
@@ -67,7 +67,7 @@ impl Attributor {
         let (pods, since) = (&self.pods, Instant::now());
         let Some(until) = pods.begin_wait(sender.address) else { return (result, finder.counts) };
         let weight = u32::try_from(bytes.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX);
-        let Ok(_room) = self.room.try_acquire_many(weight) else {
+        let Ok(_permit) = self.waiting_bytes.try_acquire_many(weight) else {
             finder.counts.wait = Some(PodWait::NoMemory);
             return (result, finder.counts);
         };

@@ -1,4 +1,4 @@
-//! Writes a push request of Loki as JSON while it decodes it, one entry at a time.
+//! Converts a Loki push request to JSON, decoding one entry at a time.
 //!
 //! The field numbers are those of `logproto/push.proto`.
 
@@ -37,7 +37,7 @@ struct Stream<'a> {
 struct Entries<'a>(&'a [u8]);
 
 impl Entries<'_> {
-    fn decoded(&self) -> impl Iterator<Item = Result<Entry<'_>, WireError>> {
+    fn decoded(&self) -> impl Iterator<Item = Result<LokiEntry<'_>, WireError>> {
         occurrences(self.0, 2).map(|bytes| entry(bytes?))
     }
 }
@@ -49,8 +49,8 @@ impl Serialize for Entries<'_> {
 }
 
 #[derive(Serialize)]
-struct Entry<'a> {
-    /// Unix nanoseconds, as a decimal string.
+struct LokiEntry<'a> {
+    /// The time in Unix nanoseconds, as a decimal string.
     timestamp: String,
     line: Cow<'a, str>,
     metadata: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
@@ -60,9 +60,9 @@ fn stream(bytes: &[u8]) -> Result<Stream<'_>, WireError> {
     Ok(Stream { labels: text(bytes, 1)?, entries: Entries(bytes) })
 }
 
-fn entry(bytes: &[u8]) -> Result<Entry<'_>, WireError> {
+fn entry(bytes: &[u8]) -> Result<LokiEntry<'_>, WireError> {
     let pair = |pair: Result<_, _>| Ok((text(pair?, 1)?, text(pair?, 2)?));
-    Ok(Entry {
+    Ok(LokiEntry {
         timestamp: last(bytes, 1)?.map(nanoseconds).transpose()?.unwrap_or_default(),
         line: text(bytes, 2)?,
         metadata: occurrences(bytes, 3).map(pair).collect::<Result<_, WireError>>()?,
@@ -73,7 +73,7 @@ fn nanoseconds(timestamp: &[u8]) -> Result<String, WireError> {
     let (mut seconds, mut nanos) = (0, 0);
     for field in Fields(timestamp) {
         match field? {
-            // Seconds are an int64: before 1970 they are negative.
+            // Seconds are an int64, and are negative before 1970.
             (1, Value::Varint(value)) => seconds = value as i64,
             (2, Value::Varint(value)) => nanos = value as i32,
             _ => {}

@@ -1,4 +1,4 @@
-//! A frame's payload as JSON.
+//! Converts the payload of a frame to JSON.
 //!
 //! A payload that cannot be decoded is shown as base64 with the error. A [`Payload`] holds the checked bytes and
 //! decodes them in parts while it is serialised, so writing one takes little more memory than its frame.
@@ -19,11 +19,11 @@ use wal::{Codec, Frame, Origin, PAYLOAD_BYTES_MAX};
 /// A frame as a running gateway sends it to the export command: all fields, with the payload undecoded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExportedFrame {
-    /// The log it is in.
+    /// The name of the frame's WAL.
     pub log: String,
     pub seq: u64,
     pub epoch: EpochName,
-    /// Unix nanoseconds, as a decimal string: JSON numbers end at 2^53.
+    /// The time in Unix nanoseconds. It is a string because JSON numbers lose precision above 2^53.
     #[serde(with = "decimal")]
     pub appended_at: u64,
     pub items: u32,
@@ -40,7 +40,7 @@ pub struct ExportedFrame {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochName {
     pub counter: u64,
-    /// 16 hex digits.
+    /// The random part of the epoch, as 16 hexadecimal digits.
     pub random: String,
 }
 
@@ -67,22 +67,22 @@ impl ExportedFrame {
         }
     }
 
-    /// The decompressed payload. Errors: a message.
+    /// Returns the decompressed payload, or an error message.
     fn raw(&self) -> Result<Bytes, String> {
         let codec = if self.lz4 { Codec::Lz4 } else { Codec::Raw };
         frame_codec::payload(codec, self.raw_len, &self.payload).map_err(|e| e.to_string())
     }
 
-    /// The content hash, as stored in the log.
+    /// Returns the content hash that is stored in the WAL.
     pub fn hash(&self) -> u128 {
         xxhash_rust::xxh3::xxh3_128(&self.payload)
     }
 
-    /// One line of an export, decoded.
+    /// Decodes the frame into one line of an export.
     pub fn line(&self) -> Line<'_> {
         let contents = match self.raw() {
             Ok(raw) => Contents::open(&raw, usize::MAX),
-            Err(problem) => Contents::closed(&self.payload, problem),
+            Err(problem) => Contents::undecodable(&self.payload, problem),
         };
         let (signal, shard) = wal::split_shard_name(&self.log);
         Line {
@@ -99,14 +99,14 @@ impl ExportedFrame {
         }
     }
 
-    /// One line of a quarantine export. `None`: not a quarantined piece; export it as it is.
+    /// Decodes the frame for a quarantine export. Returns `None` if it is not a quarantined item.
     pub fn quarantined(&self, limit: usize) -> Option<QuarantinedItem> {
         let raw = self.raw().ok()?;
         let (header, bytes) = quarantine::open(&raw)?;
         Some(QuarantinedItem {
             id: self.seq,
             bytes: bytes.len() as u64,
-            payload: refused(&header, &raw.slice_ref(bytes), limit),
+            payload: quarantined_payload(&header, &raw.slice_ref(bytes), limit),
             header,
         })
     }
@@ -132,16 +132,16 @@ pub struct Line<'a> {
 /// One quarantined item, decoded.
 #[derive(Serialize)]
 pub struct QuarantinedItem {
-    /// Its number in the quarantine log.
+    /// The item's sequence number in the quarantine WAL.
     pub id: u64,
     #[serde(flatten)]
     pub header: quarantine::Header,
-    /// Of the payload.
+    /// The size of the payload.
     pub bytes: u64,
     pub payload: Payload,
 }
 
-/// An envelope and its frame.
+/// The envelope and payload of a frame.
 #[derive(Serialize)]
 pub struct Contents {
     kind: Option<&'static str>,
@@ -152,7 +152,6 @@ pub struct Contents {
     problem: Option<String>,
 }
 
-/// The intake metadata.
 #[derive(Serialize)]
 struct MetadataJson {
     received_at: String,
@@ -161,12 +160,12 @@ struct MetadataJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
     enrichment: BTreeMap<String, String>,
-    /// Each set of attributes that resources of the request are given on their way out.
+    /// The attribute sets that are added to the request's resources on delivery.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     resources: Vec<BTreeMap<String, String>>,
 }
 
-/// The bytes in a frame, as far as they are understood.
+/// The payload of a frame, decoded if its format is known.
 #[derive(Serialize)]
 #[serde(tag = "encoding", content = "value", rename_all = "lowercase")]
 pub enum Payload {
@@ -181,11 +180,11 @@ pub enum Payload {
     Base64(#[serde(serialize_with = "as_base64::serialize")] Bytes),
 }
 
-/// One series with its samples; a value that is no number is null, as in all JSON.
+/// One series with its samples. NaN and infinite values are written as null.
 #[derive(Serialize)]
 struct SeriesLine<'a> {
     labels: BTreeMap<&'a str, &'a str>,
-    /// Unix milliseconds and value.
+    /// Each sample is a time in Unix milliseconds and a value.
     samples: Vec<(i64, f64)>,
 }
 
@@ -194,7 +193,7 @@ impl Contents {
     fn open(raw: &Bytes, limit: usize) -> Contents {
         let (kind, intake_meta, decoded) = match envelope::decode(raw) {
             Ok(opened) => opened,
-            Err(e) => return Contents::closed(raw, e.to_string()),
+            Err(e) => return Contents::undecodable(raw, e.to_string()),
         };
         let decoded = raw.slice_ref(decoded);
         let signal = match kind {
@@ -224,7 +223,7 @@ impl Contents {
         Contents { kind: Some(name(kind)), intake_meta: Some(intake_meta), payload, problem }
     }
 
-    fn closed(stored: &Bytes, problem: String) -> Contents {
+    fn undecodable(stored: &Bytes, problem: String) -> Contents {
         Contents { kind: None, intake_meta: None, payload: Payload::Base64(stored.clone()), problem: Some(problem) }
     }
 }
@@ -260,24 +259,24 @@ fn write_series<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S:
     }))
 }
 
-/// A refused piece, by its format. A body that cannot be decoded stays unchanged.
-fn refused(header: &quarantine::Header, bytes: &Bytes, limit: usize) -> Payload {
-    let closed = || Payload::Base64(bytes.clone());
+/// Decodes the payload of a quarantined item according to its format, or falls back to base64.
+fn quarantined_payload(header: &quarantine::Header, bytes: &Bytes, limit: usize) -> Payload {
+    let undecoded = || Payload::Base64(bytes.clone());
     if bytes.len() > limit {
-        return closed();
+        return undecoded();
     }
     let signal = Signal::ALL.into_iter().find(|s| s.name() == header.signal);
     match header.format.as_str() {
         "line" => match std::str::from_utf8(bytes) {
             Ok(text) => Payload::Text(text.to_owned()),
-            Err(_) => closed(),
+            Err(_) => undecoded(),
         },
-        "otlp" => signal.and_then(|signal| otlp(signal, bytes).ok()).unwrap_or_else(closed),
-        "loki" => decompress(bytes, limit).and_then(loki::Push::new).map_or_else(closed, Payload::Loki),
-        "remote_write" => decompress(bytes, limit).and_then(|raw| series(&raw.into()).ok()).unwrap_or_else(closed),
-        "series" => series(bytes).unwrap_or_else(|_| closed()),
+        "otlp" => signal.and_then(|signal| otlp(signal, bytes).ok()).unwrap_or_else(undecoded),
+        "loki" => decompress(bytes, limit).and_then(loki::Push::new).map_or_else(undecoded, Payload::Loki),
+        "remote_write" => decompress(bytes, limit).and_then(|raw| series(&raw.into()).ok()).unwrap_or_else(undecoded),
+        "series" => series(bytes).unwrap_or_else(|_| undecoded()),
         "frame" => Payload::Frame(Box::new(Contents::open(bytes, limit))),
-        _ => closed(),
+        _ => undecoded(),
     }
 }
 
@@ -287,7 +286,7 @@ fn decompress(body: &[u8], limit: usize) -> Option<Vec<u8>> {
     fits.then(|| snap::raw::Decoder::new().decompress_vec(body).ok())?
 }
 
-/// `hop NODE/EPOCH/SEQ`, `file ID.GENERATION@OFFSET+LENGTH`, `stack START/SEQ`, `journal ID/SEQ`.
+/// Returns `hop NODE/EPOCH/SEQ`, `file ID.GENERATION@OFFSET+LENGTH`, `stack START/SEQ` or `journal ID/SEQ`.
 fn origin(origin: &Origin) -> String {
     let hex = |id: &[u8]| id.iter().map(|b| format!("{b:02x}")).collect::<String>();
     match origin {
@@ -317,7 +316,7 @@ mod as_base64 {
     }
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Bytes, D::Error> {
         let bytes = base64::decode(&String::deserialize(d)?);
-        bytes.map(Bytes::from).ok_or_else(|| serde::de::Error::custom("not base64"))
+        bytes.map(Bytes::from).ok_or_else(|| serde::de::Error::custom("invalid base64"))
     }
 }
 
@@ -357,7 +356,7 @@ mod tests {
             "labels": "", "items": 1, "format": "remote_write", "at": 0,
         });
         let header = serde_json::from_value(header).unwrap();
-        let shown = |limit| serde_json::to_value(refused(&header, &body, limit)).unwrap();
+        let shown = |limit| serde_json::to_value(quarantined_payload(&header, &body, limit)).unwrap();
         assert_eq!(shown(2_000)["value"][0]["samples"], json!([[7, 1.0]]));
         assert_eq!(shown(500)["encoding"], "base64");
     }

@@ -1,4 +1,4 @@
-//! Writes an OTLP request as OTLP/JSON while it decodes it, one record or data point at a time.
+//! Converts an OTLP request to OTLP/JSON, decoding one record or data point at a time.
 //!
 //! Limitation: a single record that would take more than [`DECODED_BYTES_MAX`] is not decoded, and its request is then
 //! shown as base64.
@@ -18,7 +18,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The maximum estimated size of a message that is decoded as a whole. Tests divide small requests.
+/// The maximum estimated size of a message that is decoded whole. Tests lower it, so that small requests are split.
 const DECODED_BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
 
 /// A valid OTLP request that has not been decoded yet.
@@ -28,15 +28,15 @@ pub struct Otlp {
 }
 
 impl Otlp {
-    /// Checks that the bytes can be written as JSON. Errors: a sentence that says why not.
+    /// Checks that the bytes can be written as JSON. The error is a message for the user.
     pub(super) fn new(signal: Signal, bytes: Bytes) -> Result<Otlp, String> {
         let kind = match signal {
             Signal::Logs => RequestKind::Logs,
             Signal::Traces => RequestKind::Traces,
             Signal::Metrics => RequestKind::Metrics,
-            Signal::Profiles => return Err("profiles are not OTLP here".to_owned()),
+            Signal::Profiles => return Err("profiles are not stored as OTLP".to_owned()),
         };
-        otlp::check(kind, &bytes).map_err(|e| format!("is no OTLP request of {signal}: {e}"))?;
+        otlp::check(kind, &bytes).map_err(|e| format!("invalid OTLP {signal} request: {e}"))?;
         let request = Otlp { bytes, kind };
         if !request.root().can_be_decoded() {
             return Err("one record, resource or scope has too many values to be decoded".to_owned());
@@ -60,7 +60,7 @@ impl Serialize for Otlp {
     }
 }
 
-/// A type of message, and the fields along which a large one is divided.
+/// A message type, and the fields along which a large message is split.
 struct Level {
     json: fn(&[u8]) -> Result<Box<RawValue>, String>,
     /// Holds one repeated field, or the variants of a oneof, or nothing.
@@ -108,7 +108,7 @@ struct Part<'a> {
     shape: Shape,
 }
 
-/// The contents of the field along which a message is divided.
+/// The contents of the field along which a message is split.
 struct Children<'a> {
     key: &'static str,
     level: &'static Level,
@@ -130,13 +130,13 @@ impl<'a> Part<'a> {
 
     fn can_be_decoded(self) -> bool {
         self.is_small()
-            || self.divide().is_some_and(|(rest, children)| {
+            || self.split().is_some_and(|(rest, children)| {
                 Part { bytes: &rest, ..self }.is_small() && children.parts().all(Part::can_be_decoded)
             })
     }
 
     /// Returns the message without its children, and the children. Returns `None` if it has none.
-    fn divide(self) -> Option<(Vec<u8>, Children<'a>)> {
+    fn split(self) -> Option<(Vec<u8>, Children<'a>)> {
         let (mut rest, mut last, mut merged) = (Vec::new(), None::<&Child>, Cow::Borrowed(&[][..]));
         let is_oneof = self.level.children.len() > 1;
         for (number, value) in Fields(self.bytes).flatten() {
@@ -176,7 +176,7 @@ impl Serialize for Children<'_> {
 
 impl Serialize for Part<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Some((rest, children)) = (!self.is_small()).then(|| self.divide()).flatten() else {
+        let Some((rest, children)) = (!self.is_small()).then(|| self.split()).flatten() else {
             return (self.level.json)(self.bytes).map_err(S::Error::custom)?.serialize(serializer);
         };
         let rest = (self.level.json)(&rest).map_err(S::Error::custom)?;
@@ -196,17 +196,17 @@ mod tests {
     use metrics::metric::Data;
     use opentelemetry_proto::tonic::resource::v1::Resource;
 
-    /// More empty messages than are decoded at once.
+    /// A number of empty messages that is too large to decode at once.
     const MANY: usize = DECODED_BYTES_MAX / 40;
 
     fn assert_same(signal: Signal, request: impl Message + Serialize) {
-        let divided = Otlp::new(signal, request.encode_to_vec().into()).expect("a request");
-        assert!(!divided.root().is_small());
-        assert_eq!(serde_json::to_value(&divided).unwrap(), serde_json::to_value(&request).unwrap());
+        let split = Otlp::new(signal, request.encode_to_vec().into()).expect("the request should be valid");
+        assert!(!split.root().is_small());
+        assert_eq!(serde_json::to_value(&split).unwrap(), serde_json::to_value(&request).unwrap());
     }
 
     #[test]
-    fn a_divided_request_has_the_json_of_the_whole_one() {
+    fn splitting_a_request_does_not_change_its_json() {
         let resource = Some(Resource { dropped_attributes_count: 3, ..Resource::default() });
         let scope =
             logs::ScopeLogs { log_records: vec![Default::default(); MANY], schema_url: "s".into(), scope: None };

@@ -1,7 +1,7 @@
 //! The lines that a ledger writes to the process log: outages, refusals, rejected and dropped records.
 //!
-//! All of them are warnings, so that a log which shows the beginning of a condition also shows its end.
-//! [`super::log_schedule`] bounds their number.
+//! All of them are warnings, so that a log level that shows the start of a condition also shows its end.
+//! [`super::log_schedule`] limits their rate.
 
 use super::log_schedule::{OutageLine, Outages, Reminder, Totals};
 use super::{AT_MOST, Health, Ledger, MAX_AGE, QUARANTINE_FULL};
@@ -19,7 +19,7 @@ const DROP_MESSAGES: [(&str, &str); 3] = [
 const OUT_OF_ORDER_HINT: &str = "the receiver needs an out-of-order window that covers the age of these samples \
     (Prometheus: storage.tsdb.out_of_order_time_window); set it, then run `gateway wal quarantine replay`";
 
-/// What has been logged.
+/// The conditions that have already been logged.
 #[derive(Default)]
 pub(super) struct Announced {
     outages: Outages,
@@ -27,12 +27,12 @@ pub(super) struct Announced {
     dropped: Totals,
     suspects: Reminder,
     quarantine_full: Reminder,
-    /// The last line about the quarantine said that it is full.
+    /// Whether the quarantine was last logged as full.
     is_quarantine_full: bool,
 }
 
 impl Ledger {
-    /// Logs what is due. Call it periodically.
+    /// Writes the log lines that are due. Call it periodically.
     pub fn announce(&self, now: Instant) {
         let health = self.health();
         self.announce_rejections(&health, now);
@@ -45,13 +45,13 @@ impl Ledger {
         {
             tracing::warn!(
                 %destination, %signal, records, from, error = text,
-                "destination accepts others and fails on these records; `gateway wal set-aside {destination}` puts \
-                 them into quarantine"
+                "destination keeps failing on some records while it accepts others; \
+                 run `gateway wal set-aside {destination}` to quarantine them"
             );
         }
         let has_backlog = self.backlog().records > 0;
         let line = self.announced().outages.due(has_backlog, now);
-        // The lines above already remind of these two conditions, and name their cause.
+        // The lines above already report these two conditions, and name their cause.
         let is_explained = suspects.is_some() || health.is_quarantine_full;
         if let Some(line) = line.filter(|line| !is_explained || matches!(line, OutageLine::Recovered { .. })) {
             self.log_outage(line);
@@ -135,7 +135,7 @@ impl Ledger {
         }
     }
 
-    /// A replay makes room bit by bit, so the state may change often. Sampling it here bounds the lines.
+    /// A replay frees space gradually, so the state may change often. Sampling it here limits the number of lines.
     fn announce_quarantine(&self, is_full: bool, now: Instant) {
         let mut announced = self.announced();
         let is_due = if is_full { announced.quarantine_full.is_due("", now) } else { announced.is_quarantine_full };
@@ -150,7 +150,7 @@ impl Ledger {
             "destination has stopped because the quarantine is full; fix the cause of the rejections, then run \
              `gateway wal quarantine replay`"
         } else {
-            "destination no longer waits for room in the quarantine"
+            "destination no longer waits for space in the quarantine"
         };
         tracing::warn!(
             %destination, %signal, shard, backlog_records = backlog.records, backlog_bytes = backlog.bytes, "{message}"

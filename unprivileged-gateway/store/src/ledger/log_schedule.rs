@@ -1,8 +1,8 @@
 //! Decides when a ledger writes to the process log. It has no clock and does no I/O.
 //!
-//! An outage is logged when it begins, once a minute while it lasts, and when it ends. A destination that fails again
-//! within a minute of its recovery is unsteady: its single successes do not end the outage, so a backend that fails
-//! every second request causes one line a minute. Limitation: the recovery of an unsteady destination is logged a
+//! An outage is logged when it begins, once per minute while it lasts, and when it ends. A destination that fails again
+//! within a minute of its recovery is flapping. Single successes then do not end the outage, so a backend that fails
+//! every other request causes one line per minute. Limitation: the recovery of a flapping destination is logged a
 //! minute late, unless it follows [`LONG_FAILURE`] without any success.
 
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ impl Reminder {
 /// A line about an outage that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutageLine {
-    /// The outage goes on. The requests are counted since the previous line.
+    /// The outage continues. The requests are counted since the previous line.
     Continues {
         duration: Duration,
         failed: u64,
@@ -63,19 +63,19 @@ pub(super) enum OutageLine {
 
 struct Outage {
     began: Instant,
-    /// The first failure since the last success, or None if the last request succeeded.
+    /// The first failure since the last success, or `None` if the last request succeeded.
     failing_since: Option<Instant>,
     failed_at: Instant,
     /// The first success after the last failure.
     accepted_at: Instant,
     logged_at: Instant,
-    is_unsteady: bool,
+    is_flapping: bool,
     is_refusal_logged: bool,
     failed: u64,
     accepted: u64,
 }
 
-/// Follows the failures and successes of one destination.
+/// Tracks the failures and successes of one destination.
 #[derive(Default)]
 pub(super) struct Outages {
     current: Option<Outage>,
@@ -92,7 +92,7 @@ impl Outages {
             failed_at: now,
             accepted_at: now,
             logged_at: now,
-            is_unsteady: self.recovered_at.is_some_and(|at| !is_time_to_repeat(at, now)),
+            is_flapping: self.recovered_at.is_some_and(|at| !is_time_to_repeat(at, now)),
             is_refusal_logged: false,
             failed: 0,
             accepted: 0,
@@ -109,7 +109,7 @@ impl Outages {
         outage.accepted += 1;
         let failed_for = now.saturating_duration_since(outage.failing_since.take()?);
         outage.accepted_at = now;
-        if outage.is_unsteady && failed_for < LONG_FAILURE { None } else { self.recover(now) }
+        if outage.is_flapping && failed_for < LONG_FAILURE { None } else { self.recover(now) }
     }
 
     /// Returns the reminder or the late recovery that is due. Call it periodically.
@@ -120,7 +120,7 @@ impl Outages {
                 return self.recover(now);
             }
             if !has_backlog {
-                // The records were dropped or quarantined, which is logged; nothing shows that the backend is back.
+                // The records were dropped or quarantined, which is logged; nothing shows that the backend recovered.
                 self.current = None;
                 return None;
             }
@@ -152,7 +152,7 @@ mod tests {
         move |seconds| start + Duration::from_secs(seconds)
     }
 
-    /// Plays one request a second, where `accepts` gives its outcome, and returns the lines with their second.
+    /// Simulates one request per second, with the outcome given by `accepts`. Returns each log line with its second.
     fn lines(seconds: u64, accepts: impl Fn(u64) -> bool) -> Vec<String> {
         let (mut outages, at, mut lines) = (Outages::default(), clock(), Vec::new());
         for second in 0..seconds {
@@ -214,7 +214,7 @@ mod tests {
     fn an_outage_whose_backlog_was_dropped_ends_without_a_recovery() {
         let (mut outages, at) = (Outages::default(), clock());
         outages.failed(false, at(0));
-        assert!(outages.due(true, at(60)).is_some(), "a long Retry-After does not end it");
+        assert!(outages.due(true, at(60)).is_some(), "a long Retry-After does not end the outage");
         assert_eq!(outages.due(false, at(120)), None);
         assert_eq!(outages.succeeded(at(9_000)), None);
     }
@@ -224,9 +224,9 @@ mod tests {
         let (mut totals, at) = (Totals::default(), clock());
         assert_eq!(totals.due("refused", 3, at(0)), Some(3));
         assert_eq!(totals.due("refused", 9, at(1)), None);
-        assert_eq!(totals.due("too_large", 1, at(1)), Some(1), "another reason");
+        assert_eq!(totals.due("too_large", 1, at(1)), Some(1), "a new reason should be logged immediately");
         assert_eq!(totals.due("refused", 12, at(61)), Some(9));
-        assert_eq!(totals.due("refused", 12, at(200)), None, "nothing new");
+        assert_eq!(totals.due("refused", 12, at(200)), None, "the total has not changed");
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The counters and health of one destination and signal.
 //!
-//! Invariant: accepted = sent + waiting + quarantined + dropped + damaged in every snapshot, since the cursor and the counts move under one lock
-//! (`telemetry::Destination`) that a snapshot takes too. Counts are not kept across restarts: `accepted` begins with the recovered backlog.
+//! Invariant: accepted = sent + waiting + quarantined + dropped + damaged in every snapshot, since the cursor and the
+//! counts move under one lock (`telemetry::Destination`) that a snapshot takes too. Counts are not kept across
+//! restarts: `accepted` begins with the recovered backlog.
 
 mod announce;
 mod log_schedule;
@@ -21,19 +22,19 @@ use telemetry::{
 use telemetry::{Refusal, Rejection, Suspects};
 use wal::{DestinationId, Log};
 
-/// Rule under which the oldest records of a destination are dropped when more waits than its `at_most`.
+/// The rule under which the oldest records are dropped when a destination's backlog exceeds its `at_most`.
 pub const AT_MOST: &str = "at_most";
-/// Rule under which records are dropped that have waited longer than their destination's `max_age`.
+/// The rule under which records older than their destination's `max_age` are dropped.
 pub const MAX_AGE: &str = "max_age";
-/// Rule under which a destination with `on_quarantine_full: drop` drops rejected records that do not fit.
+/// The rule under which a destination with `on_quarantine_full: drop` drops rejected records that do not fit.
 pub const QUARANTINE_FULL: &str = "quarantine_full";
 
-/// Longest text of a backend or a sender that is remembered. Unit: bytes.
+/// The maximum stored length of a backend's error text or a sender's name.
 const TEXT_BYTES_MAX: usize = 2_048;
-/// Limited streams that are named.
+/// The maximum number of rate-limited streams that are listed.
 const LIMITED_MAX: usize = 100;
 
-fn cut(text: &str) -> String {
+fn truncated(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
@@ -61,19 +62,19 @@ impl DropRule {
 pub struct Health {
     pub state: DestinationState,
     pub last_error: Option<LastError>,
-    /// Unix milliseconds.
+    /// The time of the next retry, in Unix milliseconds.
     pub next_try_ms: Option<u64>,
     /// The newest rejection of each reason since the start, with the number of rejected records.
     pub rejections: BTreeMap<String, Rejection>,
-    /// Records that the destination fails on, while nothing shows yet whether they are the cause.
+    /// Records that the destination fails on, but that are not yet proven to be the cause.
     pub suspects: Option<Suspects>,
-    /// Streams (label sets) that the destination limits at the moment.
+    /// The streams (label sets) that the destination currently rate-limits.
     pub limited: Vec<String>,
-    /// Unix milliseconds of the first failure since something was accepted.
+    /// The time of the first failure since the last success, in Unix milliseconds.
     pub failing_since_ms: Option<u64>,
-    /// Unix milliseconds of the last accepted request.
+    /// The time of the last accepted request, in Unix milliseconds.
     pub accepted_at_ms: Option<u64>,
-    /// Set while the destination refuses everything.
+    /// This is set while the destination refuses every request.
     pub refusal: Option<Refusal>,
     /// The destination has stopped because rejected records do not fit into the quarantine.
     pub is_quarantine_full: bool,
@@ -85,9 +86,9 @@ pub struct Ledger {
     pub signal: Signal,
     pub shard: usize,
     log: Log,
-    /// Cumulative records of the log when counting began, less what was waiting then.
+    /// The WAL's cumulative record count when counting began, minus the backlog at that time.
     base: u64,
-    /// What `process` had dropped then, by stage.
+    /// The records that each stage of `process` had dropped when counting began.
     processed: BTreeMap<String, u64>,
     account: Arc<telemetry::Destination>,
     health: Mutex<Health>,
@@ -100,7 +101,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Begins with what waits for `id` in `log` now.
+    /// Creates a ledger that starts with the current backlog of `id` in `log`.
     pub fn new(
         id: DestinationId,
         signal: Signal,
@@ -146,10 +147,10 @@ impl Ledger {
         });
     }
 
-    /// A consistent snapshot of the destination over all `shards` of this signal. `processed`: what `process` has dropped of this signal, by
-    /// stage. It counts as accepted for this destination too.
+    /// Returns a consistent snapshot over all `shards` of this signal. `processed` has the records that each stage of
+    /// `process` dropped; they also count as accepted for this destination.
     pub fn look(&self, shards: &[SignalLog], processed: &BTreeMap<String, u64>) -> LedgerSnapshot {
-        let mut look = self.account.read(self.signal, || {
+        let mut snapshot = self.account.read(self.signal, || {
             let mut totals = BacklogTotals::default();
             for shard in shards {
                 if let Some(ledger) = shard.ledger(&self.id) {
@@ -161,9 +162,9 @@ impl Ledger {
         let since = |(rule, records): (&String, &u64)| {
             (rule.clone(), records.saturating_sub(self.processed.get(rule).copied().unwrap_or_default()))
         };
-        look.processed = processed.iter().map(since).collect();
-        look.accepted += look.processed.values().sum::<u64>();
-        look
+        snapshot.processed = processed.iter().map(since).collect();
+        snapshot.accepted += snapshot.processed.values().sum::<u64>();
+        snapshot
     }
 
     fn add_backlog(&self, log: &Log, totals: &mut BacklogTotals) {
@@ -176,7 +177,7 @@ impl Ledger {
         totals.waiting.oldest_age_s = totals.waiting.oldest_age_s.max(Duration::from_nanos(age).as_secs_f64());
     }
 
-    /// The backlog of this shard.
+    /// Returns the backlog of this shard.
     fn backlog(&self) -> RecordsAndBytes {
         let waiting = self.log.waiting(&self.id);
         let records = waiting.items.saturating_sub(self.ahead.load(Ordering::Relaxed));
@@ -187,12 +188,12 @@ impl Ledger {
         &self.account
     }
 
-    /// One request has ended, whatever the outcome.
+    /// Records a completed request, whatever its outcome.
     pub fn requested(&self, request: Request) {
         self.account.request(request);
     }
 
-    /// A try failed; the next one comes after `pause`.
+    /// Records a failed attempt that will be retried after `pause`.
     pub fn failed(&self, text: String, pause: Duration) {
         self.record_failure(DestinationState::Retrying, text, pause);
     }
@@ -229,12 +230,12 @@ impl Ledger {
     }
 
     /// Sets whether the destination has stopped because rejected records do not fit into the quarantine. While it has,
-    /// its state is [`DestinationState::Stopped`], whatever the requests that were under way report.
+    /// its state is [`DestinationState::Stopped`], whatever the requests that were in flight report.
     pub fn quarantine_full(&self, is_full: bool) {
         self.lock().is_quarantine_full = is_full;
     }
 
-    /// Nothing to send. A failure stays reported while its records wait.
+    /// Marks the destination as idle. A failure stays reported while its records are in the backlog.
     pub fn idle(&self) {
         let mut health = self.lock();
         if health.state == DestinationState::Ok {
@@ -242,7 +243,7 @@ impl Ledger {
         }
     }
 
-    /// Nothing waits any more: clears the failure.
+    /// Clears any failure. Call it when the backlog is empty.
     pub fn settled(&self) {
         let mut health = self.lock();
         if matches!(health.state, DestinationState::Retrying | DestinationState::Refused) {
@@ -254,18 +255,18 @@ impl Ledger {
         self.set_aside.store(false, Ordering::Relaxed);
     }
 
-    /// Reports records that the destination has rejected. Call it once for them. `reason` is the one under which they
-    /// are in quarantine, and `from` names their source.
+    /// Reports records that the destination has rejected. Call it only once per record. `reason` is their quarantine
+    /// reason, and `from` names their source.
     ///
-    /// Logged immediately for a new reason, then by [`Ledger::announce`] at most once a minute.
+    /// A new reason is logged immediately, and then by [`Ledger::announce`] at most once per minute.
     pub fn rejected(&self, reason: &str, records: u64, text: &str, from: &str) {
         {
             let mut health = self.lock();
             let known = health.rejections.entry(reason.to_owned()).or_default();
             known.records += records;
             let at_ms = unix_ms();
-            (known.at_ms, known.text, known.from) = (at_ms, cut(text), cut(from));
-            health.last_error = Some(LastError { at_ms, text: cut(text) });
+            (known.at_ms, known.text, known.from) = (at_ms, truncated(text), truncated(from));
+            health.last_error = Some(LastError { at_ms, text: truncated(text) });
         }
         self.announce_rejections(&self.health(), Instant::now());
     }
@@ -279,13 +280,13 @@ impl Ledger {
         self.lock().suspects = suspects;
     }
 
-    /// The streams that the destination limits now.
+    /// Sets the streams that the destination currently rate-limits.
     pub fn limited(&self, mut streams: Vec<String>) {
         streams.truncate(LIMITED_MAX);
         self.lock().limited = streams;
     }
 
-    /// An operator wants the records that the destination fails on in quarantine. The destination's loop takes the request once.
+    /// Asks the delivery loop to quarantine the records that the destination currently fails on.
     pub fn set_aside(&self) {
         self.set_aside.store(true, Ordering::Relaxed);
     }
@@ -294,17 +295,17 @@ impl Ledger {
         self.set_aside.swap(false, Ordering::Relaxed)
     }
 
-    /// Tells the destination's loop to drop the records below `seq` under `rule`. A floor never moves back.
+    /// Makes the delivery loop drop the records below `seq` under `rule`. A floor never decreases.
     pub fn drop_below(&self, seq: u64, rule: DropRule) {
         self.floors[rule as usize].fetch_max(seq, Ordering::Relaxed);
     }
 
-    /// Records below this number are dropped by some rule.
+    /// Returns the sequence number below which some rule drops records.
     pub fn floor(&self) -> u64 {
         self.floors.iter().map(|floor| floor.load(Ordering::Relaxed)).max().unwrap_or_default()
     }
 
-    /// The name of the rule that drops record `seq`, or None if it is to be sent. If both apply, it is `at_most`.
+    /// Returns the name of the rule that drops record `seq`, if any. `at_most` takes precedence over `max_age`.
     pub fn drop_rule(&self, seq: u64) -> Option<&'static str> {
         let applies = |rule: &DropRule| seq < self.floors[*rule as usize].load(Ordering::Relaxed);
         DropRule::ALL.into_iter().find(applies).map(DropRule::name)

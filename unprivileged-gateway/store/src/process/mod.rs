@@ -1,8 +1,8 @@
 //! Applies `process` to everything that is appended ([`Stages::apply`]), except frames of other gateways.
 //!
-//! Invariants: dropped and redacted text never reaches the disk; drops are counted only once the rest is appended; a numbered piece
-//! that is dropped whole leaves an empty frame, so it is not requested again. After a restart or a change of stages, the rest of a line
-//! that spans two chunks is matched alone.
+//! Invariants: dropped and redacted text never reaches the disk; drops are counted only after the rest is appended; a
+//! frame with an origin that is dropped entirely is stored empty, so that it is not requested again. After a restart or
+//! a change of stages, the remainder of a line that spans two chunks is matched separately.
 
 use crate::intake::{IncomingFrame, Refusal, RefusalClass};
 use crate::reader::file_lines;
@@ -21,37 +21,37 @@ use std::sync::{Arc, Mutex, PoisonError};
 use telemetry::Telemetry;
 use wal::{FileKey, PAYLOAD_BYTES_MAX};
 
-/// What stages may put into a request beyond its size. No batch of the journal can grow beyond it. Unit: bytes.
-const GROWN_BYTES: usize = 48 << 20;
-/// Space reserved for the envelope. Unit: bytes.
+/// The maximum size that stages may add to a request. A journal batch cannot grow by more than this.
+const GROWTH_BYTES_MAX: usize = 48 << 20;
+/// The space reserved for the envelope.
 const ENVELOPE_BYTES: usize = 4 << 20;
-/// Files with an open line that are remembered.
+/// The maximum number of files for which an unfinished line is tracked.
 const OPEN_FILES_MAX: usize = 65_536;
-/// Bytes of a key that are read.
+/// Only this many bytes of a key file are read.
 const KEY_BYTES_MAX: u64 = 4096;
 
-/// The compiled section `process`.
+/// The compiled `process` section.
 pub struct Stages {
-    chain: StagePipeline,
+    pipeline: StagePipeline,
     labels: Arc<FileLabels>,
     pods: PodIndex,
-    /// By container or file: what is being written there at the moment.
+    /// The unfinished line of each container or file.
     open: Mutex<HashMap<String, ContinuedLine>>,
 }
 
-/// A line that continues in the next piece of its file, or in the file that a rotation puts in its place.
+/// A line that continues in the next chunk of its file, or in the next file after a rotation.
 #[derive(Clone, Copy)]
 struct ContinuedLine {
     file: FileKey,
-    /// Where in the file the next byte should come from.
+    /// The expected file offset of the next chunk.
     at: u64,
     rotated: bool,
     open: ContinuedLines,
 }
 
 impl ContinuedLine {
-    /// The state that a chunk inherits from the previous one.
-    fn behind(self, file: FileKey, offset: u64) -> ContinuedLines {
+    /// Returns the state that a chunk inherits from the previous one.
+    fn inherited_by(self, file: FileKey, offset: u64) -> ContinuedLines {
         let same = file == self.file;
         let follows = if self.rotated { !same && offset == 0 } else { same && offset == self.at };
         if follows { self.open } else { ContinuedLines::default() }
@@ -61,82 +61,84 @@ impl ContinuedLine {
 /// The result of applying the stages to a frame.
 #[derive(Default)]
 pub struct ProcessedFrame {
-    /// None: the frame is unchanged.
+    /// The modified frame, or `None` if it is unchanged.
     pub offered: Option<IncomingFrame>,
-    /// Nothing is left of it.
+    /// Whether every record was dropped.
     pub is_gone: bool,
     dropped: DropCounts,
-    going: Option<(String, ContinuedLine)>,
+    continued: Option<(String, ContinuedLine)>,
 }
 
 impl Stages {
-    /// None: the configuration has none. Errors: a key that cannot be read, as a sentence.
+    /// Returns `None` if no stages are configured. Fails with a message if a key file cannot be read.
     pub fn new(config: &Config, pods: &PodIndex) -> Result<Option<Arc<Stages>>, String> {
         let mut stages = Vec::new();
         for stage in &config.process {
             let hasher = hasher(stage.key_file().as_deref())
-                .map_err(|e| format!("the key of stage `{}` of `process` cannot be used: {e}", stage.name))?;
+                .map_err(|e| format!("cannot use the key_file of stage `{}` of `process`: {e}", stage.name))?;
             stages.extend(stage.compiled(hasher));
         }
         if stages.is_empty() {
             return Ok(None);
         }
-        // `check` has reported all of it already, with lines and fixes.
-        let emit = |bad: Vec<model::process::StageError>| {
+        // Validation of the configuration has already reported these errors, with line numbers and fixes.
+        let describe = |bad: Vec<model::process::StageError>| {
             bad.first().map_or_else(String::new, |bad| {
                 format!("stage {} of `process`: `{}` {}", bad.at + 1, bad.path, bad.why)
             })
         };
-        let chain = StagePipeline::new(&stages).map_err(emit)?;
+        let pipeline = StagePipeline::new(&stages).map_err(describe)?;
         // Stages can match every label, whichever of them a stream carries.
         let labels = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
-        Ok(Some(Arc::new(Stages { chain, labels: Arc::new(labels), pods: pods.clone(), open: Mutex::default() })))
+        Ok(Some(Arc::new(Stages { pipeline, labels: Arc::new(labels), pods: pods.clone(), open: Mutex::default() })))
     }
 
-    /// Every rule that may drop something appears at zero.
+    /// Initialises the counter of every stage that can drop records to zero.
     pub fn announce(&self, telemetry: &Telemetry) {
-        for (over, name) in self.chain.dropping_stages() {
-            telemetry.processed(signal_of(over), name, 0);
+        for (stage_signal, name) in self.pipeline.dropping_stages() {
+            telemetry.processed(signal_of(stage_signal), name, 0);
         }
     }
 
-    /// Passes a frame through the stages of its signal. Errors: they would make it too large; a smaller piece may pass.
+    /// Applies the stages of the frame's signal. Fails if the result would be too large; a smaller frame may succeed.
     pub fn apply(&self, offered: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
-        let Some(over) = over(offered.signal).filter(|over| self.chain.is_for(*over)) else {
+        let Some(stage_signal) = stage_signal(offered.signal).filter(|signal| self.pipeline.is_for(*signal)) else {
             return Ok(ProcessedFrame::default());
         };
         let raw = match &offered.body[..] {
             [only] => Cow::Borrowed(&only[..]),
             several => Cow::Owned(several.concat()),
         };
-        let max = (raw.len() + GROWN_BYTES).min(PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
-        let worked = match offered.kind {
-            Kind::OtlpLogs | Kind::OtlpTraces | Kind::OtlpMetrics => self.request(over, offered, &raw, max),
-            Kind::Series => self.chain.series(&raw, max).map(|passed| worked(offered, passed.body, passed.dropped)),
+        let max = (raw.len() + GROWTH_BYTES_MAX).min(PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
+        let processed = match offered.kind {
+            Kind::OtlpLogs | Kind::OtlpTraces | Kind::OtlpMetrics => self.request(stage_signal, offered, &raw, max),
+            Kind::Series => {
+                self.pipeline.series(&raw, max).map(|passed| processed_frame(offered, passed.body, passed.dropped))
+            }
             Kind::LogChunk => self.lines(offered, &raw, max),
             Kind::Pprof | Kind::Quarantined | Kind::PyroscopeIngest => return Ok(ProcessedFrame::default()),
         };
-        worked.map_err(refused)
+        processed.map_err(refused)
     }
 
-    /// Names of the stages that dropped records of a request.
-    pub fn droppers<'a>(&'a self, worked: &'a ProcessedFrame) -> impl Iterator<Item = &'a str> {
-        worked.dropped.iter().map(|(stage, _)| self.chain.name(*stage))
+    /// Returns the names of the stages that dropped records of a request.
+    pub fn droppers<'a>(&'a self, processed: &'a ProcessedFrame) -> impl Iterator<Item = &'a str> {
+        processed.dropped.iter().map(|(stage, _)| self.pipeline.name(*stage))
     }
 
     fn request(
         &self,
-        over: StageSignal,
+        stage_signal: StageSignal,
         offered: &IncomingFrame,
         raw: &[u8],
         max: usize,
     ) -> Result<ProcessedFrame, EditError> {
-        let passed = self.chain.otlp(over, raw, &offered.intake_meta.resources, max)?;
-        let mut worked = worked(offered, passed.body, passed.dropped);
-        if let (Some(now), Some(resources)) = (&mut worked.offered, passed.resources) {
-            now.intake_meta.resources = resources;
+        let passed = self.pipeline.otlp(stage_signal, raw, &offered.intake_meta.resources, max)?;
+        let mut processed = processed_frame(offered, passed.body, passed.dropped);
+        if let (Some(modified), Some(resources)) = (&mut processed.offered, passed.resources) {
+            modified.intake_meta.resources = resources;
         }
-        Ok(worked)
+        Ok(processed)
     }
 
     fn lines(&self, offered: &IncomingFrame, raw: &[u8], max: usize) -> Result<ProcessedFrame, EditError> {
@@ -144,18 +146,19 @@ impl Stages {
         let id = FileKey { id: file.id, generation: file.generation };
         let source = LogFileInfo::new(file, &offered.intake_meta.enrichment);
         let (key, known) = (source.key(file), self.known(&source));
-        let open = self.open().get(&key).map(|going| going.behind(id, file.offset)).unwrap_or_default();
-        let piece = FileChunk { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
-        let passed = self.chain.lines(&piece, max)?;
+        let open = self.open().get(&key).map(|continued| continued.inherited_by(id, file.offset)).unwrap_or_default();
+        let chunk = FileChunk { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
+        let passed = self.pipeline.lines(&chunk, max)?;
         let is_written = !passed.labels.is_empty();
-        let mut worked = worked(offered, passed.body, passed.dropped);
-        if worked.offered.is_some() || is_written {
-            let now = worked.offered.get_or_insert_with(|| again(offered, offered.body.clone(), offered.items));
-            let len = file.len.or((now.body != offered.body).then_some(raw.len() as u64));
+        let mut processed = processed_frame(offered, passed.body, passed.dropped);
+        if processed.offered.is_some() || is_written {
+            let modified =
+                processed.offered.get_or_insert_with(|| with_body(offered, offered.body.clone(), offered.items));
+            let len = file.len.or((modified.body != offered.body).then_some(raw.len() as u64));
             let mut labels = file.labels.clone();
             labels.retain(|(name, _)| passed.labels.iter().all(|(written, _)| written != name));
             labels.extend(passed.labels);
-            now.intake_meta.file = Some(FileRef { len, labels, ..file.clone() });
+            modified.intake_meta.file = Some(FileRef { len, labels, ..file.clone() });
         }
         let (at, rotated) =
             (file.offset.saturating_add(file.len.unwrap_or(raw.len() as u64)), file.end.as_deref() == Some("rotated"));
@@ -164,11 +167,11 @@ impl Stages {
             Some(_) if rotated => passed.open.after_rotation(),
             Some(_) => ContinuedLines::default(),
         };
-        worked.going = Some((key, ContinuedLine { file: id, at, rotated, open }));
-        Ok(worked)
+        processed.continued = Some((key, ContinuedLine { file: id, at, rotated, open }));
+        Ok(processed)
     }
 
-    /// The fields of lines that stages can match: their labels, what else is known of them, and their pod's own labels.
+    /// Returns the fields that stages can match in a file's lines: labels, metadata and the pod's labels.
     fn known(&self, source: &LogFileInfo) -> Vec<(String, String)> {
         let (mut known, metadata) = self.labels.of(source, None);
         known.extend(metadata);
@@ -180,17 +183,17 @@ impl Stages {
         known
     }
 
-    /// Call after the append: counts the dropped records and remembers an open line.
-    pub fn appended(&self, worked: ProcessedFrame, signal: Signal, telemetry: &Telemetry) {
-        for (stage, records) in worked.dropped {
-            telemetry.processed(signal, self.chain.name(stage), records.into());
+    /// Counts the dropped records and tracks an unfinished line. Call it after the append.
+    pub fn appended(&self, processed: ProcessedFrame, signal: Signal, telemetry: &Telemetry) {
+        for (stage, records) in processed.dropped {
+            telemetry.processed(signal, self.pipeline.name(stage), records.into());
         }
-        let Some((key, going)) = worked.going else { return };
+        let Some((key, continued)) = processed.continued else { return };
         let mut all = self.open();
-        if going.open.is_none() {
+        if continued.open.is_none() {
             all.remove(&key);
         } else if all.len() < OPEN_FILES_MAX || all.contains_key(&key) {
-            all.insert(key, going);
+            all.insert(key, continued);
         }
     }
 
@@ -199,7 +202,7 @@ impl Stages {
     }
 }
 
-fn over(signal: Signal) -> Option<StageSignal> {
+fn stage_signal(signal: Signal) -> Option<StageSignal> {
     match signal {
         Signal::Logs => Some(StageSignal::Logs),
         Signal::Traces => Some(StageSignal::Traces),
@@ -208,23 +211,23 @@ fn over(signal: Signal) -> Option<StageSignal> {
     }
 }
 
-fn signal_of(over: StageSignal) -> Signal {
-    match over {
+fn signal_of(stage_signal: StageSignal) -> Signal {
+    match stage_signal {
         StageSignal::Logs => Signal::Logs,
         StageSignal::Traces => Signal::Traces,
         StageSignal::Metrics => Signal::Metrics,
     }
 }
 
-fn worked(offered: &IncomingFrame, body: Option<Vec<u8>>, dropped: DropCounts) -> ProcessedFrame {
+fn processed_frame(offered: &IncomingFrame, body: Option<Vec<u8>>, dropped: DropCounts) -> ProcessedFrame {
     let dropped_count = dropped.iter().fold(0_u32, |sum, (_, records)| sum.saturating_add(*records));
     let is_gone = body.as_ref().is_some_and(Vec::is_empty);
     let items = if is_gone { 0 } else { offered.items.saturating_sub(dropped_count) };
-    let offered = body.map(|body| again(offered, vec![Bytes::from(body)], items));
-    ProcessedFrame { offered, is_gone, dropped, going: None }
+    let offered = body.map(|body| with_body(offered, vec![Bytes::from(body)], items));
+    ProcessedFrame { offered, is_gone, dropped, continued: None }
 }
 
-fn again(offered: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame {
+fn with_body(offered: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame {
     let IncomingFrame { signal, kind, source, .. } = *offered;
     IncomingFrame {
         signal,
@@ -238,7 +241,7 @@ fn again(offered: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame
 }
 
 fn refused(failed: EditError) -> Refusal {
-    let message = format!("this request cannot pass `process`: {failed}; send less per request");
+    let message = format!("cannot apply `process` to this request: {failed}; send smaller requests");
     Refusal { class: RefusalClass::Invalid, reason: "too_large", message, retry_after: None }
 }
 

@@ -1,7 +1,7 @@
-//! An OTLP request becomes one pprof for each of its profiles, with the entries of the shared dictionary that it uses.
+//! Converts an OTLP request to one pprof per profile, each with the dictionary entries that it uses.
 //!
-//! Attributes of the resource become labels of the profile; those of a sample, and its span, labels of the sample. Timestamps of single samples and
-//! attributes that are neither text nor whole numbers are not kept.
+//! Resource attributes become profile labels; a sample's attributes and span id become sample labels. Timestamps of
+//! individual samples, and attributes that are neither strings nor integers, are discarded.
 
 use super::{ATTRIBUTES, BUILD_ID, CPU_TIME, SAMPLE_COUNT, gzip, malformed, pprof_messages as pprof};
 use model::Malformed;
@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::profiles::v1development as otlp;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// What a decoded message or text takes in memory, at most.
+/// An upper bound on the memory used by a decoded message or string header.
 const ENTRY_BYTES: usize = 160;
 
 #[derive(Debug)]
@@ -20,12 +20,12 @@ pub struct LabelledProfile {
     pub gzip: Vec<u8>,
 }
 
-/// Samples share stacks in OTLP and repeat them in pprof.
+/// Limits the output, which can be much larger than the request because pprof repeats stacks that OTLP shares.
 fn output_max(request: &[u8]) -> usize {
     (64 * request.len()).clamp(1 << 20, 32 << 20)
 }
 
-/// The memory that decoding a message takes, estimated without decoding it.
+/// Estimates the memory needed to decode a message, without decoding it.
 pub(super) fn memory_to_decode(message: &[u8]) -> usize {
     fn entries(bytes: &[u8], levels: u32) -> usize {
         let nested = |(_, value)| match value {
@@ -37,14 +37,14 @@ pub(super) fn memory_to_decode(message: &[u8]) -> usize {
     8 * message.len() + ENTRY_BYTES * entries(message, NESTING_MAX)
 }
 
-/// What to reserve before [`from_otlp`].
+/// Returns the number of bytes to reserve before calling [`from_otlp`].
 pub fn memory_to_convert(request: &[u8]) -> usize {
     memory_to_decode(request) + output_max(request)
 }
 
-/// Profiles without samples give nothing.
+/// Profiles without samples are skipped.
 pub fn from_otlp(request: &[u8]) -> Result<Vec<LabelledProfile>, Malformed> {
-    let data = otlp::ProfilesData::decode(request).map_err(|_| malformed("not the format of OTLP 1.10 or later"))?;
+    let data = otlp::ProfilesData::decode(request).map_err(|_| malformed("not in the format of OTLP 1.10 or later"))?;
     let dictionary = &data.dictionary.unwrap_or_default();
     let (mut converted, mut bytes_left) = (Vec::new(), output_max(request));
     for resource in data.resource_profiles {
@@ -66,7 +66,7 @@ pub fn from_otlp(request: &[u8]) -> Result<Vec<LabelledProfile>, Malformed> {
 }
 
 #[derive(PartialEq, Eq, Hash)]
-enum Entry {
+enum DictionaryIndex {
     Mapping(i32),
     Location(i32),
     Function(i32),
@@ -78,11 +78,11 @@ struct Converter<'a> {
     /// An entry's id is its index in the dictionary plus one.
     out: pprof::Profile,
     strings: HashMap<String, u64>,
-    copied: HashSet<Entry>,
+    copied: HashSet<DictionaryIndex>,
 }
 
 fn entry<T>(table: &[T], index: i32) -> Result<&T, Malformed> {
-    table.get(index as usize).ok_or(malformed("an index is beyond its table in the dictionary"))
+    table.get(index as usize).ok_or(malformed("a dictionary index is out of range"))
 }
 
 fn label_name(attribute: &str) -> String {
@@ -109,7 +109,7 @@ impl<'a> Converter<'a> {
         let labels = self.labels(resource, sample_type[0])?.into_iter().collect();
         Ok(LabelledProfile {
             labels,
-            gzip: gzip(&self.out.encode_to_vec()).map_err(|_| malformed("it cannot be compressed"))?,
+            gzip: gzip(&self.out.encode_to_vec()).map_err(|_| malformed("compression failed"))?,
         })
     }
 
@@ -124,7 +124,7 @@ impl<'a> Converter<'a> {
         let name = match sample_type {
             "cpu" => model::pprof::CPU,
             "alloc_objects" | "alloc_space" | "inuse_objects" | "inuse_space" => {
-                // Pyroscope would take them for sums since the start.
+                // Pyroscope would otherwise treat the values as cumulative.
                 labels.insert("__delta__".into(), "false".into());
                 "memory"
             }
@@ -169,7 +169,7 @@ impl<'a> Converter<'a> {
     fn location(&mut self, index: i32) -> Result<u64, Malformed> {
         let location = entry(&self.dictionary.location_table, index)?;
         let id = index as u64 + 1;
-        if self.copied.insert(Entry::Location(index)) {
+        if self.copied.insert(DictionaryIndex::Location(index)) {
             self.spend(ENTRY_BYTES + size_of::<pprof::Line>() * location.lines.len())?;
             let line = |line: &otlp::Line| {
                 Ok(pprof::Line { function_id: self.function(line.function_index)?, line: line.line })
@@ -185,7 +185,7 @@ impl<'a> Converter<'a> {
     fn function(&mut self, index: i32) -> Result<u64, Malformed> {
         let function = entry(&self.dictionary.function_table, index)?;
         let id = index as u64 + 1;
-        if self.copied.insert(Entry::Function(index)) {
+        if self.copied.insert(DictionaryIndex::Function(index)) {
             let [name, system_name, file] =
                 [function.name_strindex, function.system_name_strindex, function.filename_strindex]
                     .map(|index| self.intern(self.text(index)?));
@@ -203,7 +203,7 @@ impl<'a> Converter<'a> {
     fn mapping(&mut self, index: i32, has_functions: bool) -> Result<u64, Malformed> {
         let mapping = entry(&self.dictionary.mapping_table, index)?;
         let id = index as u64 + 1;
-        if self.copied.insert(Entry::Mapping(index)) {
+        if self.copied.insert(DictionaryIndex::Mapping(index)) {
             self.spend(ENTRY_BYTES + mapping.attribute_indices.len())?;
             let (file, mut build_id) = (self.intern(self.text(mapping.filename_strindex)?)?, 0);
             for index in &mapping.attribute_indices {
@@ -222,7 +222,7 @@ impl<'a> Converter<'a> {
         entry(&self.dictionary.string_table, index).map(String::as_str)
     }
 
-    /// Empty if the value is no text.
+    /// Returns an empty string if the value is not a string.
     fn text_of(&self, value: &'a Option<AnyValue>) -> Result<&'a str, Malformed> {
         match value.as_ref().and_then(|value| value.value.as_ref()) {
             Some(Value::StringValue(text)) => Ok(text),
@@ -241,7 +241,7 @@ impl<'a> Converter<'a> {
     }
 
     fn intern(&mut self, text: &str) -> Result<u64, Malformed> {
-        // Also for a known text, which bounds the time.
+        // Known strings are charged too, which bounds the CPU time.
         self.spend(text.len())?;
         let next = self.strings.len() as u64;
         let index = *self.strings.entry(text.to_owned()).or_insert(next);

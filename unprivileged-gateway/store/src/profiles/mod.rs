@@ -1,5 +1,5 @@
-//! Profiles are stored as gzipped pprof with labels. OTLP profiles (`v1development`) are converted on the way in and out, so that a change of that
-//! format leaves stored data readable.
+//! Profiles are stored as gzipped pprof with labels. OTLP profiles (`v1development`) are converted on the way in and
+//! out, so that a change of that format leaves stored data readable.
 
 mod from_otlp;
 mod pprof_messages;
@@ -12,7 +12,7 @@ use model::Malformed;
 use model::pprof::PROFILE_BYTES_MAX;
 use std::io::{Read, Write};
 
-/// Labels and the attributes that mean the same.
+/// Each profile label with its equivalent OTLP attribute.
 const ATTRIBUTES: [(&str, &str); 8] = [
     ("service_name", "service.name"),
     ("namespace", "k8s.namespace.name"),
@@ -24,7 +24,7 @@ const ATTRIBUTES: [(&str, &str); 8] = [
     ("pid", "process.pid"),
 ];
 const BUILD_ID: &str = "process.executable.build_id.gnu";
-/// OTLP counts CPU samples, pprof adds up their time.
+/// OTLP counts CPU samples, whereas pprof sums their time.
 const SAMPLE_COUNT: [&str; 2] = ["samples", "count"];
 const CPU_TIME: [&str; 2] = ["cpu", "nanoseconds"];
 
@@ -32,7 +32,7 @@ fn malformed(what: &'static str) -> Malformed {
     Malformed { part: "profile", what, at: 0 }
 }
 
-/// The same bytes for the same profile: no time and no name in the header.
+/// Compresses deterministically: the header has no timestamp and no file name.
 pub fn gzip(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut out = flate2::write::GzEncoder::new(Vec::with_capacity(bytes.len() / 3), flate2::Compression::default());
     out.write_all(bytes)?;
@@ -43,8 +43,8 @@ pub fn inflate(gzip: &[u8]) -> Result<Vec<u8>, Malformed> {
     let mut out = Vec::new();
     match flate2::read::GzDecoder::new(gzip).take(PROFILE_BYTES_MAX as u64 + 1).read_to_end(&mut out) {
         Ok(length) if length <= PROFILE_BYTES_MAX => Ok(out),
-        Ok(_) => Err(malformed("larger than 16 MiB once it is opened")),
-        Err(_) => Err(malformed("it is not gzip")),
+        Ok(_) => Err(malformed("larger than 16 MiB after decompression")),
+        Err(_) => Err(malformed("invalid gzip data")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! A stored pprof becomes an OTLP request with one profile for each of its sample types. Entry 0 of each table is the empty one, as OTLP demands.
+//! Converts a stored pprof to OTLP, with one profile per sample type. OTLP requires entry 0 of each table to be empty.
 
 use super::from_otlp::memory_to_decode;
 use super::{ATTRIBUTES, BUILD_ID, CPU_TIME, SAMPLE_COUNT, inflate, malformed, pprof_messages as pprof};
@@ -11,7 +11,7 @@ use std::collections::HashMap;
 
 const DECODED_BYTES_MAX: usize = 128 << 20;
 const SAMPLE_TYPES_MAX: usize = 16;
-/// Longer values refer to the strings, which not every receiver understands.
+/// Only longer values are sent as string table references, which not every receiver understands.
 const ATTRIBUTE_BYTES_MAX: usize = 256;
 
 pub fn to_otlp(labels: &[(String, String)], gzip: &[u8]) -> Result<Vec<u8>, Malformed> {
@@ -19,9 +19,9 @@ pub fn to_otlp(labels: &[(String, String)], gzip: &[u8]) -> Result<Vec<u8>, Malf
     if memory_to_decode(&bytes) > DECODED_BYTES_MAX {
         return Err(malformed("converting it to OTLP would take more than 128 MiB"));
     }
-    let source = pprof::Profile::decode(&*bytes).map_err(|_| malformed("it is no pprof"))?;
+    let source = pprof::Profile::decode(&*bytes).map_err(|_| malformed("invalid pprof data"))?;
     if source.sample_types.len() > SAMPLE_TYPES_MAX {
-        return Err(malformed("it has more than 16 sample types"));
+        return Err(malformed("more than 16 sample types"));
     }
     let mut dictionary = Dictionary::of(&source);
     let cpu = source.sample_types.iter().position(|value_type| dictionary.names(value_type) == CPU_TIME);
@@ -50,7 +50,7 @@ fn table<T: Default>(entries: impl IntoIterator<Item = T>) -> Vec<T> {
     std::iter::once(T::default()).chain(entries).collect()
 }
 
-/// From an id of pprof to the index in a [`table`].
+/// Maps a pprof id to its index in a [`table`].
 fn indices(ids: impl Iterator<Item = u64>) -> impl Fn(u64) -> i32 {
     let indices: HashMap<u64, i32> = ids.zip(1..).collect();
     move |id| indices.get(&id).copied().unwrap_or(0)

@@ -1,11 +1,10 @@
 //! Markers: frames of the quarantine that change earlier items.
 //!
-//! A resolution marker holds the hashes of the frames that were replayed or purged. A rename marker gives the items of
-//! one destination to another name; items that follow it keep the name that they were written with, so a name can be
-//! used again. Earlier versions read a rename marker as a resolution marker without hashes.
+//! A resolution marker holds the hashes of the frames that were replayed or purged. A rename marker moves the earlier
+//! items of a destination to a new name. Later items keep the name that they were written with, so a name can be
+//! reused. Earlier versions read a rename marker as a resolution marker without hashes.
 //!
-//! Invariant: a marker follows the items that it changes, so releasing the beginning of the quarantine never revives
-//! one.
+//! Invariant: a marker follows the items that it changes, so releasing the oldest frames never revives an item.
 
 use super::{Header, head, read};
 use crate::intake::Refusal;
@@ -37,7 +36,7 @@ pub struct Markers {
 }
 
 impl Markers {
-    /// Takes note of a frame if it is a marker, and returns whether it is one. Reading it twice changes nothing.
+    /// Records a frame if it is a marker, and returns whether it is one. This is idempotent.
     pub fn read(&mut self, seq: u64, payload: &[u8]) -> bool {
         let Some((header, hashes)) = read(payload).filter(|(header, _)| header.format == FORMAT) else { return false };
         self.resolved.extend(hashes.as_chunks().0.iter().map(|hash| u128::from_le_bytes(*hash)));
@@ -51,7 +50,7 @@ impl Markers {
         self.resolved.contains(&hash)
     }
 
-    /// Gives the header of item `seq` the present name of its destination.
+    /// Returns the header of item `seq` with the current name of its destination.
     pub fn renamed(&self, seq: u64, mut header: Header) -> Header {
         for (old, new) in self.renames.range(seq..).map(|(_, names)| names) {
             if header.destination == *old {
@@ -61,7 +60,7 @@ impl Markers {
         header
     }
 
-    /// Grows with every new resolution and rename.
+    /// Returns a number that grows with every new resolution and rename.
     pub(super) fn count(&self) -> usize {
         self.resolved.len() + self.renames.len()
     }

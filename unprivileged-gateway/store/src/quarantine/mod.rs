@@ -3,7 +3,7 @@
 //! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay or a purge. The
 //! quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new items with the reason [`FULL`].
 //!
-//! Payload of a frame: envelope (kind 7) | header length u32 LE | header (MessagePack map, [`Header`]) | the refused bytes.
+//! A frame's payload is: envelope (kind 7) | header length (u32 LE) | [`Header`] (MessagePack map) | rejected bytes.
 
 mod markers;
 mod purge;
@@ -32,47 +32,47 @@ use telemetry::{Telemetry, now_ns};
 use wal::inspect::LogView;
 use wal::{Appended, Codec, DestinationId, NewFrame, Outcome, QUARANTINE, Refused, Stream};
 
-/// The only reader that holds quarantined items back from deletion: the operator.
+/// The cursor that prevents the deletion of quarantined items until an operator resolves them.
 const OPERATOR_READER: (&str, &str) = ("operator", "keep");
-/// Pieces that are appended before their sync is awaited. Unit: bytes.
+/// The size of the items that are appended before their sync is awaited.
 const GROUP_BYTES: u64 = 4 << 20;
-/// A quarantine left by an earlier start is counted eagerly up to this size. Unit: bytes.
+/// An existing quarantine is counted at startup only up to this size.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
 
 /// The reason of a refusal at the size limit. If the disk does not accept writes, the reason is `closed`.
 pub const FULL: &str = "full";
 
-const UNSYNCED: &str = "the quarantine log could not be synced";
+const UNSYNCED: &str = "failed to sync the quarantine WAL";
 
 /// Metadata of a quarantined item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub destination: String,
     pub signal: String,
-    /// The record in the signal's log it came from.
+    /// The sequence number of the original frame in the signal's WAL.
     pub seq: u64,
     pub reason: String,
     /// The backend's error text.
     pub text: String,
-    /// Label sets of the streams in it, separated by spaces.
+    /// The label sets of the item's streams, separated by spaces.
     pub labels: String,
     pub items: u64,
-    /// `frame`: a WAL payload; `otlp`: an OTLP request; `loki`: a snappy push body; `line`: one log line.
+    /// The payload format, such as `frame` (WAL payload), `otlp` (request), `loki` (snappy push body) or `line`.
     pub format: String,
-    /// Unix nanoseconds.
+    /// The time at which the item was quarantined, in Unix nanoseconds.
     pub at: u64,
-    /// `node.name` of the gateway that quarantined it: another one may have taken it over.
+    /// The `node.name` of the gateway that quarantined the item, which may since have been handed over.
     #[serde(default)]
     pub node: String,
 }
 
 /// Whether an item is synced. A clone counts as a new item.
 #[derive(Debug, Default)]
-struct Once(AtomicBool);
+struct SyncedFlag(AtomicBool);
 
-impl Clone for Once {
-    fn clone(&self) -> Once {
-        Once::default()
+impl Clone for SyncedFlag {
+    fn clone(&self) -> SyncedFlag {
+        SyncedFlag::default()
     }
 }
 
@@ -83,8 +83,8 @@ pub struct QuarantineItem {
     pub reason: &'static str,
     pub items: u64,
     payload: Bytes,
-    /// It is synced: [`QuarantineLog::keep_all`] passes it over when it is called again.
-    is_kept: Once,
+    /// Whether the item is synced, in which case [`QuarantineLog::keep_all`] skips it.
+    is_kept: SyncedFlag,
 }
 
 impl QuarantineItem {
@@ -106,25 +106,25 @@ impl QuarantineItem {
             at: now_ns(),
             ..Header::default()
         };
-        QuarantineItem { header, reason, items: 1, payload: Bytes::new(), is_kept: Once::default() }
+        QuarantineItem { header, reason, items: 1, payload: Bytes::new(), is_kept: SyncedFlag::default() }
     }
 
-    /// The backend's error text, or the limit that it exceeds.
+    /// Returns the backend's error text, or the limit that the item exceeds.
     pub fn text(&self) -> &str {
         &self.header.text
     }
 
-    /// The labels of its source, if known.
+    /// Returns the labels of the item's source, if known.
     pub fn labels(&self) -> &str {
         &self.header.labels
     }
 
-    /// Whether [`QuarantineLog::keep_all`] has synced it.
+    /// Whether [`QuarantineLog::keep_all`] has synced the item.
     pub fn is_kept(&self) -> bool {
         self.is_kept.0.load(Relaxed)
     }
 
-    /// Bytes of the refused piece.
+    /// Returns the size of the rejected payload.
     pub fn bytes(&self) -> u64 {
         self.payload.len() as u64
     }
@@ -142,7 +142,7 @@ impl QuarantineItem {
     }
 }
 
-/// Reads a quarantine frame's payload. None: invalid, or a marker.
+/// Decodes the payload of a quarantine frame. Returns `None` if it is invalid or a marker.
 pub fn open(payload: &[u8]) -> Option<(Header, &[u8])> {
     read(payload).filter(|(header, _)| header.format != markers::FORMAT)
 }
@@ -165,7 +165,7 @@ struct Inner {
     telemetry: Telemetry,
 }
 
-/// A cheap handle to the quarantine log.
+/// A cheaply cloneable handle to the quarantine WAL.
 #[derive(Clone)]
 pub struct QuarantineLog(Arc<Inner>);
 
@@ -183,7 +183,7 @@ impl QuarantineLog {
         })))
     }
 
-    /// The destination that represents the operator in the quarantine log.
+    /// Returns the destination that represents the operator in the quarantine WAL.
     pub fn retaining_destination() -> wal::Destination {
         wal::Destination {
             kind: OPERATOR_READER.0.into(),
@@ -204,16 +204,16 @@ impl QuarantineLog {
 
     /// Resolves when the item is synced.
     ///
-    /// Errors: the quarantine log is full, or its disk fails; the caller keeps the item.
+    /// Fails if the quarantine is full or the disk fails. The caller must then keep the item.
     pub async fn store(&self, item: &QuarantineItem) -> Result<(), Refusal> {
         let seq = self.append_item(item)?;
         self.wake();
         self.synced(seq).await
     }
 
-    /// Appends all items and waits for one sync, or for one each 4 MiB. Resolves when all are synced.
+    /// Appends all items with one sync per 4 MiB, and resolves when all are synced.
     ///
-    /// Errors: as [`QuarantineLog::store`]. Some may be kept by then; call again with the same items, and only the others are appended.
+    /// Fails like [`QuarantineLog::store`]. A retry with the same items appends only those that were not stored.
     pub async fn keep_all(&self, items: &[QuarantineItem]) -> Result<(), Refusal> {
         let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept()).collect();
         let mut rest = rest.into_iter().peekable();
@@ -290,7 +290,7 @@ impl QuarantineLog {
         if is_synced { Ok(()) } else { Err(refusal("closed", UNSYNCED.into())) }
     }
 
-    /// Gives the items of each destination that `config` renames with `was` to the new name, permanently. It blocks on
+    /// Permanently moves the items of each destination that `config` renames with `was` to the new name. It blocks on
     /// the disk, and writes nothing if no item has an old name.
     pub fn follow_renames(&self, config: &Config) {
         let id = |to: config::DestinationRef<'_>, name: &str| DestinationId::new(to.kind().name(), name);
@@ -304,8 +304,10 @@ impl QuarantineLog {
             }
             let new = id(to, name);
             match markers::rename(old.as_str(), new.as_str()).and_then(|marker| self.append_marker(&marker)) {
-                Ok(()) => tracing::info!(%old, %new, "quarantined records follow their renamed destination"),
-                Err(error) => tracing::debug!(%old, %new, %error, "the rename cannot be saved in the quarantine yet"),
+                Ok(()) => tracing::info!(%old, %new, "moved quarantined records to the destination's new name"),
+                Err(error) => {
+                    tracing::debug!(%old, %new, %error, "failed to save the rename in the quarantine, will retry")
+                }
             }
         }
     }
@@ -321,19 +323,19 @@ impl QuarantineLog {
         }
     }
 
-    /// Resolves when all of another node's numbers below `upto` are on the disk. Errors: they are not, and will not be.
+    /// Resolves when all frames of `stream` below `upto` are synced. Fails if some of them never will be.
     pub async fn reached(&self, stream: &Stream, upto: u64) -> Result<(), Refusal> {
         let mut rounds = self.0.committer.rounds();
         loop {
             match self.0.log.stream_progress(stream) {
-                reach if reach.synced >= upto => return Ok(()),
-                reach if reach.appended < upto => return Err(refusal("closed", UNSYNCED.into())),
+                progress if progress.synced >= upto => return Ok(()),
+                progress if progress.appended < upto => return Err(refusal("closed", UNSYNCED.into())),
                 _ => drop(rounds.changed().await),
             }
         }
     }
 
-    /// The records in unresolved items. Until the next count it may include some that were just resolved.
+    /// Returns the records in unresolved items. Until the next count it may include some that were just resolved.
     pub fn kept(&self) -> u64 {
         let id = QuarantineLog::retaining_destination().id();
         let waiting = self.0.log.waiting(&id).items;
@@ -349,7 +351,7 @@ impl QuarantineLog {
         self.0.resolved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Totals and resolved items, as far as they have been read.
+    /// Returns the totals and markers that have been read so far.
     pub fn summary(&self) -> MutexGuard<'_, Summary> {
         self.0.summary.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -365,7 +367,7 @@ impl QuarantineLog {
         }
     }
 
-    /// The same, unless reading that much would slow the destinations: then the first listing does it.
+    /// Calls [`QuarantineLog::count`], unless reading that much would slow delivery. The first listing then counts.
     pub(super) fn count_some(&self) {
         let bytes = self.0.log.waiting(&QuarantineLog::retaining_destination().id()).bytes;
         if self.summary().upto() > 0 || bytes <= COUNTED_AT_START_MAX {
@@ -377,7 +379,7 @@ impl QuarantineLog {
 fn seq_of(appended: Result<Appended, Refused>) -> Result<u64, Refusal> {
     match appended {
         Ok(Appended::New { seq } | Appended::Duplicate { seq }) => Ok(seq),
-        Ok(other) => Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
+        Ok(other) => Err(refusal("origin", format!("unexpected result from the quarantine WAL: {other:?}"))),
         Err(Refused::Full { .. } | Refused::TooLarge { .. }) => {
             let advice = "run `gateway wal quarantine replay` or `gateway wal quarantine purge`";
             Err(refusal(FULL, format!("the quarantine is full: {advice}")))
@@ -388,12 +390,12 @@ fn seq_of(appended: Result<Appended, Refused>) -> Result<u64, Refusal> {
 
 /// Encodes the envelope and header that precede an item's bytes.
 fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
-    let known = rmp_serde::to_vec_named(header)
-        .map_err(|e| refusal("encoding", format!("quarantine header cannot be encoded: {e}")))?;
+    let encoded = rmp_serde::to_vec_named(header)
+        .map_err(|e| refusal("encoding", format!("failed to encode the quarantine header: {e}")))?;
     let mut head =
         envelope::header(Kind::Quarantined, &IntakeMetadata { received_at: header.at, ..IntakeMetadata::default() });
-    head.extend_from_slice(&(known.len() as u32).to_le_bytes());
-    head.extend_from_slice(&known);
+    head.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
+    head.extend_from_slice(&encoded);
     Ok(head)
 }
 

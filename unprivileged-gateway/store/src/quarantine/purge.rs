@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use wal::inspect::LogView;
 
-/// Rule under which purged records are counted as dropped.
+/// The rule under which purged records are counted as dropped.
 pub const PURGED: &str = "purged";
 
 /// Items, records and bytes, by destination and signal.
@@ -40,7 +40,7 @@ pub fn preview_purge(view: &LogView, selection: &Selection) -> Value {
 }
 
 impl QuarantineLog {
-    /// Deletes the selected items of `view` and describes them. After an error, those that are gone are counted.
+    /// Deletes the selected items of `view` and describes them. Items deleted before an error are still counted.
     pub fn purge(&self, view: &LogView, selection: &Selection) -> Result<Value, Refusal> {
         let (mut resolver, mut all, mut unsaved) = (Resolver::new(self), Totals::default(), Totals::default());
         for item in unresolved(view) {

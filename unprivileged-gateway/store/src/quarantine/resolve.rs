@@ -1,12 +1,12 @@
 //! Resolves quarantined items for a replay or a purge, and frees their space.
 //!
-//! Resolved items at the beginning are released by moving the operator's cursor, and the others get a marker. A WAL is
-//! deleted from its beginning only, so if much is resolved behind an item that stays, the remaining items are copied to
-//! the end in their order, which gives them new numbers.
+//! Resolved items at the beginning are released by moving the operator's cursor, and the others get a marker. A WAL can
+//! only be deleted from its beginning, so if many resolved items follow an unresolved one, the unresolved items are
+//! copied to the end in order, which gives them new sequence numbers.
 //!
 //! Invariant: an item is released only after its copy is synced.
 //!
-//! Limitations: a crash or a disk failure while copying leaves up to [`COPY_BYTES`] of items there twice. Markers and
+//! Limitations: a crash or a disk failure while copying leaves up to [`COPY_BYTES`] of duplicate items. Markers and
 //! copies may exceed the quarantine's share by a few segments until the copying ends. Everything here blocks on the
 //! disk, and only one [`Resolver`] may exist at a time.
 
@@ -22,23 +22,23 @@ use wal::{DestinationId, Frame, QUARANTINE};
 /// Progress is saved after this time or this many hashes, which bounds what an interrupted replay sends again.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 const HASHES_MAX: usize = 65_536;
-/// Items are copied if at least this many bytes, and one part in [`GARBAGE_OF`] of the quarantine, become free.
+/// Items are copied only if that frees this many bytes and the quarantine's size divided by [`GARBAGE_DIVISOR`].
 const GARBAGE_BYTES_MIN: u64 = 64 << 10;
-const GARBAGE_OF: u64 = 16;
-/// Items that are copied for one sync.
+const GARBAGE_DIVISOR: u64 = 16;
+/// The size of the items that are copied per sync.
 const COPY_BYTES: usize = 1 << 20;
 
 /// Selects quarantined items. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// The present name of their destination.
+    /// The current name of the items' destination.
     pub destination: Option<DestinationId>,
-    /// The number of one item in the list.
+    /// The id of one item, as shown in the list.
     pub id: Option<u64>,
 }
 
 impl Selection {
-    /// The header and the rejected bytes of an item, if it is selected.
+    /// Returns the header and the rejected bytes of an item, if it is selected.
     pub fn of<'a>(&self, item: &'a StoredItem) -> Option<&'a (Header, Bytes)> {
         let is_named = |header: &Header| self.destination.as_ref().is_none_or(|d| d.as_str() == header.destination);
         item.content.as_ref().filter(|(header, _)| self.id.is_none_or(|id| id == item.frame.seq) && is_named(header))
@@ -48,11 +48,11 @@ impl Selection {
 /// An unresolved item.
 pub struct StoredItem {
     frame: Frame,
-    /// The header has the destination's present name. It is `None` if only another version can decode the item.
+    /// The header has the destination's current name. It is `None` if only another version can decode the item.
     content: Option<(Header, Bytes)>,
 }
 
-/// The unresolved items, oldest first.
+/// Returns the unresolved items, oldest first.
 pub fn unresolved(view: &LogView) -> impl Iterator<Item = StoredItem> {
     let (start, mut markers) = (quarantine_start(view), Markers::default());
     for frame in frames(view, start) {
@@ -68,7 +68,7 @@ pub fn unresolved(view: &LogView) -> impl Iterator<Item = StoredItem> {
     })
 }
 
-/// Is told of each item of [`unresolved`], in order, whether it is resolved now.
+/// Records which items have been resolved. Pass each item of [`unresolved`] to [`Resolver::note`], in order.
 pub struct Resolver<'a> {
     quarantine: &'a QuarantineLog,
     /// The sequence number and the running total of records up to which everything is resolved.
@@ -95,14 +95,14 @@ impl<'a> Resolver<'a> {
         if is_due { self.save().map(|()| true) } else { Ok(false) }
     }
 
-    /// Saves the rest, after the last item of `view`, and frees the space.
+    /// Saves the remaining progress and frees the space. Call it after the last item of `view`.
     pub fn finish(mut self, view: &LogView) -> Result<(), Refusal> {
         if !self.has_kept_any {
             self.released = (view.next_seq, view.items);
         }
         self.save()?;
         if let Err(error) = self.quarantine.compact() {
-            tracing::warn!(%error, "quarantine space cannot be freed yet; the next replay or purge retries");
+            tracing::warn!(%error, "failed to free quarantine space; the next replay or purge will retry");
         }
         self.quarantine.count();
         Ok(())
@@ -134,17 +134,16 @@ impl QuarantineLog {
 
     fn compact(&self) -> Result<(), Refusal> {
         let log = self.log();
-        let view =
-            LogView::live(log).map_err(|e| refusal("closed", format!("the {QUARANTINE} cannot be read: {e}")))?;
+        let view = LogView::live(log).map_err(|e| refusal("closed", format!("cannot read the {QUARANTINE}: {e}")))?;
         // The segment that holds the cursor is kept whole, including its released items.
         let first_held = log.segment_of(quarantine_start(&view));
         let held: u64 = frames(&view, first_held).map(|frame| frame.payload.len() as u64).sum();
         let needed: u64 = unresolved(&view).map(|item| item.frame.payload.len() as u64).sum();
-        if held.saturating_sub(needed) < GARBAGE_BYTES_MIN.max(held / GARBAGE_OF) {
+        if held.saturating_sub(needed) < GARBAGE_BYTES_MIN.max(held / GARBAGE_DIVISOR) {
             return Ok(());
         }
         let roll = || log.roll(now_ns()).map_err(|e| refusal("closed", e.to_string()));
-        // The copies must not share a segment with what is to be deleted.
+        // The copies must not share a segment with the items that will be deleted.
         roll()?;
         let mut copies = Vec::new();
         for item in unresolved(&view) {
@@ -161,7 +160,7 @@ impl QuarantineLog {
     }
 
     fn append_copy(&self, StoredItem { frame: stored, content }: &StoredItem) -> Result<u64, Refusal> {
-        // The copy follows the rename markers, so it needs the present name.
+        // The copy follows the rename markers, so it needs the current name.
         let (head, bytes) = match content {
             Some((header, bytes)) => (head(header)?, bytes),
             None => (Vec::new(), &stored.payload),

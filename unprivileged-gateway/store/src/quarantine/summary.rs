@@ -1,8 +1,8 @@
-//! Totals of the quarantine log, and which of its items are resolved.
+//! The totals of the quarantine WAL, and the set of its resolved items.
 //!
-//! The totals cover the unresolved items from the operator's cursor to the end. An update reads only what was added
-//! since the last one; after a new marker everything is counted again. Memory: one [`Count`] for each MiB or 1,024
-//! items, and 16 bytes for each item resolved since quarantine was last empty.
+//! The totals cover the unresolved items from the operator's cursor to the end. An update reads only new frames, but
+//! recounts everything after a new marker. The summary uses one [`Count`] per MiB or 1,024 items, and 16 bytes per item
+//! resolved since the quarantine was last empty.
 
 use super::{Markers, open};
 use crate::log_json::{frames, quarantine_start};
@@ -10,18 +10,18 @@ use std::collections::{BTreeSet, VecDeque};
 use wal::Frame;
 use wal::inspect::LogView;
 
-/// Pieces counted together: as many as are read again when the cursor stops between them.
-const PIECES_MAX: u64 = 1_024;
+/// The maximum number of items in one [`Count`]. They are reread when the cursor stops among them.
+const ITEMS_MAX: u64 = 1_024;
 const BYTES_MAX: u64 = 1 << 20;
 
 /// Totals of consecutive items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Number of the first.
+    /// The sequence number of the first item.
     from: u64,
     pub pieces: u64,
     pub records: u64,
-    /// Of the rejected data, without headers.
+    /// The size of the rejected data, without headers.
     pub bytes: u64,
 }
 
@@ -33,14 +33,14 @@ impl Count {
     }
 }
 
-/// Summary of a quarantine log. The default has read nothing yet.
+/// A summary of the quarantine WAL. The default has read nothing yet.
 #[derive(Debug, Default)]
 pub struct Summary {
     /// Everything below this number has been read.
     upto: u64,
     counts: VecDeque<Count>,
     markers: Markers,
-    /// The present names of the items' destinations. A name may outlast its last item.
+    /// The current names of the items' destinations. A name may outlast its last item.
     destinations: BTreeSet<String>,
 }
 
@@ -77,7 +77,7 @@ impl Summary {
         self.markers.is_resolved(frame.hash)
     }
 
-    /// Everything below this number has been read.
+    /// Returns the sequence number below which everything has been read.
     pub fn upto(&self) -> u64 {
         self.upto
     }
@@ -94,7 +94,7 @@ impl Summary {
             return;
         }
         let one = self.count(frame);
-        match self.counts.back_mut().filter(|last| last.pieces < PIECES_MAX && last.bytes < BYTES_MAX) {
+        match self.counts.back_mut().filter(|last| last.pieces < ITEMS_MAX && last.bytes < BYTES_MAX) {
             Some(last) => last.add(one),
             None => self.counts.push_back(one),
         }
@@ -112,7 +112,7 @@ impl Summary {
         }
     }
 
-    /// Leaves out what is below the operator's cursor.
+    /// Removes the items below the operator's cursor from the totals.
     fn begin_at(&mut self, start: u64, view: &LogView) {
         while self.counts.get(1).is_some_and(|next| next.from <= start) {
             self.counts.pop_front();

@@ -1,4 +1,4 @@
-//! Storing, listing and purging large numbers of quarantined items.
+//! Tests of storing, listing and purging large numbers of items in the quarantine.
 
 use super::*;
 use crate::{Store, log_json};
@@ -16,28 +16,28 @@ impl Fixture {
     }
 
     fn within(max: &str) -> Fixture {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let file = dir.path().join("c.yaml");
         let text = format!(
             "storage: {{ path: '{}/s', max: {max}, commit_window: 5ms }}\nlocal_view: {{}}\n",
             dir.path().display()
         );
-        std::fs::write(&file, text).expect("written");
+        std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
-        let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
+        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
         Fixture { _dir: dir, store }
     }
 
     fn view(&self) -> LogView {
-        LogView::live(self.store.quarantine().log()).expect("readable")
+        LogView::live(self.store.quarantine().log()).expect("failed to read the quarantine")
     }
 
-    /// Numbers in the list, newest first, and how many pieces there are.
+    /// Returns the listed ids, newest first, and the total number of items.
     fn list(&self, limit: usize, before: Option<u64>) -> (Vec<u64>, u64) {
-        let list = self.store.quarantine_list(limit, before).expect("readable");
+        let list = self.store.quarantine_list(limit, before).expect("failed to read the quarantine");
         let numbers = list["items"].as_array().into_iter().flatten().filter_map(|item| item["id"].as_u64()).collect();
-        (numbers, list["total"].as_u64().expect("a number"))
+        (numbers, list["total"].as_u64().expect("the total should be a number"))
     }
 }
 
@@ -57,60 +57,60 @@ fn piece_of(name: &str, n: u64, bytes: usize) -> QuarantineItem {
 }
 
 #[tokio::test]
-async fn many_pieces_wait_for_few_syncs_and_none_is_kept_twice() {
-    let quarantined = Fixture::new();
-    let quarantine = quarantined.store.quarantine();
-    let pieces: Vec<QuarantineItem> = (0..3_000).map(|n| piece(n, 300)).collect();
+async fn many_items_share_few_syncs_and_none_is_stored_twice() {
+    let fixture = Fixture::new();
+    let quarantine = fixture.store.quarantine();
+    let items: Vec<QuarantineItem> = (0..3_000).map(|n| piece(n, 300)).collect();
     let before = quarantine.log().stats().commits;
-    quarantine.keep_all(&pieces).await.expect("there is space");
+    quarantine.keep_all(&items).await.expect("failed to append to the quarantine");
     let commits = quarantine.log().stats().commits - before;
     assert!(commits < 30, "{commits} syncs");
     assert_eq!(quarantine.kept(), 3_000);
-    quarantine.keep_all(&pieces).await.expect("nothing is left to do");
+    quarantine.keep_all(&items).await.expect("storing the same items again should succeed");
     assert_eq!(quarantine.kept(), 3_000);
-    quarantine.keep_all(&[pieces[0].clone()]).await.expect("there is space");
-    assert_eq!(quarantine.kept(), 3_001, "a copy is another piece");
+    quarantine.keep_all(&[items[0].clone()]).await.expect("failed to append to the quarantine");
+    assert_eq!(quarantine.kept(), 3_001, "a clone should count as a new item");
 }
 
 #[tokio::test]
 async fn listing_a_few_of_many_items_reads_little() {
-    let quarantined = Fixture::new();
-    let quarantine = quarantined.store.quarantine();
+    let fixture = Fixture::new();
+    let quarantine = fixture.store.quarantine();
     let mut read = Vec::new();
     for total in [1_000, 20_000] {
         let more: Vec<QuarantineItem> = (quarantine.kept()..total).map(|n| piece(n, 300)).collect();
-        quarantine.keep_all(&more).await.expect("there is space");
+        quarantine.keep_all(&more).await.expect("failed to append to the quarantine");
         quarantine.count();
-        let (view, mut summary) = (quarantined.view(), quarantine.summary());
+        let (view, mut summary) = (fixture.view(), quarantine.summary());
         let list = log_json::quarantine_list(&view, &mut summary, 100, None);
         assert_eq!((&list["total"], &list["items"][0]["id"]), (&json!(total), &json!(total)));
         assert_eq!(list["bytes"], 300 * total);
         assert!(log_json::quarantine_show(&view, &mut summary, total / 2).is_some());
         read.push(view.bytes_read());
     }
-    // Places are known at every MiB.
+    // The WAL has an index entry per MiB.
     assert!(read[1] < read[0] + (3 << 20), "{read:?} bytes");
 }
 
 #[tokio::test]
 async fn totals_and_pages_exclude_resolved_and_released_items() {
-    let quarantined = Fixture::new();
-    let quarantine = quarantined.store.quarantine();
-    let pieces: Vec<QuarantineItem> = (1..=3_000).map(|n| piece(n, 10)).collect();
-    quarantine.keep_all(&pieces).await.expect("there is space");
-    assert_eq!(quarantined.list(2, None), (vec![3_000, 2_999], 3_000));
-    assert_eq!(quarantined.list(2, Some(11)), (vec![10, 9], 3_000));
-    let hashes: Vec<u128> = log_json::frames(&quarantined.view(), 2_990).take(10).map(|frame| frame.hash).collect();
-    quarantine.mark_resolved(&hashes).expect("there is space");
-    assert_eq!(quarantined.list(2, None), (vec![3_000, 2_989], 2_990));
+    let fixture = Fixture::new();
+    let quarantine = fixture.store.quarantine();
+    let items: Vec<QuarantineItem> = (1..=3_000).map(|n| piece(n, 10)).collect();
+    quarantine.keep_all(&items).await.expect("failed to append to the quarantine");
+    assert_eq!(fixture.list(2, None), (vec![3_000, 2_999], 3_000));
+    assert_eq!(fixture.list(2, Some(11)), (vec![10, 9], 3_000));
+    let hashes: Vec<u128> = log_json::frames(&fixture.view(), 2_990).take(10).map(|frame| frame.hash).collect();
+    quarantine.mark_resolved(&hashes).expect("failed to append to the quarantine");
+    assert_eq!(fixture.list(2, None), (vec![3_000, 2_989], 2_990));
     quarantine.release_up_to(1_501, 1_500);
-    assert_eq!(quarantined.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
-    quarantine.store(&piece(7, 10)).await.expect("there is space");
-    assert_eq!(quarantined.list(1, None), (vec![3_002], 1_491), "3,001 is the note");
-    let reread = log_json::quarantine_list(&quarantined.view(), &mut Summary::default(), 1, None);
+    assert_eq!(fixture.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
+    quarantine.store(&piece(7, 10)).await.expect("failed to append to the quarantine");
+    assert_eq!(fixture.list(1, None), (vec![3_002], 1_491), "frame 3,001 is the marker");
+    let reread = log_json::quarantine_list(&fixture.view(), &mut Summary::default(), 1, None);
     assert_eq!((&reread["total"], &reread["records"]), (&json!(1_491), &json!(1_491)));
     quarantine.release_up_to(3_003, 3_001);
-    assert_eq!(quarantined.list(2, None), (vec![], 0));
+    assert_eq!(fixture.list(2, None), (vec![], 0));
 }
 
 /// Stores items until the quarantine is full. The first and then every `rare`-th are for `loki/rare`.
@@ -122,7 +122,7 @@ async fn fill(quarantine: &QuarantineLog, bytes: usize, rare: u64) -> u64 {
             return n;
         }
     }
-    panic!("it is never full")
+    panic!("the quarantine never became full")
 }
 
 fn source_seqs(view: &LogView) -> Vec<u64> {
@@ -131,13 +131,13 @@ fn source_seqs(view: &LogView) -> Vec<u64> {
 
 #[tokio::test]
 async fn a_full_quarantine_refuses_new_items_and_keeps_the_old_ones() {
-    let quarantined = Fixture::within("16MiB");
-    let quarantine = quarantined.store.quarantine();
-    let pieces: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 100 << 10)).collect();
-    assert_eq!(quarantine.keep_all(&pieces).await.map_err(|refusal| refusal.reason), Err(FULL));
-    let kept: Vec<u64> = (0..200).filter(|n| pieces[*n as usize].is_kept()).collect();
+    let fixture = Fixture::within("16MiB");
+    let quarantine = fixture.store.quarantine();
+    let items: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 100 << 10)).collect();
+    assert_eq!(quarantine.keep_all(&items).await.map_err(|refusal| refusal.reason), Err(FULL));
+    let kept: Vec<u64> = (0..200).filter(|n| items[*n as usize].is_kept()).collect();
     assert!((50..200).contains(&kept.len()), "{} are kept", kept.len());
-    assert_eq!((quarantine.kept(), source_seqs(&quarantined.view())), (kept.len() as u64, kept));
+    assert_eq!((quarantine.kept(), source_seqs(&fixture.view())), (kept.len() as u64, kept));
     let handed_over = quarantine.append_frames(frame(&[&[7; 100 << 10]], 1, 1));
     assert_eq!(handed_over.map_err(|refusal| refusal.reason), Err(FULL));
 }
@@ -146,12 +146,12 @@ async fn a_full_quarantine_refuses_new_items_and_keeps_the_old_ones() {
 async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
     // With the signals' WALs full, the quarantine has only its guarantee, which is less than one segment.
     for is_crowded in [false, true] {
-        let quarantined = Fixture::within("16MiB");
-        let quarantine = quarantined.store.quarantine();
-        for log in quarantined.store.logs().filter(|_| is_crowded) {
-            log.log.register(&[wal::Destination::default()], 1).expect("the disk works");
+        let fixture = Fixture::within("16MiB");
+        let quarantine = fixture.store.quarantine();
+        for log in fixture.store.logs().filter(|_| is_crowded) {
+            log.log.register(&[wal::Destination::default()], 1).expect("failed to write to the WAL");
             while log.log.append(frame(&[&[7; 64 << 10]], 1, 1)).is_ok() {
-                let _ = log.log.commit(1).expect("the disk works");
+                let _ = log.log.commit(1).expect("failed to write to the WAL");
             }
         }
         let bytes = if is_crowded { 8 << 10 } else { 200 << 10 };
@@ -159,14 +159,15 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
         while quarantine.store(&piece_of("flood", 0, 0)).await.is_ok() && is_crowded {}
         let (flood, before) = (DestinationId::new("loki", "flood"), quarantine.kept());
         let selection = Selection { destination: Some(flood), id: None };
-        let response = quarantine.purge(&quarantined.view(), &selection).expect("a marker always fits");
+        let response =
+            quarantine.purge(&fixture.view(), &selection).expect("a purge should succeed in a full quarantine");
 
         let rare: Vec<u64> = (0..stored).step_by(4).collect();
         let purged = before - rare.len() as u64;
-        assert_eq!((source_seqs(&quarantined.view()), quarantine.kept()), (rare.clone(), rare.len() as u64));
+        assert_eq!((source_seqs(&fixture.view()), quarantine.kept()), (rare.clone(), rare.len() as u64));
         let dropped = quarantine.0.telemetry.dropped_by_rule(Signal::Logs, &Default::default());
         assert_eq!((&response["destinations"][0]["records"], dropped[PURGED]), (&json!(purged), purged));
-        assert!(quarantined.view().verify().is_whole());
+        assert!(fixture.view().verify().is_whole());
         let again = fill(quarantine, bytes, 4).await;
         assert!(again * 3 >= stored * 2, "{again} items fit after the purge, and {stored} before");
     }
@@ -174,10 +175,10 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
 
 #[tokio::test]
 async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
-    let quarantined = Fixture::within("16MiB");
-    let (quarantine, large) = (quarantined.store.quarantine(), piece(2, 9 << 20));
-    quarantine.store(&piece(1, 10)).await.expect("there is space");
+    let fixture = Fixture::within("16MiB");
+    let (quarantine, large) = (fixture.store.quarantine(), piece(2, 9 << 20));
+    quarantine.store(&piece(1, 10)).await.expect("failed to append to the quarantine");
     assert_eq!(quarantine.store(&large).await.map_err(|refusal| refusal.reason), Err(FULL));
-    quarantine.purge(&quarantined.view(), &Selection::default()).expect("the disk works");
-    quarantine.store(&large).await.expect("the quarantine is empty");
+    quarantine.purge(&fixture.view(), &Selection::default()).expect("failed to write to the WAL");
+    quarantine.store(&large).await.expect("an empty quarantine should accept the item");
 }

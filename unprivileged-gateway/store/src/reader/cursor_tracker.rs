@@ -1,24 +1,25 @@
 //! Computes how far a destination's cursor may advance.
 //!
-//! Parts of batches finish in any order; the cursor stops at the first batch with an unfinished part. Records finished beyond it are
-//! counted immediately ([`CursorStep::ahead`]). An unfinished line holds the cursor at the batch where it began ([`CursorTracker::hold_cursor_at`]).
+//! Parts of batches finish in any order; the cursor stops at the first batch with an unfinished part. Records finished
+//! beyond it are counted immediately ([`CursorStep::ahead`]). An unfinished line holds the cursor at the batch where it
+//! began ([`CursorTracker::hold_cursor_at`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use telemetry::RecordsAndBytes;
 
-/// Number of batches from which finished ones are merged.
+/// Finished batches are merged once the tracker holds this many batches.
 const MERGE_FROM: usize = 256;
 
-/// What became of the records of a batch. Unit: records; `bytes` as sent over the wire.
+/// The number of a batch's records with each outcome. `bytes` is the size on the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Filled in by [`CursorTracker::step`]: the batch's records minus those with another outcome.
+    /// The batch's records minus those with another outcome. [`CursorTracker::step`] fills it in.
     pub sent: u64,
     pub quarantined: BTreeMap<&'static str, RecordsAndBytes>,
     pub damaged: u64,
-    /// By rule: it takes nothing new (`intake_off`), or an operator wanted them left out.
+    /// The dropped records by rule, such as `intake_off` or `max_age`.
     pub dropped: BTreeMap<&'static str, u64>,
-    /// Lines whose end was cut off; they are among the others.
+    /// The number of truncated lines. They are also counted under their outcome.
     pub cut: u64,
     pub bytes: u64,
 }
@@ -70,9 +71,9 @@ pub struct CursorStep {
     pub seq: u64,
     pub sent_upto: u64,
     pub items: u64,
-    /// Of batches that are finished now, whether the cursor has passed them or not.
+    /// The outcomes of newly finished records, whether or not the cursor has passed them.
     pub counts: Counts,
-    /// Records beyond the cursor that are already counted: they no longer wait.
+    /// Records beyond the cursor that are already counted, and so are no longer part of the backlog.
     pub ahead: u64,
 }
 
@@ -81,10 +82,10 @@ struct Batch {
     end: u64,
     items: u64,
     pending_parts: u32,
-    /// The first frame that is read again after a stop behind this batch; the batch's end if nothing is open there.
-    needs: u64,
+    /// The first frame to reread after a restart behind this batch. It is the batch's end if no line is unfinished.
+    resume_from: u64,
     counts: Counts,
-    /// The records that are not finished yet, if the caller has said so since the last step.
+    /// The number of unfinished records, if the caller has set it since the last step.
     unfinished: Option<u64>,
     /// The records that earlier steps have reported.
     counted: u64,
@@ -96,12 +97,12 @@ pub struct CursorTracker {
     batches: VecDeque<Batch>,
     next_id: u64,
     sent_upto: u64,
-    /// [`CursorStep::ahead`] of the last step.
+    /// The value of [`CursorStep::ahead`] in the last step.
     ahead: u64,
 }
 
 impl CursorTracker {
-    /// A batch of `items` records that ends before `end`, with one open piece. Returns its id.
+    /// Adds a batch of `items` records that ends before `end` and has one pending part. Returns its id.
     pub fn add_batch(&mut self, end: u64, items: u64) -> u64 {
         self.next_id += 1;
         self.batches.push_back(Batch {
@@ -109,7 +110,7 @@ impl CursorTracker {
             end,
             items,
             pending_parts: 1,
-            needs: end,
+            resume_from: end,
             counts: Counts::default(),
             unfinished: None,
             counted: 0,
@@ -118,7 +119,7 @@ impl CursorTracker {
         self.next_id
     }
 
-    /// One piece of batch `id` is finished. Unknown ids are ignored: the batch has already been passed.
+    /// Finishes one part of batch `id`. An unknown id is ignored, because the cursor has already passed that batch.
     pub fn finish(&mut self, id: u64, counts: Counts) {
         if let Some(b) = self.find(id) {
             b.pending_parts = b.pending_parts.saturating_sub(1);
@@ -131,14 +132,14 @@ impl CursorTracker {
         self.batches.get_mut(at)
     }
 
-    /// One more piece of batch `id` stays open.
+    /// Adds a pending part to batch `id`.
     pub fn hold(&mut self, id: u64) {
         if let Some(b) = self.find(id) {
             b.pending_parts += 1;
         }
     }
 
-    /// A piece that was never held open separately.
+    /// Adds `counts` to batch `id` without changing its pending parts.
     pub fn count(&mut self, id: u64, counts: Counts) {
         self.hold(id);
         self.finish(id, counts);
@@ -151,10 +152,10 @@ impl CursorTracker {
         }
     }
 
-    /// Lines that began in frame `seq` are still open after batch `id`: the cursor must not pass that frame meanwhile.
+    /// Keeps the cursor from passing frame `seq`, in which a line begins that is still unfinished after batch `id`.
     pub fn hold_cursor_at(&mut self, id: u64, seq: u64) {
         if let Some(b) = self.find(id) {
-            b.needs = b.needs.min(seq);
+            b.resume_from = b.resume_from.min(seq);
         }
     }
 
@@ -168,40 +169,46 @@ impl CursorTracker {
             }
         }
         let finished = self.batches.iter().take_while(|b| b.pending_parts == 0).count();
-        let last = finished.checked_sub(1).and_then(|last| self.batches.get(last)).map(|last| (last.needs, last.end));
-        let (needs, sent_upto) = last.unwrap_or_default();
+        let last =
+            finished.checked_sub(1).and_then(|last| self.batches.get(last)).map(|last| (last.resume_from, last.end));
+        let (resume_from, sent_upto) = last.unwrap_or_default();
         step.sent_upto = sent_upto;
-        while self.batches.front().is_some_and(|b| b.pending_parts == 0 && b.end <= needs) {
+        while self.batches.front().is_some_and(|b| b.pending_parts == 0 && b.end <= resume_from) {
             let Some(b) = self.batches.pop_front() else { break };
             step.seq = b.end;
             step.items += b.items;
         }
         self.merge_finished();
         step.ahead = self.batches.iter().map(|b| b.counted).sum();
-        // The ledger's equation, step by step: the cursor passes no record that is not accounted for.
-        assert_eq!(self.ahead + step.counts.records(), step.items + step.ahead, "the ledger would not add up");
+        // This enforces the ledger's invariant at each step: every record that the cursor passes is accounted for.
+        assert_eq!(
+            self.ahead + step.counts.records(),
+            step.items + step.ahead,
+            "ledger counts do not match the cursor's advance"
+        );
         self.ahead = step.ahead;
         let moved = step.seq > 0 || sent_upto > self.sent_upto || step.counts != Counts::default();
         self.sent_upto = self.sent_upto.max(sent_upto);
         moved.then_some(step)
     }
 
-    /// Merges adjacent finished batches if there are many: only their record count matters, and the list stays short behind an unfinished batch.
+    /// Merges adjacent finished batches if there are many: only their record count matters, and the list stays short
+    /// behind an unfinished batch.
     fn merge_finished(&mut self) {
         if self.batches.len() < MERGE_FROM {
             return;
         }
-        let mut squeezed: VecDeque<Batch> = VecDeque::with_capacity(self.batches.len());
+        let mut merged: VecDeque<Batch> = VecDeque::with_capacity(self.batches.len());
         for b in self.batches.drain(..) {
-            match squeezed.back_mut().filter(|last| last.is_counted && b.is_counted) {
+            match merged.back_mut().filter(|last| last.is_counted && b.is_counted) {
                 Some(last) => {
-                    (last.id, last.end, last.needs) = (b.id, b.end, b.needs);
+                    (last.id, last.end, last.resume_from) = (b.id, b.end, b.resume_from);
                     (last.items, last.counted) = (last.items + b.items, last.counted + b.counted);
                 }
-                None => squeezed.push_back(b),
+                None => merged.push_back(b),
             }
         }
-        self.batches = squeezed;
+        self.batches = merged;
     }
 
     pub fn len(&self) -> usize {
@@ -214,8 +221,9 @@ impl CursorTracker {
 }
 
 impl Batch {
-    /// Pieces are counted in entries, a batch in records, and a request that a backend stored in part counts whole: the outcomes other than `sent`
-    /// never add up to more than the batch, and `sent` is the rest.
+    /// Returns the outcomes of the newly finished records. Parts are counted in entries and batches in records, and a
+    /// partly stored request counts in full, so the other outcomes are capped at the batch's size and `sent` is the
+    /// rest.
     fn settled(&mut self, unfinished: u64) -> Counts {
         let mut left = (self.items - self.counted).saturating_sub(unfinished);
         self.counted += left;
@@ -235,7 +243,7 @@ impl Batch {
     }
 }
 
-/// Log bytes that make a batch.
+/// The number of WAL bytes that are read per batch.
 pub const BATCH_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
@@ -243,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cursor_waits_for_the_slowest_piece() {
+    fn the_cursor_waits_for_the_slowest_part() {
         let mut tracker = CursorTracker::default();
         let a = tracker.add_batch(10, 100);
         let b = tracker.add_batch(20, 50);
@@ -254,7 +262,7 @@ mod tests {
         assert_eq!(
             (step.seq, step.items, step.counts.sent, step.ahead),
             (0, 0, 50, 50),
-            "a piece of the first one is open"
+            "a part of the first batch is still pending"
         );
         assert_eq!(tracker.step(), None, "nothing has changed since");
         tracker.finish(a, Counts::quarantined("refused", 10, 7));
@@ -271,33 +279,33 @@ mod tests {
         let batch = tracker.add_batch(10, 100);
         tracker.count(batch, Counts::quarantined("refused", 5, 1));
         tracker.set_unfinished(batch, 20);
-        let step = tracker.step().expect("most of it is finished");
+        let step = tracker.step().expect("most of the batch should be finished");
         assert_eq!(
             (step.seq, step.counts.sent, step.counts.quarantined["refused"].records, step.ahead),
             (0, 75, 5, 80)
         );
         tracker.finish(batch, Counts::quarantined("refused", 19, 1));
-        let step = tracker.step().expect("all of it is finished");
+        let step = tracker.step().expect("the batch should be finished");
         assert_eq!((step.seq, step.items, step.counts.sent, step.ahead), (10, 100, 1, 0));
     }
 
     #[test]
-    fn an_open_line_holds_the_cursor_but_not_what_is_sent() {
+    fn an_open_line_holds_the_cursor_but_not_sent_upto() {
         let mut tracker = CursorTracker::default();
         let ids: Vec<u64> = (1..=3).map(|i| tracker.add_batch(i * 10, 5)).collect();
         tracker.hold_cursor_at(ids[1], 13);
         tracker.hold_cursor_at(ids[2], 25);
         tracker.finish(ids[0], Counts::default());
         tracker.finish(ids[1], Counts::default());
-        let step = tracker.step().expect("the first batch can go");
+        let step = tracker.step().expect("the cursor should pass the first batch");
         assert_eq!((step.seq, step.sent_upto, step.items), (10, 20, 5));
         assert_eq!(tracker.step(), None, "nothing has moved since");
         tracker.finish(ids[2], Counts::default());
-        let step = tracker.step().expect("the line that began in 13 is closed");
+        let step = tracker.step().expect("the line that began in frame 13 should be closed");
         assert_eq!((step.seq, step.sent_upto, step.items), (20, 30, 5));
         let last = tracker.add_batch(40, 5);
         tracker.finish(last, Counts::default());
-        let step = tracker.step().expect("nothing is open any more");
+        let step = tracker.step().expect("no line should be open");
         assert_eq!((step.seq, step.sent_upto, step.items), (40, 40, 10));
     }
 
@@ -308,7 +316,7 @@ mod tests {
             let id = tracker.add_batch(i * 10, 3);
             tracker.hold_cursor_at(id, 5);
             tracker.finish(id, Counts::quarantined("refused", 1, 1));
-            let step = tracker.step().expect("more is sent");
+            let step = tracker.step().expect("each batch should advance `sent_upto`");
             assert_eq!((step.seq, step.sent_upto, step.ahead), (0, i * 10, i * 3));
             counts += step.counts;
             assert!(tracker.len() <= MERGE_FROM);
@@ -328,7 +336,7 @@ mod tests {
         tracker.count(a, Counts::damaged(1));
         tracker.count(a, Counts::dropped("intake_off", 1));
         tracker.finish(a, Counts::quarantined("refused", 9, 0));
-        let step = tracker.step().expect("finished");
+        let step = tracker.step().expect("the batch should be finished");
         let quarantined: u64 = step.counts.quarantined.values().map(|l| l.records).sum();
         assert_eq!(
             (step.counts.sent, quarantined, step.counts.dropped["intake_off"], step.counts.damaged, step.items),

@@ -1,7 +1,7 @@
 //! Reads frames as lines of log files, using [`model::chunk::join`].
 //!
-//! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`] appends an empty
-//! one, so the result depends on the WAL alone.
+//! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`]
+//! appends an empty one, so the result depends on the WAL alone.
 
 use crate::destinations_of;
 use crate::frame_codec::{self, DecodedFrame};
@@ -16,23 +16,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wal::{Codec, Frame, Log, NewFrame, Origin};
 
-/// Longer lines are cut on their way to an OTLP destination: what the log keeps whole. Unit: bytes.
+/// The maximum length of a line sent to an OTLP destination. Longer lines are truncated.
 pub const OTLP_LINE_BYTES: usize = 1 << 20;
-/// A line is joined to a little more than its destination takes, so that the encoder that cuts it sees that there was more. Unit: bytes.
+/// Lines are assembled to slightly more than the destination's limit, so that the encoder can detect truncation.
 const BEYOND_LIMIT_BYTES: usize = 8;
-/// Share of the memory budget for lines that are open, of all destinations together. Unit: 1/n.
-const OPEN_SHARE: u64 = 8;
-/// Minimum memory for a destination's open lines. Unit: bytes.
+/// The unfinished lines of all destinations may use the memory budget divided by this number.
+const OPEN_BUDGET_DIVISOR: u64 = 8;
+/// The minimum memory for one destination's unfinished lines.
 const OPEN_BYTES_MIN: u64 = 256 << 10;
 
-/// An assembler for a destination whose lines end at `line_bytes`.
+/// Returns an assembler for a destination that limits lines to `line_bytes`.
 pub fn joiner(config: &Config, line_bytes: usize) -> LineAssembler {
     let readers = destinations_of(config, Signal::Logs).len();
-    let space = (config.memory.budget / OPEN_SHARE / readers.max(1) as u64).max(OPEN_BYTES_MIN);
+    let space = (config.memory.budget / OPEN_BUDGET_DIVISOR / readers.max(1) as u64).max(OPEN_BYTES_MIN);
     LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(space).unwrap_or(usize::MAX))
 }
 
-/// Labels of files as configured.
+/// Returns the configured labels of log files.
 pub fn labels(config: &Config) -> Arc<FileLabels> {
     let logs = config.logs.clone().unwrap_or_default();
     Arc::new(FileLabels {
@@ -55,47 +55,48 @@ impl<'a> Chunk<'a> {
         Ok(Chunk { frame, kind, intake_meta, raw })
     }
 
-    /// None: it cannot be read.
+    /// Returns `None` if the frame cannot be decoded.
     pub fn open(frame: &'a Frame) -> Option<Chunk<'a>> {
         Chunk::read(frame).ok()
     }
 
-    /// An OTLP request, if it is one.
+    /// Returns the payload if it is an OTLP request.
     pub fn otlp(&self) -> Option<&Bytes> {
         (self.kind == Kind::OtlpLogs).then_some(&self.raw)
     }
 
-    /// Gives lines to `take` until it has enough (false). True: there is more; call again with the same `place`.
+    /// Passes lines to `take` until it returns `false`. Returns `true` if lines may remain; then call again with the
+    /// same `place`.
     pub fn walk(
         &self,
-        joiner: &mut LineAssembler,
+        assembler: &mut LineAssembler,
         place: &mut Option<join::Walk>,
         take: &mut dyn FnMut(Line<'_>) -> bool,
     ) -> bool {
         let file = self.intake_meta.file.as_ref().filter(|_| self.kind == Kind::LogChunk);
         let (seq, received_at) = (self.frame.seq, self.intake_meta.received_at);
-        let whose = clock_id(self.frame);
+        let clock = clock_id(self.frame);
         let Some(file) = file else {
             // The idle marker applies to all open lines.
-            let is_closing = self.kind == Kind::LogChunk && whose == 0;
-            joiner.advance_time(seq, received_at, (!is_closing).then_some(whose));
-            while let Some(line) = joiner.closed() {
+            let is_closing = self.kind == Kind::LogChunk && clock == 0;
+            assembler.advance_time(seq, received_at, (!is_closing).then_some(clock));
+            while let Some(line) = assembler.closed() {
                 if !take(line) {
                     return true;
                 }
             }
             return false;
         };
-        let piece = FileChunk {
+        let chunk = FileChunk {
             seq,
             received_at,
-            clock_id: whose,
+            clock_id: clock,
             file,
             enrichment: &self.intake_meta.enrichment,
             raw: &self.raw,
         };
-        let walk = place.get_or_insert_with(|| joiner.begin(&piece));
-        while let Some(line) = joiner.next(&piece, walk) {
+        let walk = place.get_or_insert_with(|| assembler.begin(&chunk));
+        while let Some(line) = assembler.next(&chunk, walk) {
             if !take(line) {
                 return true;
             }
@@ -103,13 +104,13 @@ impl<'a> Chunk<'a> {
         false
     }
 
-    /// Reads it only to track the lines that stay open after it.
-    pub fn read_open_lines(&self, joiner: &mut LineAssembler) {
-        self.walk(joiner, &mut None, &mut |_| true);
+    /// Reads the chunk only to track the lines that are unfinished after it.
+    pub fn read_open_lines(&self, assembler: &mut LineAssembler) {
+        self.walk(assembler, &mut None, &mut |_| true);
     }
 }
 
-/// By whose clock a frame was received: 0 for this gateway, else a number of the one that sent it on.
+/// Identifies the clock of a frame's receive time: 0 for this gateway, otherwise a hash of the forwarding node's id.
 fn clock_id(frame: &Frame) -> u64 {
     match &frame.origin {
         Some(Origin::Gateway { node, .. }) => xxhash_rust::xxh3::xxh3_64(&node.0).max(1),
@@ -117,24 +118,24 @@ fn clock_id(frame: &Frame) -> u64 {
     }
 }
 
-/// Watches for a line that stays open while the log is silent.
+/// Closes lines that stay unfinished while no frames arrive.
 #[derive(Default)]
 pub struct IdleLineTimer {
-    /// When the oldest open line came in (unix ns), and when we first saw it open.
+    /// The receive time of the oldest unfinished line in Unix nanoseconds, and when it was first seen unfinished.
     since: Option<(u64, Instant)>,
 }
 
 impl IdleLineTimer {
-    /// When the next idle marker is due, if any.
-    pub fn due(&mut self, joiner: &LineAssembler) -> Option<Instant> {
-        let oldest = joiner.oldest();
+    /// Returns when the next idle marker is due, if any.
+    pub fn due(&mut self, assembler: &LineAssembler) -> Option<Instant> {
+        let oldest = assembler.oldest();
         if self.since.map(|(at, _)| at) != oldest {
             self.since = oldest.map(|at| (at, Instant::now()));
         }
         self.since.map(|(_, seen)| seen + Duration::from_nanos(OPEN_NS))
     }
 
-    /// Appends an empty chunk that carries the current time. It holds no record; every reader of the log sees it.
+    /// Appends an empty chunk with the current time, which every reader of the WAL sees.
     pub fn append(&mut self, log: &Log, now: u64) {
         let Some((oldest, _)) = self.since else { return };
         let received_at = now.max(oldest.saturating_add(OPEN_NS));
@@ -149,7 +150,7 @@ impl IdleLineTimer {
         };
         // If the append fails, it is retried after another timeout.
         if let Err(e) = log.append(frame) {
-            tracing::debug!(error = %e, "idle marker for an open line not appended");
+            tracing::debug!(error = %e, "failed to append the idle marker for an unfinished line");
         }
         self.since = Some((oldest, Instant::now()));
     }

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 const GRACE: Duration = Duration::from_secs(1);
 const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
 
-/// The result of `work`, or None once [`GRACE`] has passed since the stop signal: a restart does not wait for an unresponsive backend. The next start
-/// resends what was in flight.
+/// Returns the result of `work`, or `None` once [`GRACE`] has passed since the stop signal, so that an unresponsive
+/// backend cannot delay a restart. The next run resends the requests that were in flight.
 pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<Output = T>) -> Option<T> {
     let mut stop = stop.clone();
     let too_long = async {
@@ -29,8 +29,8 @@ pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<O
     }
 }
 
-/// Stores many items with one sync, and returns false if the process ends first. While the quarantine is full it waits,
-/// unless `may_drop` allows it to return with items that are not [kept](QuarantineItem::is_kept).
+/// Stores many items with one sync, and returns false if the gateway stops first. While the quarantine is full it
+/// waits, unless `may_drop` allows it to return with items that are not [kept](QuarantineItem::is_kept).
 pub async fn keep_all(
     quarantine: &QuarantineLog,
     ledger: &Ledger,
@@ -50,7 +50,9 @@ pub async fn keep_all(
             }
             Some(Err(refusal)) => {
                 let pause = backoff.next(fastrand::f64(), refusal.retry_after);
-                tracing::error!(destination = %ledger.id, error = %refusal, "quarantine cannot take rejected records, will retry");
+                tracing::error!(
+                    destination = %ledger.id, error = %refusal, "failed to quarantine rejected records, will retry"
+                );
                 ledger.failed(format!("quarantine: {refusal}"), pause);
                 pause
             }

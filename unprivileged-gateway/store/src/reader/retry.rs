@@ -1,12 +1,13 @@
-//! Exponential backoff with full jitter, so that gateways do not retry together. A server's own delay is obeyed up to five minutes.
+//! Exponential backoff with full jitter, so that gateways do not retry together. A delay requested by the server is
+//! honoured up to five minutes.
 
 use std::time::Duration;
 
-/// Ceiling of the first pause.
+/// The upper bound of the first delay.
 const FIRST: Duration = Duration::from_secs(1);
-/// Ceiling of every later pause.
+/// The upper bound of every later delay.
 const LONGEST: Duration = Duration::from_secs(60);
-/// The longest time a server may make us wait.
+/// The maximum delay that a server can request.
 const HINT_MAX: Duration = Duration::from_secs(300);
 /// Shorter pauses would overload the server.
 const SHORTEST: Duration = Duration::from_millis(100);
@@ -18,13 +19,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The pause before the next try. `random` in 0..1; `hint` is the server's Retry-After or RetryInfo.
+    /// Returns the delay before the next attempt. `random` is in 0..1; `hint` is the server's Retry-After or RetryInfo.
     pub fn next(&mut self, random: f64, hint: Option<Duration>) -> Duration {
         let ceiling = FIRST.saturating_mul(1 << self.tries.min(6)).min(LONGEST);
         self.tries = self.tries.saturating_add(1);
         let jittered = ceiling.mul_f64(random.clamp(0.0, 1.0)).max(SHORTEST);
         match hint {
-            // A little later than requested, so that senders do not all retry at the same moment.
+            // Jitter is added so that senders do not all retry at the same moment.
             Some(h) => h.min(HINT_MAX) + SHORTEST.mul_f64(random.clamp(0.0, 1.0) * 5.0),
             None => jittered,
         }
@@ -48,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_servers_hint_is_obeyed_but_not_for_ever() {
+    fn a_servers_hint_is_honoured_up_to_the_maximum() {
         let mut b = Backoff::default();
         assert_eq!(b.next(0.0, Some(Duration::from_secs(7))).as_secs(), 7);
         assert_eq!(b.next(0.0, Some(Duration::from_secs(86_400))), HINT_MAX);

@@ -16,14 +16,14 @@ use std::sync::Arc;
 /// The pod, the position of the container and the attributes that are present determine what a resource gets.
 type SetKey = (*const Pod, Option<usize>, AttributeSet);
 
-/// What is stored with a request: the fields of [`model::envelope::IntakeMetadata`] that have these names.
+/// The fields of [`model::envelope::IntakeMetadata`] that hold a request's pod metadata.
 #[derive(Debug, Default)]
 pub struct RequestMetadata {
     pub resources: ResourceAttributes,
     pub promoted: Vec<String>,
 }
 
-/// The pod metadata of a request that passed [`model::otlp::check`].
+/// Returns the pod metadata of a request that passed [`model::otlp::check`].
 pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> RequestMetadata {
     let chosen = finder.pods.chosen().for_target(match signal {
         Signal::Logs => MetadataTarget::OtlpLogs,
@@ -56,7 +56,7 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
         });
         table.next(set);
     }
-    // No backend of spans has labels.
+    // Trace backends have no labels to promote attributes to.
     let promoted = chosen.filter(|_| signal != Signal::Traces).into_iter().flat_map(|chosen| chosen.rules());
     RequestMetadata { resources: table.finish(), promoted: promoted.map(|rule| rule.name.clone()).collect() }
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 const PEER: &str = "10.0.0.1";
 
-/// Two pods: `a` at 10.0.0.1 with one container, `b` at 10.0.0.2 with two and a deployment.
+/// Returns two pods: `a` at 10.0.0.1 with one container, and `b` at 10.0.0.2 with two and a Deployment.
 fn cluster() -> PodIndex {
     let mut a = sample("a", PEER);
     a.started = Some("2026-01-01T00:00:00Z".into());
@@ -58,7 +58,7 @@ fn names(pods: &PodIndex, signal: Signal, peer: &str, resources: &[&[(&str, &str
     (0..resources.len()).map(|i| text(table.of(i))).collect()
 }
 
-/// The uid of each resource's pod, or `-`.
+/// Returns the uid of each resource's pod, or `-`.
 fn uids(finder: &mut PodFinder<'_>, resources: &[&[(&str, &str)]]) -> String {
     let bytes = request(resources);
     let uids = Fields(&bytes).map(|field| {
@@ -68,8 +68,8 @@ fn uids(finder: &mut PodFinder<'_>, resources: &[&[(&str, &str)]]) -> String {
     uids.collect::<Vec<_>>().join(" ")
 }
 
-/// The uids of the resources' pods, followed by the results that were counted.
-fn who(pods: &PodIndex, sender: Sender, resources: &[&[(&str, &str)]]) -> String {
+/// Returns the uids of the resources' pods, followed by the results that were counted.
+fn attributed(pods: &PodIndex, sender: Sender, resources: &[&[(&str, &str)]]) -> String {
     let (uids, finder) = PodFinder::run(pods, sender, None, &|finder| uids(finder, resources));
     let counted = Attribution::ALL.into_iter().filter(|result| finder.counts.count(*result) > 0);
     format!("{uids} {}", counted.map(Attribution::name).collect::<Vec<_>>().join(" "))
@@ -99,13 +99,13 @@ fn a_resource_that_identifies_a_pod_gets_it_whoever_sent_the_request() {
     let forwarded = Sender { via: Via::Forwarded, ..direct(PEER) };
     for sender in [direct(PEER), direct("192.168.0.7"), direct("127.0.0.6"), forwarded] {
         for (resource, expected) in table {
-            assert_eq!(who(&pods, sender, &[resource]), expected, "{sender:?} {resource:?}");
+            assert_eq!(attributed(&pods, sender, &[resource]), expected, "{sender:?} {resource:?}");
         }
     }
 }
 
 #[test]
-fn the_address_counts_only_if_the_resource_points_nowhere_else() {
+fn the_address_is_used_only_if_the_resource_names_no_other_origin() {
     let pods = cluster();
     let table: [Case; 15] = [
         (&[], "a by_address"),
@@ -125,36 +125,36 @@ fn the_address_counts_only_if_the_resource_points_nowhere_else() {
         (&[("k8s.namespace.name", "bank")], "- other_origin"),
     ];
     for (resource, expected) in table {
-        assert_eq!(who(&pods, direct("::ffff:10.0.0.1"), &[resource]), expected, "{resource:?}");
+        assert_eq!(attributed(&pods, direct("::ffff:10.0.0.1"), &[resource]), expected, "{resource:?}");
     }
 }
 
 #[test]
 fn one_resource_from_elsewhere_shows_that_the_sender_forwards() {
     let pods = cluster();
-    let of = |other| who(&pods, direct(PEER), &[&[], &[other]]);
+    let of = |other| attributed(&pods, direct(PEER), &[&[], &[other]]);
     assert_eq!(of(("k8s.pod.uid", "a")), "a a by_attributes by_address");
     assert_eq!(of(("k8s.pod.uid", "b")), "- b by_attributes forwarded");
     assert_eq!(of(("host.name", "vm-1")), "- - forwarded");
 }
 
 #[test]
-fn a_host_name_of_several_namespaces_needs_a_second_clue() {
+fn a_host_name_of_several_namespaces_needs_a_namespace_or_address() {
     let pods = cluster();
     let mut twin = sample("twin", "10.0.0.3");
     twin.meta.key = pods::object::Key { namespace: "bank".into(), name: "cart-a".into() };
     pods.put(Arc::new(twin));
     let (host, mesh) = (("host.name", "cart-a"), direct("127.0.0.6"));
-    assert_eq!(who(&pods, mesh, &[&[host]]), "- ambiguous_name");
-    assert_eq!(who(&pods, mesh, &[&[host, ("k8s.namespace.name", "bank")]]), "twin by_host_name");
-    assert_eq!(who(&pods, direct("10.0.0.3"), &[&[host]]), "twin by_address");
+    assert_eq!(attributed(&pods, mesh, &[&[host]]), "- ambiguous_name");
+    assert_eq!(attributed(&pods, mesh, &[&[host, ("k8s.namespace.name", "bank")]]), "twin by_host_name");
+    assert_eq!(attributed(&pods, direct("10.0.0.3"), &[&[host]]), "twin by_address");
 }
 
 #[test]
 fn attributes_match_the_collectors_and_logs_also_get_the_application() {
     let pods = cluster();
-    let all = "k8s.namespace.name=shop k8s.pod.name=cart-a k8s.pod.uid=a k8s.pod.start_time=2026-01-01T00:00:00Z k8s.node.name=n1 \
-               container.image.name=ghcr.io/shop/cart container.image.tag=1.4 k8s.container.name=web";
+    let all = "k8s.namespace.name=shop k8s.pod.name=cart-a k8s.pod.uid=a k8s.pod.start_time=2026-01-01T00:00:00Z \
+        k8s.node.name=n1 container.image.name=ghcr.io/shop/cart container.image.tag=1.4 k8s.container.name=web";
     assert_eq!(names(&pods, Signal::Traces, PEER, &[&[]]), [all]);
     assert_eq!(names(&pods, Signal::Metrics, PEER, &[&[]]), [all]);
     let logs = format!("{all} k8s.pod.label.app.kubernetes.io/name=cart");
@@ -169,9 +169,9 @@ fn a_container_is_named_only_if_it_can_be_identified() {
         assert!(names.contains("k8s.deployment.name=checkout"), "{names}");
         names.split_once("k8s.container.name=").map(|(_, name)| name.to_owned())
     };
-    assert_eq!(container(&[]), None, "it has two");
+    assert_eq!(container(&[]), None, "the pod has two containers");
     assert_eq!(container(&[("container.id", "proxy-b")]).as_deref(), Some("proxy"));
-    assert_eq!(container(&[("k8s.container.name", "web")]), None, "the sender has set it");
+    assert_eq!(container(&[("k8s.container.name", "web")]), None, "the sender has already set the name");
 }
 
 #[test]
@@ -222,11 +222,11 @@ fn addresses_of_nodes_and_hops_identify_no_pod() {
     forwarder.meta.key.name = "jaeger-collector-0".into();
     pods.put(Arc::new(forwarder));
     let node = direct("192.168.0.1");
-    assert_eq!(who(&pods, node, &[&[("host.name", "n1")]]), "- node_address");
-    assert_eq!(who(&pods, node, &[&[("container.id", "c-agent")]]), "agent by_attributes");
+    assert_eq!(attributed(&pods, node, &[&[("host.name", "n1")]]), "- node_address");
+    assert_eq!(attributed(&pods, node, &[&[("container.id", "c-agent")]]), "agent by_attributes");
     let via = |via| Sender { via, ..direct(PEER) };
     for hop in [direct("10.0.0.3"), direct("127.0.0.6"), via(Via::Forwarded), via(Via::Collector), via(Via::Proxy)] {
-        assert_eq!(who(&pods, hop, &[&[]]), "- forwarded", "{hop:?}");
+        assert_eq!(attributed(&pods, hop, &[&[]]), "- forwarded", "{hop:?}");
     }
 }
 
@@ -243,7 +243,7 @@ const BUDGET: u64 = 1 << 20;
 /// The kubelet reports a pod this late. The tests pause tokio's clock, so their sleeps take no real time.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
-/// Sends one resource, and returns its pod's uid, the seconds that this took, and the end of its wait.
+/// Sends one resource, and returns its pod's uid, the seconds that this took, and the result of its wait.
 async fn send(attributor: &Attributor, peer: &str, resource: &[(&str, &str)]) -> (String, u64, Option<PodWait>) {
     let start = Instant::now();
     let (uid, counts) = attributor.attribute(direct(peer), 100_000, |finder| uids(finder, &[resource])).await.unwrap();
@@ -304,7 +304,7 @@ async fn a_request_waits_for_a_stated_address_and_for_a_restarted_container() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sender_that_is_no_pod_waits_once() {
+async fn a_sender_that_is_not_a_pod_waits_once() {
     let pods = cluster();
     let attributor = Attributor::new(pods.clone(), BUDGET);
     let at_once = ("-".to_owned(), 0, None);
@@ -329,16 +329,16 @@ async fn waiting_requests_hold_an_eighth_of_the_budget_at_most() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_waits_for_the_first_list_and_not_for_ever() {
+async fn startup_waits_for_the_first_pod_list_with_a_timeout() {
     let silent = PodIndex::default();
-    silent.listed().await; // nothing is expected
+    silent.listed().await; // No list is expected.
     silent.expect();
-    silent.listed().await; // and no list arrives
+    silent.listed().await; // No list arrives.
     assert!(!silent.is_expected());
-    let away = PodIndex::default();
-    away.expect();
-    away.watched(false);
-    assert!(!away.is_expected(), "without a watch there is no wait");
+    let unwatched = PodIndex::default();
+    unwatched.expect();
+    unwatched.watched(false);
+    assert!(!unwatched.is_expected(), "without a watch there is no wait");
     let pods = PodIndex::default();
     pods.expect();
     let late = pods.clone();
@@ -346,7 +346,7 @@ async fn a_start_waits_for_the_first_list_and_not_for_ever() {
         tokio::task::yield_now().await;
         late.replace_all(vec![Arc::new(sample("a", PEER))]);
     });
-    tokio::time::timeout(Duration::from_secs(1), pods.listed()).await.expect("the list has come");
-    assert_eq!(who(&pods, direct(PEER), &[&[]]), "a by_address");
+    tokio::time::timeout(Duration::from_secs(1), pods.listed()).await.expect("timed out waiting for the pod list");
+    assert_eq!(attributed(&pods, direct(PEER), &[&[]]), "a by_address");
     list.await.unwrap();
 }
