@@ -1,7 +1,7 @@
-//! Tries a destination with an empty request, for `gateway check`.
+//! Tests a destination with an empty request, for `gateway check`.
 //!
-//! The request takes the same way as real ones, with the same proxy, certificates and credentials, and stores nothing.
-//! It cannot find what depends on the content, such as a limit on the size.
+//! The request uses the same proxy, certificates and credentials as real ones, and stores nothing. It cannot detect
+//! problems that depend on the content, such as a size limit.
 
 use crate::response::Response;
 use crate::sender::Sender;
@@ -13,7 +13,7 @@ use retry::{Failure, Meaning, Status};
 /// Loki and Pyroscope refuse an empty request with these phrases, which shows that it has reached them.
 const EMPTY_PHRASES: [&str; 2] = ["at least one valid stream is required", "no profiles received"];
 
-/// Returns a sentence on what was found, which is an error if records would not arrive.
+/// Returns a description of the result. It is an error if the destination would not accept records.
 pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String, String> {
     let mut urls = Vec::new();
     for signal in to.signals() {
@@ -21,7 +21,7 @@ pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String,
         // A failure here is not the backend's, so it gets none of the hints below.
         sender.credentials().read().await.map_err(|failure| failure.text)?;
         let body: &[u8] = match to {
-            // This is the snappy block of no bytes.
+            // This is the snappy encoding of an empty message.
             DestinationRef::Loki(_) | DestinationRef::RemoteWrite(_) => &[0],
             DestinationRef::Otlp(_) | DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => &[],
         };
@@ -34,7 +34,7 @@ pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String,
         urls.push(config::mask_url(sender.url()));
     }
     urls.dedup();
-    Ok(format!("an empty request has reached {}", urls.join(", ")))
+    Ok(format!("an empty request reached {}", urls.join(", ")))
 }
 
 fn hint(response: &Response, to: DestinationRef<'_>, signal: Signal) -> String {
@@ -42,20 +42,22 @@ fn hint(response: &Response, to: DestinationRef<'_>, signal: Signal) -> String {
         DestinationRef::Loki(_) => "the scheme and the path, which for Loki is /loki/api/v1/push".to_owned(),
         DestinationRef::RemoteWrite(_) => "the scheme and the path, which for Prometheus is /api/v1/write".to_owned(),
         DestinationRef::Otlp(_) => {
-            format!("the endpoint and `protocol`, and leave {signal} out of `signals` if it takes none")
+            format!(
+                "the endpoint and `protocol`, and remove {signal} from `signals` if the backend does not support them"
+            )
         }
         DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => "the scheme and the path".to_owned(),
     };
     match response.status {
-        // These texts say what to do.
+        // These errors already include advice.
         _ if response.is_handshake => String::new(),
         Status::Http(200..=399) | Status::WebPage(300..=399) => String::new(),
-        Status::NotSent if response.message.starts_with("no connection to") => "; is the backend running?".to_owned(),
+        Status::NotSent if response.message.starts_with("cannot connect to") => "; is the backend running?".to_owned(),
         Status::NotSent => String::new(),
         Status::Http(401 | 403 | 407) | Status::WebPage(401 | 403 | 407) | Status::Grpc(7 | 16) => {
             "; check the credentials and the tenant".to_owned()
         }
-        Status::Http(500..) | Status::WebPage(500..) | Status::Grpc(14) => "; check the backend's log".to_owned(),
+        Status::Http(500..) | Status::WebPage(500..) | Status::Grpc(14) => "; check the backend's logs".to_owned(),
         Status::Http(_) | Status::WebPage(_) | Status::Grpc(_) | Status::NoResponse => format!("; check {url}"),
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps the state of a destination's translation over restarts: running sums, or start times.
+//! Persists the state of a destination's translation (running sums or start times) across restarts.
 //!
-//! Invariants: a checkpoint is on the disk before the cursor enters a segment, and after a start the records from the
-//! newest checkpoint to the cursor are translated again without being sent (ADR 16).
+//! Invariants: a checkpoint is synced before the cursor enters a segment, and at startup the records between the newest
+//! checkpoint and the cursor are translated again without being sent (ADR 16).
 //!
 //! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile.
 
@@ -13,31 +13,31 @@ use std::path::{Path, PathBuf};
 use wal::{DestinationId, Log};
 
 pub(crate) struct Checkpoints {
-    folder: PathBuf,
+    directory: PathBuf,
     log: Log,
     id: DestinationId,
     /// The first record of the segment that is being read.
     segment: u64,
-    /// Numbers of the checkpoints on the disk, ascending.
+    /// The sequence numbers of the checkpoints on disk, in ascending order.
     written: Vec<u64>,
 }
 
 impl Checkpoints {
-    /// Gives `restore` the newest checkpoint in `folder` that it can read and that is not beyond the cursor of `id`.
+    /// Passes to `restore` the newest readable checkpoint in `directory` that is not beyond the cursor of `id`.
     pub(crate) fn open(
-        folder: PathBuf,
+        directory: PathBuf,
         log: Log,
         id: DestinationId,
         restore: impl FnMut(&[u8]) -> Result<(), Malformed>,
     ) -> Checkpoints {
         let cursor = log.cursor(&id).unwrap_or_default().seq;
-        let mut checkpoints = Checkpoints { folder, log, id, segment: 0, written: Vec::new() };
+        let mut checkpoints = Checkpoints { directory, log, id, segment: 0, written: Vec::new() };
         checkpoints.restore(cursor, restore);
         checkpoints
     }
 
     fn restore(&mut self, cursor: u64, mut restore: impl FnMut(&[u8]) -> Result<(), Malformed>) {
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         self.written = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
         self.written.sort_unstable();
         // A segment's checkpoint is written when its first record is read, which a cursor at that record has not done.
@@ -51,7 +51,9 @@ impl Checkpoints {
                     return;
                 }
                 Err(error) => {
-                    tracing::error!(path = %path.display(), error, "reading a checkpoint failed; trying an older one");
+                    tracing::error!(
+                        path = %path.display(), error, "failed to read a checkpoint; falling back to an older one"
+                    );
                 }
             }
         }
@@ -62,7 +64,7 @@ impl Checkpoints {
         self.segment
     }
 
-    /// Record `seq` comes next. If it begins a segment, the state so far is written.
+    /// Writes a checkpoint of `state` if the next record, `seq`, begins a segment.
     pub(crate) fn begin_record(&mut self, seq: u64, state: impl FnOnce() -> Vec<u8>) {
         let segment_start = self.log.segment_of(seq);
         if segment_start <= self.segment {
@@ -75,14 +77,14 @@ impl Checkpoints {
         }
         match self.write(segment_start, &checkpoint) {
             Ok(()) => {
-                // An earlier start may have read further, and written the same.
+                // An earlier run may have read further and already written this checkpoint.
                 if let Err(at) = self.written.binary_search(&segment_start) {
                     self.written.insert(at, segment_start);
                 }
             }
             Err(e) => tracing::error!(
-                folder = %self.folder.display(), error = %e,
-                "writing a checkpoint failed; after a restart, sums of deltas and start times begin again"
+                folder = %self.directory.display(), error = %e,
+                "failed to write a checkpoint; a restart will reset delta sums and start times"
             ),
         }
     }
@@ -93,29 +95,29 @@ impl Checkpoints {
     }
 
     fn remove_before(&mut self, cursor: u64) {
-        let useless = self.written.partition_point(|seq| *seq <= cursor).saturating_sub(1);
-        for seq in self.written.drain(..useless).collect::<Vec<_>>() {
+        let obsolete = self.written.partition_point(|seq| *seq <= cursor).saturating_sub(1);
+        for seq in self.written.drain(..obsolete).collect::<Vec<_>>() {
             let _ = fs::remove_file(self.path(seq));
         }
     }
 
     fn path(&self, seq: u64) -> PathBuf {
-        self.folder.join(seq.to_string())
+        self.directory.join(seq.to_string())
     }
 
     fn write(&self, seq: u64, checkpoint: &[u8]) -> io::Result<()> {
-        fs::create_dir_all(&self.folder)?;
-        let (path, new) = (self.path(seq), self.folder.join("new"));
+        fs::create_dir_all(&self.directory)?;
+        let (path, new) = (self.path(seq), self.directory.join("new"));
         let mut file = File::create(&new)?;
         file.write_all(checkpoint)?;
         file.sync_all()?;
         fs::rename(&new, &path)?;
-        sync(&self.folder)
+        sync(&self.directory)
     }
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]
@@ -125,7 +127,7 @@ mod tests {
     use wal::simulated_disk::SimulatedDisk;
     use wal::{Destination, Epoch, LogOptions, NewFrame, NodeId, Space};
 
-    /// A WAL of two segments, and the first sequence number of each.
+    /// Returns a WAL of two segments, and the first sequence number of each.
     fn two_segments() -> (Log, u64, u64) {
         let disk = Arc::new(SimulatedDisk::new(1));
         let start = |counter| {
@@ -147,18 +149,18 @@ mod tests {
         (log, first, second)
     }
 
-    fn open(folder: &Path, log: &Log, cursor: u64) -> Checkpoints {
+    fn open(directory: &Path, log: &Log, cursor: u64) -> Checkpoints {
         let mut checkpoints =
-            Checkpoints::open(folder.into(), log.clone(), DestinationId::new("sink", "a"), |_| Ok(()));
+            Checkpoints::open(directory.into(), log.clone(), DestinationId::new("sink", "a"), |_| Ok(()));
         checkpoints.restore(cursor, |_| Ok(()));
         checkpoints
     }
 
     #[test]
-    fn a_checkpoint_that_two_starts_have_written_is_kept() {
-        let ((log, first, second), folder) = (two_segments(), tempfile::tempdir().unwrap());
+    fn a_checkpoint_that_two_runs_have_written_is_kept() {
+        let ((log, first, second), directory) = (two_segments(), tempfile::tempdir().unwrap());
         for synced_cursor in [first, second] {
-            let mut checkpoints = open(folder.path(), &log, first);
+            let mut checkpoints = open(directory.path(), &log, first);
             checkpoints.begin_record(second, || vec![1; EMPTY_CHECKPOINT_BYTES + 1]);
             checkpoints.remove_before(synced_cursor);
             assert!(checkpoints.path(second).exists());
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_cursor_at_the_beginning_of_a_segment_without_a_checkpoint_reads_the_segment_before() {
-        let ((log, first, second), folder) = (two_segments(), tempfile::tempdir().unwrap());
-        assert_eq!(open(folder.path(), &log, second).resumes_at(), first);
+        let ((log, first, second), directory) = (two_segments(), tempfile::tempdir().unwrap());
+        assert_eq!(open(directory.path(), &log, second).resumes_at(), first);
     }
 }

@@ -1,4 +1,4 @@
-//! Chooses how the frames of a destination become pushes, and what the retry engine must know about its protocol.
+//! Chooses how a destination's frames are encoded, and the retry options for its protocol.
 
 use crate::checkpoints::Checkpoints;
 use crate::loki::{self, StreamRates};
@@ -17,14 +17,14 @@ use wal::Frame;
 
 /// Loki accepts entries that are up to an hour behind the newest one of their stream.
 const LOKI_ORDER: Order = Order::Within(Duration::from_secs(1_800));
-/// The patience of destinations that have no setting for it.
+/// The `patience` of destinations that cannot configure it.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// The most that a start after a crash sends again because of a request that failed.
+/// The maximum amount of data that is resent after a crash because an earlier request was still failing.
 const LEAD_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) enum Encoding {
     Loki(Box<model::loki::Encoder>, StreamRates),
-    /// It has a translator if the destination asks for series.
+    /// The translator is present if the destination has `series` enabled.
     Otlp(Option<Box<SeriesAsOtlp>>),
     Pyroscope(Packer),
     Series(Box<SeriesEncoder>),
@@ -60,7 +60,7 @@ impl Encoding {
         }
     }
 
-    /// Updates the state of such an encoding from frames that are not sent.
+    /// Updates the state of a stateful encoding from frames that are not sent.
     pub(crate) fn skip(&mut self, frames: &[Frame]) {
         match self {
             Encoding::Series(encoder) => encoder.skip(frames),
@@ -69,7 +69,7 @@ impl Encoding {
         }
     }
 
-    /// The format of a rejected request in quarantine.
+    /// Returns the format of a rejected request in the quarantine.
     pub(crate) fn format(&self) -> &'static str {
         match self {
             Encoding::Loki(..) => "loki",
@@ -85,20 +85,20 @@ impl Encoding {
         &mut self,
         filter: RecipientFilter<'_>,
         frames: &[Frame],
-        walk: &mut EncodePosition,
+        position: &mut EncodePosition,
         (deferred, is_isolated): SpecialStreams<'_>,
     ) -> Option<PushBatch> {
         match self {
-            Encoding::Loki(encoder, rates) => filter.loki(encoder, rates, frames, walk, (deferred, is_isolated)),
-            Encoding::Otlp(_) if filter.signal == Signal::Profiles => filter.otlp_profiles(frames, walk),
-            Encoding::Otlp(series) => filter.otlp(series.as_deref_mut(), frames, walk),
-            Encoding::Pyroscope(packer) => filter.pyroscope(packer, frames, walk),
-            Encoding::Series(encoder) => Some(encoder.encode(filter, &frames[walk.take_rest()?])),
+            Encoding::Loki(encoder, rates) => filter.loki(encoder, rates, frames, position, (deferred, is_isolated)),
+            Encoding::Otlp(_) if filter.signal == Signal::Profiles => filter.otlp_profiles(frames, position),
+            Encoding::Otlp(series) => filter.otlp(series.as_deref_mut(), frames, position),
+            Encoding::Pyroscope(packer) => filter.pyroscope(packer, frames, position),
+            Encoding::Series(encoder) => Some(encoder.encode(filter, &frames[position.take_rest()?])),
         }
     }
 }
 
-/// Returns an empty assembler for the lines of files, with the destination's limit for a line.
+/// Returns an empty assembler for the lines of files, with the destination's maximum line length.
 pub(crate) fn line_assembler(config: &Config, to: DestinationRef<'_>) -> LineAssembler {
     let line_bytes =
         if let DestinationRef::Loki(to) = to { to.limits.line as usize } else { file_lines::OTLP_LINE_BYTES };
@@ -106,10 +106,10 @@ pub(crate) fn line_assembler(config: &Config, to: DestinationRef<'_>) -> LineAss
 }
 
 pub(crate) fn retry_options(config: &Config, to: DestinationRef<'_>, signal: Signal) -> Options {
-    let usual = Options {
+    let defaults = Options {
         order: Order::Any,
         is_idempotent: false,
-        // A profile is a request of its own, so there are more of them.
+        // Each profile needs its own request, so more of them run in parallel.
         concurrency: if signal == Signal::Profiles { 8 } else { 4 },
         request_bytes: usize::MAX,
         window_bytes: 10 << 20,
@@ -117,20 +117,20 @@ pub(crate) fn retry_options(config: &Config, to: DestinationRef<'_>, signal: Sig
         patience: PATIENCE,
     };
     match to {
-        DestinationRef::Loki(to) => Options { order: LOKI_ORDER, patience: to.limits.stream_patience, ..usual },
+        DestinationRef::Loki(to) => Options { order: LOKI_ORDER, patience: to.limits.stream_patience, ..defaults },
         DestinationRef::Otlp(to) => Options {
             order: if signal == Signal::Metrics { Order::Strict } else { Order::Any },
             request_bytes: usize::try_from(to.limits.request).unwrap_or(usize::MAX),
-            ..usual
+            ..defaults
         },
-        // Its requests are held compressed.
+        // The window is smaller because these requests are kept compressed.
         DestinationRef::RemoteWrite(to) => Options {
             order: Order::Strict,
             is_idempotent: true,
             window_bytes: 4 << 20,
             patience: to.limits.patience,
-            ..usual
+            ..defaults
         },
-        DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => usual,
+        DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => defaults,
     }
 }

@@ -1,7 +1,7 @@
 //! Unary gRPC calls with messages that are already encoded.
 //!
 //! The WAL holds OTLP requests as their senders wrote them, so nothing is decoded or encoded on the way to a backend.
-//! A unary call is one HTTP/2 request whose body is a message behind five bytes: a flag for compression and the length.
+//! A unary call is one HTTP/2 request. Its body is a compression flag, a four-byte length, and the message.
 
 use crate::otlp;
 use crate::response::Response;
@@ -55,7 +55,7 @@ fn interpret(reply: &Reply, backend: &Backend) -> Response {
     let content_type = reply.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_grpc = reply.status == 200 && content_type.is_some_and(|kind| kind.starts_with(b"application/grpc"));
     let unusable = |why: &str| Response {
-        // The fault is in the response, so it says nothing about the records.
+        // The response is at fault, not the records.
         meaning: Meaning::Failed(Failure::ServerError),
         ..Response::new(Status::Grpc(Code::Internal as u8), why.as_bytes(), &[])
     };
@@ -79,7 +79,7 @@ fn interpret(reply: &Reply, backend: &Backend) -> Response {
         None => {
             let mut response = Response::http(reply, None, &[]);
             if response.meaning == Meaning::Success {
-                response.refuse("the response is not gRPC; write `protocol: http`, or name the port for gRPC");
+                response.refuse("the response is not gRPC; set `protocol: http`, or use the backend's gRPC port");
             }
             response
         }
@@ -89,7 +89,7 @@ fn interpret(reply: &Reply, backend: &Backend) -> Response {
 const TOO_LONG: &str = "the response is longer than 4 MiB";
 
 fn read_message(reply: &Reply) -> Result<Vec<u8>, &'static str> {
-    let (missing, damaged) = ("the response holds no message", "the response cannot be decompressed");
+    let (missing, damaged) = ("the response contains no message", "the response cannot be decompressed");
     let ([is_compressed, length @ ..], rest) = reply.body.split_first_chunk::<5>().ok_or(missing)?;
     let message = rest.get(..u32::from_be_bytes(*length) as usize).ok_or(missing)?;
     let reader: Box<dyn Read> = match (is_compressed, reply.headers.get("grpc-encoding").map(HeaderValue::as_bytes)) {
@@ -108,22 +108,26 @@ mod tests {
     use super::*;
 
     fn respond(status: u16, headers: &[(&'static str, &'static str)], body: Vec<u8>) -> Response {
-        let header =
-            |(name, value): &(&str, &'static str)| (name.parse().expect("a name"), HeaderValue::from_static(value));
+        let header = |(name, value): &(&str, &'static str)| {
+            (name.parse().expect("invalid header name"), HeaderValue::from_static(value))
+        };
         let headers = [("content-type", "application/grpc")].iter().chain(headers).map(header).collect();
         interpret(&Reply { status, headers, body }, &Backend::Otlp(Compression::None))
     }
 
-    fn framed(how: Compression, message: &[u8]) -> Vec<u8> {
-        let message = otlp::compress(how, message.to_vec().into()).expect("compressed");
-        [&[u8::from(how != Compression::None)], &(message.len() as u32).to_be_bytes()[..], &message].concat()
+    fn framed(compression: Compression, message: &[u8]) -> Vec<u8> {
+        let message = otlp::compress(compression, message.to_vec().into()).expect("compression failed");
+        [&[u8::from(compression != Compression::None)], &(message.len() as u32).to_be_bytes()[..], &message].concat()
     }
 
     #[test]
     fn a_partial_success_is_read_in_every_encoding() {
-        for (how, name) in [(Compression::None, "gzip"), (Compression::Gzip, "gzip"), (Compression::Zstd, "zstd")] {
-            let response = respond(200, &[("grpc-status", "0"), ("grpc-encoding", name)], framed(how, &[10, 2, 8, 3]));
-            assert_eq!((response.meaning, response.rejected), (Meaning::Success, 3), "{how:?}");
+        for (compression, name) in
+            [(Compression::None, "gzip"), (Compression::Gzip, "gzip"), (Compression::Zstd, "zstd")]
+        {
+            let response =
+                respond(200, &[("grpc-status", "0"), ("grpc-encoding", name)], framed(compression, &[10, 2, 8, 3]));
+            assert_eq!((response.meaning, response.rejected), (Meaning::Success, 3), "{compression:?}");
         }
     }
 

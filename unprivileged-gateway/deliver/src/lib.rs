@@ -1,9 +1,9 @@
 //! Delivers records from the WALs to backends, and advances each destination's cursor.
 //!
-//! [`run`] is the delivery loop of every protocol. It turns frames into pushes with an [`encoding`], lets the engine of
-//! the crate `retry` decide what is sent when, sends with a [`sender`], and accounts for the [`response`]. What is
-//! particular to a backend is in [`loki`], [`otlp`], [`pyroscope`] and [`remote_write`]. [`replay`] sends retained and
-//! quarantined records again, and [`check`] tries a destination without records.
+//! [`run`] is the delivery loop of every protocol. It turns frames into pushes with an [`encoding`], lets the `retry`
+//! engine schedule them, sends them with a [`sender`], and accounts for each [`response`]. Backend-specific code is in
+//! [`loki`], [`otlp`], [`pyroscope`] and [`remote_write`]. [`replay`] resends retained and quarantined records, and
+//! [`check`] tests a destination with an empty request.
 
 pub mod check;
 mod checkpoints;

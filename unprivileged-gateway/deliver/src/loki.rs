@@ -1,7 +1,8 @@
-//! What is particular to Loki: which streams get a push of their own, and what follows for entries that it names.
+//! Loki-specific delivery: choosing the streams that get their own push, and handling the entries that Loki rejects.
 //!
-//! Loki's response covers only the last stream of a push: in the others, entries that exceed a stream limit are dropped silently. So a stream that
-//! may be limited, or whose entries may be too old, is sent in a push of its own ([`StreamRates`]).
+//! Loki's response covers only the last stream of a push: in the others, entries that exceed a stream limit are dropped
+//! silently. So a stream that may be limited, or whose entries may be too old, is sent in a push of its own
+//! ([`StreamRates`]).
 
 use crate::push::{Form, Push};
 use crate::response::Response;
@@ -15,20 +16,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Large enough to be efficient, and small enough for Loki's limits: those of a request, of a message between its components (4 MiB), and of a burst.
-/// Unit: bytes before compression.
+/// The uncompressed size of a push. It is large enough to be efficient, and below Loki's limits for a request, an
+/// internal message (4 MiB) and a burst.
 pub(crate) const PUSH_BYTES: usize = 1 << 20;
-/// Rates are those of about the last second.
-const RATE_OVER: Duration = Duration::from_secs(1);
-/// A stream with less than this in a push does not get one of its own for its rate. Unit: bytes.
-const ALONE_BYTES: usize = 32 << 10;
-/// Bytes a second from which on a stream may be limited, where no limit is known. Loki's default is 3 MiB.
+/// The time constant of the moving average of a stream's rate.
+const RATE_WINDOW: Duration = Duration::from_secs(1);
+/// While Loki's limit is unknown, a busy stream needs this many bytes in a batch to get its own push.
+const OWN_PUSH_BYTES_MIN: usize = 32 << 10;
+/// The rate in bytes per second from which a stream may hit an unknown limit. Loki's default limit is 3 MiB/s.
 const BUSY_RATE: f64 = 65_536.0;
-/// Entries older than this may be too far behind others of their stream: by default Loki takes what is up to an hour behind.
-const OLD: Duration = Duration::from_secs(1_800);
+/// Older entries may be too far behind their stream. By default, Loki accepts entries up to an hour behind.
+const OLD_ENTRY_AGE: Duration = Duration::from_secs(1_800);
 /// How long a separate push of a stream's old entries counts as proof that Loki accepts them.
 const OLD_PROVEN_FOR: Duration = Duration::from_secs(60);
-/// Streams that are remembered.
+/// The maximum number of streams that are tracked.
 const STREAMS_MAX: usize = 20_000;
 
 /// The label of entries that were too far behind the others of their stream. Its value is this gateway's node.
@@ -42,13 +43,13 @@ pub(crate) const OVERRIDES: &[Override] = &[
     Override(500..=500, "label name is empty", Meaning::Invalid("server_error")),
 ];
 
-/// How busy the streams of one Loki are.
+/// The estimated rates of the streams sent to one Loki.
 #[derive(Default)]
 pub(crate) struct StreamRates {
     streams: HashMap<u64, StreamRate>,
-    /// Bytes a second that this Loki allows a stream, once it has reported the limit.
+    /// Loki's per-stream limit in bytes per second, once a response has reported it.
     limit: Option<f64>,
-    /// Each of them is assumed to send as much of a stream as this one does.
+    /// Each other shard is assumed to send as much of a stream as this one.
     other_shards: usize,
 }
 
@@ -67,7 +68,7 @@ impl StreamRates {
         self.limit = Some(rate as f64);
     }
 
-    /// Records what a stream sends, and returns whether it needs a push of its own. `now_ns`: unix nanoseconds.
+    /// Updates a stream's rate, and returns whether the stream needs its own push. `now_ns` is Unix time.
     pub(crate) fn is_alone(&mut self, stream: Filled<'_>, now: Instant, now_ns: u64) -> bool {
         if self.streams.len() >= STREAMS_MAX {
             self.streams.retain(|_, known| now.duration_since(known.at) < OLD_PROVEN_FOR);
@@ -80,12 +81,12 @@ impl StreamRates {
             at: now,
             old_since: None,
         });
-        let left = (-now.duration_since(known.at).as_secs_f64() / RATE_OVER.as_secs_f64()).exp();
+        let decay = (-now.duration_since(known.at).as_secs_f64() / RATE_WINDOW.as_secs_f64()).exp();
         let raw_bytes = stream.raw_bytes * (1 + self.other_shards);
-        (known.bytes, known.at) = (known.bytes * left + raw_bytes as f64, now);
+        (known.bytes, known.at) = (known.bytes * decay + raw_bytes as f64, now);
         let busy = self.limit.map_or(BUSY_RATE, |limit| BUSY_RATE.min(limit / 2.0));
-        let is_busy = known.bytes >= busy && (self.limit.is_some() || raw_bytes >= ALONE_BYTES);
-        let is_old = stream.oldest.saturating_add(OLD.as_nanos() as u64) < now_ns;
+        let is_busy = known.bytes >= busy && (self.limit.is_some() || raw_bytes >= OWN_PUSH_BYTES_MIN);
+        let is_old = stream.oldest.saturating_add(OLD_ENTRY_AGE.as_nanos() as u64) < now_ns;
         let is_proven = known.old_since.is_some_and(|since| now.duration_since(since) < OLD_PROVEN_FOR);
         if is_old && !is_proven {
             known.old_since = Some(now);
@@ -96,11 +97,11 @@ impl StreamRates {
 
 /// Entries that Loki has not stored, for one reason.
 pub(crate) struct Named {
-    /// It holds them as they are to be sent again, or as they were sent if there is no remedy.
+    /// The entries in the form in which they are to be resent, or unchanged if there is no remedy.
     pub(crate) push: Push,
     pub(crate) remedy: Remedy,
     pub(crate) reason: &'static str,
-    /// The part of the response that is about them. It is not masked.
+    /// The part of the response that describes them. It is not masked.
     pub(crate) text: String,
 }
 
@@ -111,7 +112,7 @@ pub(crate) enum Remedy {
     Slower(Throttle),
 }
 
-/// Returns the entries that a response names, which means that Loki has stored the others. Returns `None` if it names none.
+/// Returns the entries that a response names, if any. Loki has then stored the others.
 pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Option<Vec<Named>> {
     let (Form::Loki { is_late }, Status::Http(status @ (400 | 429))) = (&push.form, response.status) else {
         return None;
@@ -147,14 +148,13 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
     Some(named).filter(|named| !named.is_empty())
 }
 
-/// The encoder of a Loki destination.
 pub(crate) fn encoder(config: &config::Loki, files: Arc<FileLabels>) -> Encoder {
     let mut encoder = Encoder::new(options(config, files));
     encoder.set_push_bytes(PUSH_BYTES);
     encoder
 }
 
-/// The encoder's options: together with the WAL records they decide every byte that is sent.
+/// Returns the encoder's options. Together with the WAL records, they determine every byte that is sent.
 pub fn options(config: &config::Loki, files: Arc<FileLabels>) -> Options {
     Options {
         files,
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_that_may_be_limited_or_too_old_goes_out_alone() {
+    fn a_stream_that_may_be_limited_or_too_old_gets_its_own_push() {
         let (mut rates, start) = (StreamRates::default(), Instant::now());
         let now_ns = 1_800_000_000_000_000_000;
         let stream = |labels, raw_bytes, age_s: u64| Filled {
@@ -191,15 +191,15 @@ mod tests {
         let second = |n| start + Duration::from_secs(n);
         assert!(!rates.is_alone(stream("quiet", 900, 1), start, now_ns));
         assert!(rates.is_alone(stream("busy", 200 << 10, 1), start, now_ns));
-        assert!(!rates.is_alone(stream("busy", 2 << 10, 1), second(20), now_ns), "not any more");
+        assert!(!rates.is_alone(stream("busy", 2 << 10, 1), second(20), now_ns), "the stream is no longer busy");
         assert!(rates.is_alone(stream("old", 900, 3_000), start, now_ns));
-        assert!(!rates.is_alone(stream("old", 900, 2_990), second(1), now_ns), "Loki has just taken older ones");
+        assert!(!rates.is_alone(stream("old", 900, 2_990), second(1), now_ns), "Loki has just accepted older entries");
         rates.limit(10 << 10);
-        assert!(rates.is_alone(stream("other", 6 << 10, 1), second(2), now_ns), "over half of the limit");
+        assert!(rates.is_alone(stream("other", 6 << 10, 1), second(2), now_ns), "the rate exceeds half of the limit");
     }
 
     #[test]
-    fn a_stream_is_busy_by_what_all_shards_may_send_of_it() {
+    fn the_rate_of_a_stream_is_estimated_over_all_shards() {
         let stream = Filled { labels: "{}", entries: 1, raw_bytes: 10_000, oldest: 1 };
         assert_eq!([1, 8].map(|shards| StreamRates::new(shards).is_alone(stream, Instant::now(), 1)), [false, true]);
     }

@@ -1,4 +1,4 @@
-//! What is particular to OTLP backends: their paths, their phrases for wrong data, and the messages in their responses.
+//! OTLP-specific delivery: request paths, the error phrases that indicate invalid data, and response messages.
 
 use crate::response::Response;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use retry::{ERRORS, Meaning, Override};
 use std::io::Write;
 use std::time::Duration;
 
-/// The largest request that is put together from several frames. gRPC receivers refuse more than 4 MiB by default.
+/// The maximum size of a request that combines several frames. gRPC receivers refuse more than 4 MiB by default.
 pub(crate) const REQUEST_BYTES: usize = 3 << 20;
 
 const INVALID: Meaning = Meaning::Invalid("refused");
@@ -38,8 +38,8 @@ pub(crate) fn http_url(endpoint: &str, signal: Signal) -> String {
     config::destination::with_path(endpoint, &format!("/{version}/{}", signal.name()))
 }
 
-pub(crate) fn compress(how: Compression, request: Bytes) -> std::io::Result<Bytes> {
-    match how {
+pub(crate) fn compress(compression: Compression, request: Bytes) -> std::io::Result<Bytes> {
+    match compression {
         Compression::None => Ok(request),
         Compression::Gzip => {
             let mut out =

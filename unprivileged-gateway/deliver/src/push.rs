@@ -11,14 +11,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The maximum number of streams that are named for users.
+/// The maximum number of streams that are listed in a message.
 const NAMED_STREAMS_MAX: usize = 20;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Push {
     pub(crate) form: Form,
     pub(crate) content: Content,
-    /// It is empty for [`Form::Series`]; [`Push::body`] has the body of every form.
+    /// This is empty for [`Form::Series`]; the method [`Push::body`] returns the body of every form.
     pub(crate) body: Bytes,
     /// The size that limits apply to: compressed for remote write, and otherwise before compression.
     pub(crate) bytes: usize,
@@ -26,25 +26,25 @@ pub(crate) struct Push {
     /// The label sets of Loki's streams, or that of a profile.
     pub(crate) streams: Arc<[String]>,
     queues: Arc<[u64]>,
-    /// The frames that its records came in.
+    /// The sequence numbers of the frames that contain its records.
     pub(crate) seqs: Range<u64>,
-    /// The batch in the cursor tracker that waits for it.
+    /// The id of its batch in the cursor tracker.
     pub(crate) batch: u64,
 }
 
-/// How what a request holds relates to the records of the WAL.
+/// How the contents of a request relate to the records in the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     Records,
-    /// OTLP data points that were made of series. One point may stand for several samples.
+    /// OTLP data points that were translated from series. One point may represent several samples.
     TranslatedSeries,
-    /// Zeros at start times, which no sender has sent.
+    /// Synthetic zero samples at start times, which are not records of the WAL.
     StartZeros,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Form {
-    /// `is_late` says that its entries were too far behind for their stream, and now have another label set.
+    /// `is_late` marks entries that were too far behind their stream and have been given another label set.
     Loki {
         is_late: bool,
     },
@@ -54,7 +54,7 @@ pub(crate) enum Form {
     Series(Protocol, Arc<[TargetPart]>),
 }
 
-/// Series of one frame.
+/// Series from one frame.
 #[derive(Clone, Debug)]
 pub(crate) struct TargetPart {
     /// Identifies the scrape target. All OTLP metrics share one queue, because a series may come in any request.
@@ -103,37 +103,38 @@ impl Push {
 
     pub(crate) fn series(protocol: Protocol, parts: Vec<TargetPart>) -> Push {
         let seqs = parts.first().map_or(0, |first| first.seq)..parts.last().map_or(0, |last| last.seq + 1);
-        let items = parts.iter().map(|of| u64::from(of.part.tally.items())).sum();
-        let queues_of = |of: &TargetPart| of.line.map_or_else(|| vec![of.queue], |line| line.queues().collect());
+        let items = parts.iter().map(|target| u64::from(target.part.tally.items())).sum();
+        let queues_of =
+            |target: &TargetPart| target.line.map_or_else(|| vec![target.queue], |line| line.queues().collect());
         let (bytes, queues) =
-            (parts.iter().map(|of| of.part.bytes()).sum(), parts.iter().flat_map(queues_of).collect());
+            (parts.iter().map(|target| target.part.bytes()).sum(), parts.iter().flat_map(queues_of).collect());
         Push { bytes, queues, ..Push::new(Form::Series(protocol, parts.into()), Bytes::new(), items, seqs) }
     }
 
     pub(crate) fn body(&self) -> Bytes {
         match &self.form {
-            Form::Series(_, parts) => remote_write::body(parts.iter().map(|of| &of.part)).into(),
+            Form::Series(_, parts) => remote_write::body(parts.iter().map(|target| &target.part)).into(),
             Form::Loki { .. } | Form::Otlp(_) | Form::Profile => self.body.clone(),
         }
     }
 
-    /// The parts of a remote-write request; other forms have none.
+    /// Returns the parts of a remote-write request. Other forms have none.
     pub(crate) fn target_parts(&self) -> &[TargetPart] {
         if let Form::Series(_, parts) = &self.form { parts } else { &[] }
     }
 
     pub(crate) fn tally(&self) -> ItemCounts {
         let mut tally = ItemCounts::default();
-        self.target_parts().iter().for_each(|of| tally += of.part.tally);
+        self.target_parts().iter().for_each(|target| tally += target.part.tally);
         tally
     }
 
-    /// Names the source of the records for users. It is empty if the source is not known.
+    /// Describes the source of the records for users, or returns an empty string if it is unknown.
     pub(crate) fn source(&self) -> String {
         match &self.form {
             Form::Otlp(_) => divide::first_program(&self.body),
             Form::Series(protocol, parts) => {
-                parts.first().map(|of| of.part.first_labels(*protocol)).unwrap_or_default()
+                parts.first().map(|target| target.part.first_labels(*protocol)).unwrap_or_default()
             }
             Form::Loki { .. } | Form::Profile => self.streams[..self.streams.len().min(NAMED_STREAMS_MAX)].join(" "),
         }
@@ -170,7 +171,7 @@ impl Request for Push {
             }
             Form::Profile => self.streams.iter().map(|labels| record(source_of(labels), source_of(labels))).collect(),
             Form::Series(protocol, parts) => {
-                let ids = parts.iter().flat_map(|of| of.part.series_ids(*protocol));
+                let ids = parts.iter().flat_map(|target| target.part.series_ids(*protocol));
                 ids.map(|id| record(id.target, id.series)).collect()
             }
         }

@@ -1,7 +1,7 @@
-//! Profiles to Pyroscope, each in a push request of its own (`push.v1.PusherService/Push`, Connect unary), unchanged as gzip pprof.
+//! Sends each profile to Pyroscope as unchanged gzipped pprof, in its own request (`push.v1.PusherService/Push`).
 //!
-//! The id of a profile is computed from its record's place in the log, so that a repeated push has the same id. What Pyroscope would reject for
-//! its size or labels goes to quarantine before it is sent.
+//! A profile's id is derived from its position in the WAL, so a retry has the same id. Profiles whose size or labels
+//! Pyroscope would reject are quarantined without being sent.
 //!
 //! Limitation: Pyroscope ignores the id, so a profile that arrives twice counts twice. Delivery is at least once.
 
@@ -10,11 +10,11 @@ use retry::{ERRORS, Failure, Meaning, Override};
 use std::collections::BTreeMap;
 use wal::{Frame, NodeId};
 
-/// An id as text: 32 hexadecimal digits in five groups. Unit: bytes.
+/// The length of an id: 32 hexadecimal digits in five groups.
 const ID_BYTES: usize = 36;
-/// A gzip member ends with the length of its contents, four bytes; header and checksum take the rest. Unit: bytes.
+/// The size of a gzip member's header and trailer. The last four bytes hold the uncompressed length.
 const GZIP_BYTES_MIN: usize = 18;
-/// Names that begin with two underscores are private to the collector, but for these.
+/// Labels that begin with two underscores are internal and are not sent, except for these.
 const PRIVATE_KEPT: [&str; 2] = ["__name__", "__delta__"];
 
 const INVALID: Meaning = Meaning::Invalid("refused");
@@ -36,7 +36,7 @@ pub(super) struct Packer {
     limits: config::PyroscopeLimits,
 }
 
-/// Why a profile is not sent at all.
+/// The limit that prevents a profile from being sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LimitViolation {
     pub(super) reason: &'static str,
@@ -48,12 +48,12 @@ impl Packer {
         Packer { node, external: config.external_labels.clone(), limits: config.limits.clone() }
     }
 
-    /// Size of a profile before compression, as Pyroscope counts it.
+    /// Returns the uncompressed size of a profile, to which Pyroscope's limits apply.
     pub(super) fn length(raw: &[u8]) -> usize {
-        length_inside(raw).map_or(raw.len(), |length| length as usize)
+        uncompressed_length(raw).map_or(raw.len(), |length| length as usize)
     }
 
-    /// Labels as they go out: sorted, the configured ones win (as Alloy's do here), private ones left out.
+    /// Returns the sorted labels to send, without internal ones. External labels take precedence, as in Alloy.
     pub(super) fn labels<'a>(&'a self, enrichment: &'a [(String, String)]) -> BTreeMap<&'a str, &'a str> {
         let known = enrichment.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         known
@@ -65,25 +65,26 @@ impl Packer {
     /// Checks a profile against the limits of the backend.
     pub(super) fn evaluate(&self, labels: &BTreeMap<&str, &str>, raw: &[u8]) -> Result<(), LimitViolation> {
         let limits = &self.limits;
-        let offence = |reason, detail| Err(LimitViolation { reason, detail });
+        let violation = |reason, detail| Err(LimitViolation { reason, detail });
         if labels.len() > limits.label_names as usize {
-            let detail = format!("{} labels; limits.label_names is {}", labels.len(), limits.label_names);
-            return offence("max_label_names", detail);
+            let detail =
+                format!("the profile has {} labels; limits.label_names is {}", labels.len(), limits.label_names);
+            return violation("max_label_names", detail);
         }
         if let Some((name, _)) = labels.iter().find(|(name, _)| name.len() as u64 > limits.label_name) {
-            let detail = format!("a label name of {} bytes; limits.label_name is {}", name.len(), limits.label_name);
-            return offence("label_name_too_long", detail);
+            let detail = format!("a label name has {} bytes; limits.label_name is {}", name.len(), limits.label_name);
+            return violation("label_name_too_long", detail);
         }
         if let Some((name, value)) = labels.iter().find(|(_, value)| value.len() as u64 > limits.label_value) {
             let detail =
                 format!("label {name} has {} bytes; limits.label_value is {}", value.len(), limits.label_value);
-            return offence("label_value_too_long", detail);
+            return violation("label_value_too_long", detail);
         }
-        match length_inside(raw) {
-            None => offence("malformed", "the profile is not gzip".into()),
-            Some(length) if length > limits.profile => offence(
+        match uncompressed_length(raw) {
+            None => violation("malformed", "the profile is not gzip-compressed".into()),
+            Some(length) if length > limits.profile => violation(
                 "profile_too_large",
-                format!("a profile of {length} bytes; limits.profile is {}", limits.profile),
+                format!("the profile has {length} bytes; limits.profile is {}", limits.profile),
             ),
             Some(_) => Ok(()),
         }
@@ -108,7 +109,7 @@ impl Packer {
         put_bytes(request, 2, id.as_bytes());
     }
 
-    /// The record's id in the form of a UUID of version 8: the hash of (node, signal, epoch, seq).
+    /// Returns the record's id as a version 8 UUID made from the hash of node, signal, epoch and sequence number.
     pub(super) fn id(&self, frame: &Frame) -> String {
         let mut name = Vec::with_capacity(64);
         name.extend_from_slice(&self.node.0);
@@ -129,8 +130,8 @@ fn open(out: &mut Vec<u8>, field: u8, len: usize) {
     put_varint(out, len as u64);
 }
 
-/// The uncompressed length that a gzip member declares. None: it is not gzip.
-fn length_inside(gzip: &[u8]) -> Option<u64> {
+/// Returns the uncompressed length that a gzip member declares, or `None` if the data is not gzip.
+fn uncompressed_length(gzip: &[u8]) -> Option<u64> {
     if gzip.len() < GZIP_BYTES_MIN || !gzip.starts_with(&[0x1f, 0x8b]) {
         return None;
     }
@@ -177,8 +178,8 @@ mod tests {
     fn gzip(length: usize) -> Vec<u8> {
         use std::io::Write;
         let mut out = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        out.write_all(&vec![7; length]).expect("a vector grows");
-        out.finish().expect("a vector grows")
+        out.write_all(&vec![7; length]).expect("writing to a vector cannot fail");
+        out.finish().expect("writing to a vector cannot fail")
     }
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_what_prost_makes_of_the_official_message() {
+    fn a_request_matches_the_prost_encoding_of_the_official_message() {
         use prost::Message;
         let packer = packer(&[("cluster", "c1"), ("node", "outer")]);
         let enrichment = pairs(&[
@@ -230,19 +231,19 @@ mod tests {
         let raw = [gzip(10), vec![9; 300]].concat();
         packer.put(&mut request, &frame(1), &labels, &raw);
         packer.put(&mut request, &frame(2), &labels, &gzip(100));
-        let read = official::PushRequest::decode(&request[..]).expect("the official message");
+        let read = official::PushRequest::decode(&request[..]).expect("failed to decode the request");
         assert_eq!(read.encode_to_vec(), request);
         let labels: Vec<(&str, &str)> =
             read.series[0].labels.iter().map(|l| (l.name.as_str(), l.value.as_str())).collect();
         let expected =
             [("__name__", "process_cpu"), ("cluster", "c1"), ("node", "outer"), ("service_name", "ebpf/app")];
-        assert_eq!(labels, expected, "sorted; configured ones win; private and empty ones stay here");
-        assert_eq!(read.series[0].samples[0].raw_profile, raw, "untouched");
+        assert_eq!(labels, expected, "external labels should win, and internal and empty ones be omitted");
+        assert_eq!(read.series[0].samples[0].raw_profile, raw, "the profile should be unchanged");
         assert_eq!(read.series.len(), 2);
     }
 
     #[test]
-    fn an_id_is_the_records_own_and_looks_like_a_uuid() {
+    fn an_id_is_a_stable_uuid_that_is_unique_to_its_record() {
         let packer = packer(&[]);
         let id = packer.id(&frame(1));
         assert_eq!(id, packer.id(&frame(1)));

@@ -1,8 +1,8 @@
 //! Forwards profiles received on `/ingest` to Pyroscope in the same format.
 //!
-//! The sender's query and content type precede the body, because a push carries only bytes. Only the name of the series is written
-//! again where this destination has labels of its own. Shape of such a body: `0 | u32 LE length of the query | u32 LE length of the
-//! content type | query | content type | body`. No push request begins with a 0, for protobuf has no field of that number.
+//! A push carries only bytes, so the sender's query and content type are prepended to the body: `0 | query length (u32
+//! LE) | content type length (u32 LE) | query | content type | body`. A push request never begins with 0, because
+//! protobuf has no such field number. Only the series name is rewritten, to add the external labels.
 
 use bytes::Bytes;
 use model::envelope::{CONTENT_TYPE, QUERY};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use url::Url;
 
 const MARK: u8 = 0;
-/// The leading 0 and two lengths.
+/// The size of the leading 0 and the two lengths.
 const HEAD_BYTES: usize = 9;
 
 /// A body with its query and content type.
@@ -21,9 +21,9 @@ pub(super) struct IngestBody {
     pub(super) body: Bytes,
 }
 
-/// `known`: the intake metadata's enrichment.
-pub(super) fn encode(known: &[(String, String)], body: &[u8]) -> Vec<u8> {
-    let of = |name: &str| known.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value.as_str());
+/// Prepends the query and content type from `enrichment` to `body`.
+pub(super) fn encode(enrichment: &[(String, String)], body: &[u8]) -> Vec<u8> {
+    let of = |name: &str| enrichment.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.as_str());
     let (query, kind) = (of(QUERY), of(CONTENT_TYPE));
     let mut out = Vec::with_capacity(HEAD_BYTES + query.len() + kind.len() + body.len());
     out.push(MARK);
@@ -34,24 +34,24 @@ pub(super) fn encode(known: &[(String, String)], body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The name that the sender gave its application, without labels.
-pub(super) fn application(known: &[(String, String)]) -> Option<String> {
-    let (_, query) = known.iter().find(|(known, _)| known == QUERY)?;
+/// Returns the `name` parameter of the sender's query.
+pub(super) fn application(enrichment: &[(String, String)]) -> Option<String> {
+    let (_, query) = enrichment.iter().find(|(key, _)| key == QUERY)?;
     let url = Url::parse(&format!("http://localhost/?{query}")).ok()?;
     url.query_pairs().find(|(name, _)| name == "name").map(|(_, value)| value.into_owned())
 }
 
-/// None: it is a push request.
-pub(super) fn decode(sealed: &Bytes) -> Option<IngestBody> {
-    let head = sealed.first_chunk::<HEAD_BYTES>().filter(|head| head[0] == MARK)?;
+/// Returns `None` if the bytes are a push request.
+pub(super) fn decode(encoded: &Bytes) -> Option<IngestBody> {
+    let head = encoded.first_chunk::<HEAD_BYTES>().filter(|head| head[0] == MARK)?;
     let length = |at: usize| head.get(at..at + 4)?.try_into().ok().map(|four| u32::from_le_bytes(four) as usize);
     let query = HEAD_BYTES.checked_add(length(1)?)?;
     let kind = query.checked_add(length(5)?)?;
-    let text = |from: usize, to: usize| Some(str::from_utf8(sealed.get(from..to)?).ok()?.to_owned());
-    Some(IngestBody { query: text(HEAD_BYTES, query)?, content_type: text(query, kind)?, body: sealed.slice(kind..) })
+    let text = |from: usize, to: usize| Some(str::from_utf8(encoded.get(from..to)?).ok()?.to_owned());
+    Some(IngestBody { query: text(HEAD_BYTES, query)?, content_type: text(query, kind)?, body: encoded.slice(kind..) })
 }
 
-/// Where it is sent: `base` is the configured URL. `labels` override those in the sender's `name`, as they do for every profile.
+/// Returns the `/ingest` URL below the configured URL `base`. `labels` override those in the sender's `name`.
 pub(super) fn url(base: &str, query: &str, labels: &BTreeMap<String, String>) -> Result<Url, String> {
     let mut url = Url::parse(&config::destination::with_path(base, "/ingest")).map_err(|e| e.to_string())?;
     url.set_query(Some(&url.query().map_or(query.to_owned(), |own| format!("{own}&{query}"))));
@@ -69,7 +69,7 @@ pub(super) fn url(base: &str, query: &str, labels: &BTreeMap<String, String>) ->
     Ok(url)
 }
 
-/// `app.cpu{a=b,c=d}` with more labels.
+/// Adds labels to a name of the form `app.cpu{a=b,c=d}`.
 fn labelled(name: &str, labels: &BTreeMap<String, String>) -> String {
     let (app, own) = name.split_once('{').unwrap_or((name, ""));
     let own = own.trim_end_matches('}').split(',').filter_map(|pair| pair.split_once('='));
@@ -89,25 +89,25 @@ mod tests {
 
     #[test]
     fn an_ingest_body_reads_back_and_differs_from_a_push_request() {
-        let sealed: Bytes =
+        let encoded: Bytes =
             encode(&pairs(&[(QUERY, "name=app&format=jfr"), (CONTENT_TYPE, "a/b")]), b"\x00body").into();
-        let decoded = decode(&sealed).expect("a letter");
+        let decoded = decode(&encoded).expect("failed to decode the body");
         assert_eq!((decoded.query.as_str(), decoded.content_type.as_str()), ("name=app&format=jfr", "a/b"));
         assert_eq!(&decoded.body[..], b"\x00body");
         assert_eq!(decode(&Bytes::from_static(b"\x0a\x03abcdefgh")), None);
-        for length in 0..sealed.len() - decoded.body.len() {
-            assert_eq!(decode(&sealed.slice(..length)), None, "cut at {length}");
+        for length in 0..encoded.len() - decoded.body.len() {
+            assert_eq!(decode(&encoded.slice(..length)), None, "truncated to {length}");
         }
     }
 
     #[test]
-    fn labels_of_the_destination_are_in_the_name_and_win() {
+    fn external_labels_are_added_to_the_name_and_take_precedence() {
         let query = "name=app.cpu%7Benv%3Dtest%2Cregion%3Deu%7D&from=1&until=2";
         let none = BTreeMap::new();
-        let plain = url("http://pyroscope:4040/", query, &none).expect("a URL");
-        assert_eq!(plain.as_str(), format!("http://pyroscope:4040/ingest?{query}"), "untouched");
+        let plain = url("http://pyroscope:4040/", query, &none).expect("the URL should be valid");
+        assert_eq!(plain.as_str(), format!("http://pyroscope:4040/ingest?{query}"), "the query should be unchanged");
         let labels: BTreeMap<_, _> = pairs(&[("env", "prod"), ("cluster", "c1")]).into_iter().collect();
-        let url = url("http://pyroscope:4040", query, &labels).expect("a URL");
+        let url = url("http://pyroscope:4040", query, &labels).expect("the URL should be valid");
         let read: Vec<(String, String)> = url.query_pairs().into_owned().collect();
         let wanted = [("name", "app.cpu{cluster=c1,env=prod,region=eu}"), ("from", "1"), ("until", "2")];
         assert_eq!(read, pairs(&wanted));

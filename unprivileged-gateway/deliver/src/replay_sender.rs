@@ -1,7 +1,7 @@
 //! Sends single quarantined or retained records again, one request at a time.
 //!
-//! A request that the backend rejected is sent unchanged; a record that exceeded one of our limits is encoded with the current limits.
-//! Points that give no series, and frames for another gateway, cannot be replayed.
+//! A request that the backend rejected is sent unchanged; a record that exceeded one of our limits is encoded with the
+//! current limits. Points that cannot be translated to series, and frames for another gateway, cannot be replayed.
 
 use crate::encoding::{Encoding, line_assembler};
 use crate::sender::Sender;
@@ -28,40 +28,40 @@ use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
 /// A replay of the quarantine waits this long for a backend that limits its rate.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(30);
 
-/// How one try ended.
+/// The outcome of resending one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Taken,
-    /// Still rejected, or still over a limit.
+    /// The request was rejected again, or still exceeds a limit.
     Refused(String),
-    /// The destination takes nothing at the moment.
+    /// The destination is currently unavailable.
     Closed(String),
 }
 
-/// What became of a batch. Unit: records.
+/// The number of a batch's records with each outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplayCounts {
     pub taken: u64,
     pub refused: u64,
     /// The reason for the first rejection.
     pub why: Option<String>,
-    /// It has stopped answering: the rest was not sent.
+    /// The error, if the destination became unavailable and the rest of the batch was not sent.
     pub closed: Option<String>,
 }
 
-/// A destination as configured now, for one signal.
+/// Resends the records of one signal to a destination, using its current configuration.
 pub struct ReplaySender {
     id: DestinationId,
     signal: Signal,
     sender: Sender,
-    /// Remote write has none: its quarantined series are sent as they are.
+    /// This is `None` for remote write, whose quarantined series are sent unchanged.
     encoding: Option<Encoding>,
     files: Arc<FileLabels>,
-    joiner: LineAssembler,
+    assembler: LineAssembler,
 }
 
 impl ReplaySender {
-    /// Errors: it is not in the configuration, or cannot be set up.
+    /// Fails if the destination is not configured or cannot be set up.
     pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<ReplaySender, SetupError> {
         let unknown =
             || SetupError::Other { destination: id.to_string(), why: "it is not in the configuration".into() };
@@ -75,73 +75,73 @@ impl ReplaySender {
             _ => Sender::new(id.as_str(), to, signal)?,
         };
         let (encoding, files) = (Encoding::stateless(config, store, to, signal), file_lines::labels(config));
-        Ok(ReplaySender { id: id.clone(), signal, sender, encoding, files, joiner: line_assembler(config, to) })
+        Ok(ReplaySender { id: id.clone(), signal, sender, encoding, files, assembler: line_assembler(config, to) })
     }
 
-    /// Frames of the signal's log, in their order. A request is tried until it is settled, or for `timeout`.
+    /// Sends frames of the signal's WAL in order. Each request is retried for up to `timeout`.
     pub async fn batch(&mut self, frames: &[Frame], timeout: Duration) -> ReplayCounts {
-        let mut given = ReplayCounts::default();
-        let may_pass = |failure| !matches!(failure, Failure::Refused | Failure::TooLarge);
-        let ReplaySender { id, signal, sender, encoding: Some(encoding), files, joiner } = self else {
-            given.closed = Some("series do not go this way".to_owned());
-            return given;
+        let mut counts = ReplayCounts::default();
+        let is_retried = |failure| !matches!(failure, Failure::Refused | Failure::TooLarge);
+        let ReplaySender { id, signal, sender, encoding: Some(encoding), files, assembler } = self else {
+            counts.closed = Some("retained records cannot be replayed to a remote-write destination".to_owned());
+            return counts;
         };
-        let reader = RecipientFilter { id, signal: *signal, files };
-        let mut walk = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, joiner.clone());
-        while let Some(round) = round(encoding, reader, frames, &mut walk) {
-            for bad in round.rejected {
-                given.refused += bad.items;
-                given.why.get_or_insert_with(|| format!("{}: {}", bad.reason, bad.text()));
+        let filter = RecipientFilter { id, signal: *signal, files };
+        let mut position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, assembler.clone());
+        while let Some(round) = round(encoding, filter, frames, &mut position) {
+            for rejected in round.rejected {
+                counts.refused += rejected.items;
+                counts.why.get_or_insert_with(|| format!("{}: {}", rejected.reason, rejected.text()));
             }
             for push in round.pushes {
-                match retry_for(sender, push.body, timeout, may_pass).await {
-                    Outcome::Taken => given.taken += push.items,
+                match retry_for(sender, push.body, timeout, is_retried).await {
+                    Outcome::Taken => counts.taken += push.items,
                     Outcome::Refused(why) => {
-                        given.refused += push.items;
-                        given.why.get_or_insert(why);
+                        counts.refused += push.items;
+                        counts.why.get_or_insert(why);
                     }
                     Outcome::Closed(why) => {
-                        given.closed = Some(why);
-                        return given;
+                        counts.closed = Some(why);
+                        return counts;
                     }
                 }
             }
         }
-        *joiner = walk.into_joiner();
-        given
+        *assembler = position.into_assembler();
+        counts
     }
 
-    /// One piece of quarantine.
-    pub async fn send(&mut self, piece: &Header, bytes: &Bytes) -> Outcome {
-        let ReplaySender { id, signal, sender, encoding, files, joiner } = self;
+    /// Sends one quarantined item.
+    pub async fn send(&mut self, header: &Header, bytes: &Bytes) -> Outcome {
+        let ReplaySender { id, signal, sender, encoding, files, assembler } = self;
         let send = async |request: Bytes| {
             retry_for(sender, request, RATE_LIMIT_WAIT, |failure| failure == Failure::Limited).await
         };
-        let out = match (encoding, piece.format.as_str()) {
+        let out = match (encoding, header.format.as_str()) {
             (None, "remote_write") => return send(bytes.clone()).await,
             (None, "series") => match snap::raw::Encoder::new().compress_vec(bytes) {
                 Ok(request) => return send(request.into()).await,
                 Err(e) => return Outcome::Refused(e.to_string()),
             },
-            (None, _) => return Outcome::Refused("it holds no series that could be sent".to_owned()),
+            (None, _) => return Outcome::Refused("the item contains no series that can be sent".to_owned()),
             (Some(encoding), format) if format == encoding.format() => return send(bytes.clone()).await,
             (Some(encoding), _) => encoding,
         };
-        let Some(frame) = frame(piece, bytes) else {
-            return Outcome::Refused(format!("a piece of the form {:?} cannot be sent to {id}", piece.format));
+        let Some(frame) = frame(header, bytes) else {
+            return Outcome::Refused(format!("an item in the format {:?} cannot be sent to {id}", header.format));
         };
-        let reader = RecipientFilter { id, signal: *signal, files };
-        let requests = match requests(out, reader, frame, joiner.new_empty()) {
+        let filter = RecipientFilter { id, signal: *signal, files };
+        let requests = match requests(out, filter, frame, assembler.new_empty()) {
             Ok(requests) => requests,
             Err(why) => return Outcome::Refused(why),
         };
-        // Its stream is known: the one that it would have been in.
-        let stream = Some(&piece.labels).filter(|labels| piece.format == "otlp" && !labels.is_empty());
+        // The item's labels identify the stream that it originally belonged to.
+        let stream = Some(&header.labels).filter(|labels| header.format == "otlp" && !labels.is_empty());
         for request in requests {
             let request = match (stream, out.format()) {
                 (Some(labels), "loki") => match in_stream(&request, labels) {
                     Some(request) => request.into(),
-                    None => return Outcome::Refused("it cannot be put into its stream".to_owned()),
+                    None => return Outcome::Refused("failed to restore the item's stream labels".to_owned()),
                 },
                 _ => request,
             };
@@ -156,11 +156,11 @@ impl ReplaySender {
 
 fn round(
     out: &mut Encoding,
-    reader: RecipientFilter<'_>,
+    filter: RecipientFilter<'_>,
     frames: &[Frame],
-    walk: &mut EncodePosition,
+    position: &mut EncodePosition,
 ) -> Option<PushBatch> {
-    out.round(reader, frames, walk, (&BTreeSet::new(), &|_| false))
+    out.round(filter, frames, position, (&BTreeSet::new(), &|_| false))
 }
 
 /// Sends a request, and retries it for `timeout` after the failures that `is_retried` selects.
@@ -178,37 +178,37 @@ async fn retry_for(sender: &Sender, request: Bytes, timeout: Duration, is_retrie
             Meaning::Failed(failure) if is_retried(failure) || failure.is_transient() => {
                 return Outcome::Closed(response.text);
             }
-            // The records may be the cause, so the replay continues. One such item would otherwise block all later ones.
+            // The records may be the cause, so the replay continues instead of blocking all later items.
             _ => return Outcome::Refused(response.text),
         }
     }
 }
 
-/// An item as it would be stored in its signal's log. None: its format is never stored there.
-fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
-    let lying = |kind, enrichment| {
-        let intake_meta = IntakeMetadata { received_at: piece.at, enrichment, ..IntakeMetadata::default() };
+/// Converts an item to a frame of its signal's WAL. Returns `None` if the WAL never stores that format.
+fn frame(header: &Header, bytes: &Bytes) -> Option<Frame> {
+    let with_envelope = |kind, enrichment| {
+        let intake_meta = IntakeMetadata { received_at: header.at, enrichment, ..IntakeMetadata::default() };
         Bytes::from([&envelope::header(kind, &intake_meta), &bytes[..]].concat())
     };
-    let payload = match (piece.format.as_str(), piece.signal.as_str()) {
+    let payload = match (header.format.as_str(), header.signal.as_str()) {
         ("frame", _) => bytes.clone(),
-        ("otlp", "logs") => lying(Kind::OtlpLogs, Vec::new()),
-        ("otlp", "traces") => lying(Kind::OtlpTraces, Vec::new()),
-        ("otlp", "metrics") => lying(Kind::OtlpMetrics, Vec::new()),
+        ("otlp", "logs") => with_envelope(Kind::OtlpLogs, Vec::new()),
+        ("otlp", "traces") => with_envelope(Kind::OtlpTraces, Vec::new()),
+        ("otlp", "metrics") => with_envelope(Kind::OtlpMetrics, Vec::new()),
         ("pprof", _) => {
-            let labels: Labels = piece.labels.parse().ok()?;
-            lying(Kind::Pprof, labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+            let labels: Labels = header.labels.parse().ok()?;
+            with_envelope(Kind::Pprof, labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
         }
         _ => return None,
     };
     Some(Frame {
-        seq: piece.seq,
+        seq: header.seq,
         epoch: Epoch::default(),
-        items: u32::try_from(piece.items).unwrap_or(u32::MAX),
+        items: u32::try_from(header.items).unwrap_or(u32::MAX),
         codec: Codec::Raw,
         raw_len: u32::try_from(payload.len()).ok()?,
         hops: 0,
-        appended_at: piece.at,
+        appended_at: header.at,
         origin: None,
         done: Vec::new(),
         items_before: 0,
@@ -217,26 +217,26 @@ fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
     })
 }
 
-/// The requests that a frame becomes. Errors: something in it is still over a limit, or malformed; a sentence.
+/// Encodes a frame as requests. Fails if it is malformed or still exceeds a limit.
 fn requests(
     out: &mut Encoding,
-    reader: RecipientFilter<'_>,
+    filter: RecipientFilter<'_>,
     frame: Frame,
-    joiner: LineAssembler,
+    assembler: LineAssembler,
 ) -> Result<Vec<Bytes>, String> {
     let frames = [frame];
-    let mut walk = EncodePosition::new(Part { frames: 0..1, streams: None }, joiner);
+    let mut position = EncodePosition::new(Part { frames: 0..1, streams: None }, assembler);
     let mut requests = Vec::new();
-    while let Some(round) = round(out, reader, &frames, &mut walk) {
-        if let Some(bad) = round.rejected.first() {
-            return Err(format!("{}: {}", bad.reason, bad.text()));
+    while let Some(round) = round(out, filter, &frames, &mut position) {
+        if let Some(rejected) = round.rejected.first() {
+            return Err(format!("{}: {}", rejected.reason, rejected.text()));
         }
         requests.extend(round.pushes.into_iter().map(|push| push.body));
     }
-    if requests.is_empty() { Err("there is nothing in it that could be sent".to_owned()) } else { Ok(requests) }
+    if requests.is_empty() { Err("the item contains no records that can be sent".to_owned()) } else { Ok(requests) }
 }
 
-/// A Loki push with all of its entries in the stream `labels`. None: it is no push.
+/// Moves all entries of a Loki push into the stream `labels`. Returns `None` if the push is invalid.
 fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
     let length = snap::raw::decompress_len(push).ok().filter(|length| *length <= PAYLOAD_BYTES_MAX)?;
     let mut plain = Vec::with_capacity(length + labels.len());
@@ -258,7 +258,7 @@ fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
     snap::raw::Encoder::new().compress_vec(&plain).ok()
 }
 
-/// The next field of a message that has only length-delimited fields.
+/// Reads the next field of a message that has only length-delimited fields.
 fn bytes_of<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), WireError> {
     match wire::key(message)? {
         (number, wire::LEN) => Ok((number, wire::bytes(message)?)),

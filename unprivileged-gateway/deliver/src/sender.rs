@@ -28,7 +28,7 @@ pub(crate) struct Sender {
     backend: Backend,
 }
 
-/// What is particular to a protocol when a request is sent.
+/// The protocol-specific settings of a sender.
 pub(crate) enum Backend {
     Loki,
     Otlp(Compression),
@@ -109,7 +109,9 @@ impl Sender {
                 }
                 Backend::RemoteWrite(protocol)
             }
-            DestinationRef::Edge(_) => return Err(unusable("another gateway gets frames, not requests".into())),
+            DestinationRef::Edge(_) => {
+                return Err(unusable("an edge destination does not accept HTTP requests".into()));
+            }
         };
         if let Some(tenant) = to.tenant() {
             let why = || unusable(format!("tenant {tenant:?} cannot be sent in a header: use visible ASCII"));
@@ -123,7 +125,7 @@ impl Sender {
         Ok(Sender { url, headers, credentials, client, grpc, backend })
     }
 
-    /// The URL that requests go to. It may contain credentials.
+    /// Returns the URL that requests are sent to. It may contain credentials.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }
@@ -141,7 +143,7 @@ impl Sender {
         self.client.reconnect();
     }
 
-    /// Sends a request with `items` records that has failed `retries` times. Returns the size of the body as it was sent.
+    /// Sends a request of `items` records after `retries` failures. Returns the response and the bytes sent.
     pub(crate) async fn send(&self, body: Bytes, items: u64, retries: u32) -> (Response, u64) {
         let (mut url, mut bytes, authorization) = (self.url.clone(), body.len() as u64, self.credentials.read().await);
         let (response, sent) = match authorization {

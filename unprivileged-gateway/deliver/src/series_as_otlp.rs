@@ -1,4 +1,4 @@
-//! Translates the series of the metrics WAL for an OTLP destination that asks for them.
+//! Translates the series of the metrics WAL for an OTLP destination that has `series` enabled.
 //!
 //! Frames must come once each and in order, because the start times of counters depend on them.
 
@@ -14,7 +14,7 @@ use wal::{DestinationId, Frame, Log};
 /// The rule for samples that OTLP cannot express, such as native gauge histograms.
 pub(crate) const NO_OTLP_FORM: &str = "no_otlp_form";
 
-/// The default has no state on disk, as a replay needs it.
+/// The default keeps no state on disk, and is used for replays.
 #[derive(Default)]
 pub(crate) struct SeriesAsOtlp {
     translator: SeriesTranslator,
@@ -22,10 +22,10 @@ pub(crate) struct SeriesAsOtlp {
 }
 
 impl SeriesAsOtlp {
-    /// `folder` is the directory of the destination's checkpoints.
-    pub(crate) fn open(folder: PathBuf, log: Log, id: DestinationId) -> SeriesAsOtlp {
+    /// `directory` holds the destination's checkpoints.
+    pub(crate) fn open(directory: PathBuf, log: Log, id: DestinationId) -> SeriesAsOtlp {
         let mut translator = SeriesTranslator::default();
-        let checkpoints = Checkpoints::open(folder, log, id, |checkpoint| translator.restore(checkpoint));
+        let checkpoints = Checkpoints::open(directory, log, id, |checkpoint| translator.restore(checkpoint));
         SeriesAsOtlp { translator, checkpoints: Some(checkpoints) }
     }
 
@@ -36,7 +36,7 @@ impl SeriesAsOtlp {
         }
     }
 
-    /// Translates the points of a frame from number `from` on, as far as one request takes them.
+    /// Translates as many points of a frame as fit into one request, starting at index `from`.
     pub(crate) fn round(&mut self, intake_meta: &IntakeMetadata, raw: &[u8], from: usize) -> Result<Round, Malformed> {
         let origin = if intake_meta.is_pushed() { Origin::RemoteWrite } else { Origin::Scrape };
         self.translator.round(raw, (origin, (intake_meta.received_at / 1_000_000) as i64), from, REQUEST_BYTES)

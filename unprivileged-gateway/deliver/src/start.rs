@@ -1,4 +1,5 @@
-//! Starts one thread per destination, signal and shard, so that a slow transform or a stuck backend never shares a thread with intake.
+//! Starts one thread per destination, signal and shard, so that a slow transform or a stuck backend never shares a
+//! thread with intake.
 
 use crate::encoding::{Encoding, line_assembler, retry_options};
 use crate::remote_write::concurrency_limit::ConcurrencyLimit;
@@ -16,18 +17,18 @@ use store::reader::file_lines;
 use tokio::sync::watch;
 use wal::DestinationId;
 
-/// Starts every configured destination but other gateways, which have a loop of their own.
+/// Starts every configured destination except other gateways, which have their own loop.
 ///
-/// Errors: a destination that cannot be set up (certificates, headers), or a refused thread. Nothing runs then: `stop` ends the
-/// threads that were already started.
+/// Fails if a destination's certificates or headers are invalid, or a thread cannot be spawned. The caller must then
+/// signal `stop` to end the threads that were already started.
 pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Result<Vec<JoinHandle<()>>, SetupError> {
     let mut threads = Vec::new();
     for (name, to) in config.send.all().filter(|(_, to)| to.kind() != DestinationKind::Edge) {
         let id = DestinationId::new(to.kind().name(), name);
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
-        for served in store.logs().filter(|served| to.signals().contains(&served.signal)) {
-            let (signal, log) = (served.signal, served.log.clone());
-            let ledger = served.ledger(&id).ok_or_else(|| failed("it was not registered".into()))?;
+        for shard in store.logs().filter(|shard| to.signals().contains(&shard.signal)) {
+            let (signal, log) = (shard.signal, shard.log.clone());
+            let ledger = shard.ledger(&id).ok_or_else(|| failed("it is not registered in the WAL".into()))?;
             let (mut encoding, mut concurrency) = (Encoding::stateless(config, store, to, signal), None);
             if let DestinationRef::RemoteWrite(to) = to {
                 let sums = config.storage.path.join("sums").join(name);
@@ -45,8 +46,8 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
                 signal,
                 node: config.node.name.clone(),
                 log,
-                rounds: served.committer.rounds(),
-                encoding: encoding.ok_or_else(|| failed("it has no encoding".into()))?,
+                rounds: shard.committer.rounds(),
+                encoding: encoding.ok_or_else(|| failed("its protocol has no encoder".into()))?,
                 sender: Arc::new(Sender::new(id.as_str(), to, signal)?),
                 options: retry_options(config, to, signal),
                 concurrency,
@@ -55,19 +56,19 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
                 on_quarantine_full: to.common().on_quarantine_full,
                 stop: stop.clone(),
                 files: file_lines::labels(config),
-                joiner: line_assembler(config, to),
+                assembler: line_assembler(config, to),
             };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.map_err(|e| failed(format!("no event loop: {e}")))?;
-            let thread = std::thread::Builder::new().name(format!("{name}/{}", served.log.name()));
+            let runtime = runtime.map_err(|e| failed(format!("failed to create the async runtime: {e}")))?;
+            let thread = std::thread::Builder::new().name(format!("{name}/{}", shard.log.name()));
             let thread = thread.spawn(move || runtime.block_on(DestinationLoop::new(setup).run()));
-            threads.push(thread.map_err(|e| failed(format!("no thread: {e}")))?);
+            threads.push(thread.map_err(|e| failed(format!("failed to spawn the delivery thread: {e}")))?);
         }
     }
     Ok(threads)
 }
 
-/// Checks that every destination of `config` could be set up now, with its certificates and headers. Nothing is started.
+/// Checks the certificates and headers of every destination in `config`, without starting any.
 pub fn validate(config: &Config) -> Result<(), SetupError> {
     for (name, to) in config.send.all() {
         let destination = format!("{}/{name}", to.kind());

@@ -1,4 +1,4 @@
-//! What is particular to Prometheus remote write: its phrases for wrong samples, and how frames become requests.
+//! Delivery by Prometheus remote write: the error phrases that indicate invalid samples, and the encoding of requests.
 //!
 //! The samples of a series must arrive in order. [`series`] gives each target a queue and puts a series into a request
 //! only once, and the retry engine keeps the order of each queue (ADR 15). [`concurrency_limit`] adapts the number of
@@ -29,7 +29,7 @@ pub(crate) const OVERRIDES: &[Override] = &[
     Override(ERRORS, "sample-timestamp-too-old", OUT_OF_ORDER),
     Override(ERRORS, "duplicate sample for timestamp", DUPLICATE),
     Override(ERRORS, "sample-duplicate-timestamp", DUPLICATE),
-    // A server that crashes may say this of an array.
+    // With a 5xx status, this phrase may come from a server's own array index error.
     Override(400..=499, "out of bounds", OUT_OF_BOUNDS),
     Override(ERRORS, "too far in the future", OUT_OF_BOUNDS),
     Override(ERRORS, "too-far-in-future", OUT_OF_BOUNDS),
@@ -43,17 +43,15 @@ pub(crate) fn protocol(to: &config::RemoteWrite) -> Protocol {
     if to.protocol == 2 { Protocol::Two } else { Protocol::One }
 }
 
-/// In protocol 2 a success states what was written. `samples` is the number of samples and histograms that were sent.
+/// Checks the written counts that protocol 2 returns. `samples` is the number of samples and histograms that were sent.
 pub(crate) fn check_written(response: &mut Response, headers: &HeaderMap, samples: u64) {
     let written = ["samples", "histograms"].into_iter().filter_map(|what| {
         let value = headers.get(format!("x-prometheus-remote-write-{what}-written"))?;
         value.to_str().ok()?.trim().parse::<u64>().ok()
     });
     match written.reduce(u64::saturating_add) {
-        None => response.refuse("the headers of protocol 2 are missing, so it speaks 1 only; write `protocol: 1`"),
-        Some(0) if samples > 0 => {
-            response.refuse("0 samples written; check the receiver's log, or write `protocol: 1`")
-        }
+        None => response.refuse("the response lacks the remote write 2.0 headers; set `protocol: 1`"),
+        Some(0) if samples > 0 => response.refuse("0 samples written; check the receiver's logs, or set `protocol: 1`"),
         Some(_) => {}
     }
 }

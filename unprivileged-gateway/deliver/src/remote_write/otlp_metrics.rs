@@ -29,14 +29,14 @@ pub(super) struct Round<'a> {
     pub(super) late: &'a [u8],
 }
 
-/// What became of the points of one request.
+/// The numbers of a request's points that needed special handling.
 #[derive(Default)]
 pub(super) struct Points {
     /// Points seen before, or deltas of a repeated request.
     pub(super) repeated: u32,
-    /// More than ten minutes after their receipt.
+    /// Points whose time is more than ten minutes after their receipt.
     pub(super) too_far_ahead: u32,
-    /// No series can express them.
+    /// Points that cannot be represented as series.
     pub(super) unfit: u32,
     pub(super) why: Option<&'static str>,
     /// Counters that were reset.
@@ -44,10 +44,10 @@ pub(super) struct Points {
 }
 
 impl OtlpMetrics {
-    /// `folder` is the directory of the destination's checkpoints.
-    pub(super) fn open(options: TranslateOptions, folder: PathBuf, log: Log, id: DestinationId) -> OtlpMetrics {
+    /// `directory` holds the destination's checkpoints.
+    pub(super) fn open(options: TranslateOptions, directory: PathBuf, log: Log, id: DestinationId) -> OtlpMetrics {
         let mut translator = Translator::new(STATE_BYTES_MAX, options);
-        let checkpoints = Checkpoints::open(folder, log, id, |checkpoint| translator.restore(checkpoint));
+        let checkpoints = Checkpoints::open(directory, log, id, |checkpoint| translator.restore(checkpoint));
         OtlpMetrics { translator, checkpoints, reported: HashSet::new() }
     }
 
@@ -63,8 +63,8 @@ impl OtlpMetrics {
         intake_meta: &IntakeMetadata,
         mut take: impl FnMut(Round<'_>) -> Result<(), Malformed>,
     ) -> Result<Points, Malformed> {
-        let (mut points, mut place, mut out) = (Points::default(), Some(ResumePoint::default()), Vec::new());
-        while let Some(from) = place {
+        let (mut points, mut position, mut out) = (Points::default(), Some(ResumePoint::default()), Vec::new());
+        while let Some(from) = position {
             out.clear();
             let counts = self.translator.request(raw, intake_meta, from, &mut out)?;
             points.repeated += counts.repeated;
@@ -75,7 +75,7 @@ impl OtlpMetrics {
             let (zeros, rest) = out.split_at(counts.zero_bytes);
             let (series, late) = rest.split_at(rest.len() - counts.late_bytes);
             take(Round { zeros, series, late })?;
-            place = counts.next;
+            position = counts.next;
         }
         Ok(points)
     }

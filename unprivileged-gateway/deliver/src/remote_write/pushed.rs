@@ -1,9 +1,9 @@
-//! Orders the requests that are made of frames that came by remote write.
+//! Orders the delivery of frames that were received by remote write.
 //!
-//! A series may be in any such frame, so there is no target whose queue it could use. One queue for all of them would
-//! allow one request in flight. Instead the requests are sorted into *waves*: the requests of a wave have no series in
-//! common and go in parallel, and each request follows those of earlier waves. A sender's requests are never merged, so
-//! a start after a crash repeats the same requests, and none of them mixes stored samples with new ones.
+//! A series may be in any such frame, so there is no per-target queue for it, and a single queue would allow only one
+//! request in flight. Instead the requests are sorted into *waves*. The requests of a wave have no series in common and
+//! are sent in parallel, after those of earlier waves. A sender's requests are never merged, so the same requests are
+//! repeated after a crash, and none of them mixes stored samples with new ones.
 //!
 //! The retry engine knows only queues, and sends two requests in order if they share one. So the queues form a square
 //! whose side is a prime, and a request takes one line through it: its wave is the slope, and its number in the wave is
@@ -14,7 +14,7 @@ use crate::push::{Push, TargetPart};
 use model::remote_write::{Part, Protocol};
 use std::collections::HashMap;
 
-/// It is also the maximum number of requests in flight.
+/// The side of the square of queues, which is also the maximum number of requests in flight.
 const SIDE: u64 = 31;
 /// The first queue of the square. Queue 0 is that of OTLP, and those of targets are hashes.
 const FIRST_QUEUE: u64 = 1;
@@ -38,7 +38,7 @@ impl Line {
 pub(super) struct Waves {
     /// The newest wave that has been sent to the engine. Later requests may still join it.
     open: u64,
-    /// The last wave of each series, as far as it is the open one or a later one.
+    /// The last wave of each series, if that is the open wave or a later one.
     wave_of: HashMap<u64, u64>,
     /// The requests of the current batch, each with its wave.
     pending: Vec<(u64, TargetPart)>,
@@ -90,8 +90,8 @@ mod tests {
         part
     }
 
-    /// Gives the batches to an engine and responds in random order. Returns the most requests that were in flight.
-    /// `check` sees each frame that is sent, and those that are stored by then.
+    /// Passes the batches to an engine and responds in random order. Returns the peak number of requests in flight.
+    /// `check` is called with each frame that is sent and the frames stored so far.
     fn deliver(batches: &[Vec<Vec<u64>>], seed: u64, mut check: impl FnMut(u64, &[u64])) -> usize {
         let options = retry::Options {
             order: Order::Strict,
@@ -108,20 +108,20 @@ mod tests {
             batch.iter().zip(&mut seqs).for_each(|(series, seq)| waves.add(vec![part(series.clone())], seq, 0));
             waves.take(Protocol::One).into_iter().for_each(|push| engine.push(push, now));
         }
-        let (mut rng, mut in_flight, mut stored, mut most) =
+        let (mut rng, mut in_flight, mut stored, mut peak) =
             (fastrand::Rng::with_seed(seed), Vec::new(), Vec::new(), 0);
         while !engine.is_empty() {
             while let Next::Send(ticket) = engine.next(now) {
                 check(ticket.request().seqs.start, &stored);
                 in_flight.push(ticket);
             }
-            most = most.max(in_flight.len());
+            peak = peak.max(in_flight.len());
             let ticket = in_flight.swap_remove(rng.usize(..in_flight.len()));
             stored.push(ticket.request().seqs.start);
             engine.respond(ticket, Verdict::Stored, now);
         }
         assert_eq!(stored.len(), batches.iter().map(Vec::len).sum::<usize>());
-        most
+        peak
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Turns frames of the metrics WAL into remote-write requests.
 //!
 //! Frames must come once each and in order, because the running sums of OTLP deltas depend on them. A request holds a
-//! series only once, so a request that a receiver has stored in part can be sent again in pieces.
+//! series only once, so a request that a receiver has stored in part can be resent in parts.
 
 use super::otlp_metrics::{OtlpMetrics, Round};
 use super::zeros::Zeros;
@@ -24,13 +24,13 @@ use store::{Ledger, QuarantineItem};
 use wal::{Frame, Log};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The queue of everything that came as OTLP, whose series are not bound to a connection.
+/// The queue of all OTLP metrics, whose series are not bound to a connection.
 const OTLP_QUEUE: u64 = 0;
-/// The rule for points that were there before, and for late deltas, because a sum cannot be changed afterwards.
+/// The rule for repeated points, and for late deltas, because a sum cannot be changed afterwards.
 const NOT_NEWER: &str = "not_newer";
 /// The rule for points that are more than ten minutes ahead of their receipt. Scraped samples have the same limit.
 const TOO_FAR_AHEAD: &str = "too_far_ahead";
-/// Metric metadata is first sent after the first delay, and then at the second interval.
+/// The delay before metric metadata is first sent, and the interval at which it is repeated.
 const DESCRIBE_FIRST: Duration = Duration::from_secs(2);
 const DESCRIBE_EVERY: Duration = Duration::from_secs(60);
 const COUNT_ACTIVE_EVERY: Duration = Duration::from_secs(5);
@@ -151,16 +151,16 @@ impl SeriesEncoder {
                     zeros.add(preceding, TargetPart { queue, line: None, seq: frame.seq, received_at_ns, part });
                 }
                 sums.report_collisions(&ledger.id);
-                let left_out = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
-                record.dropped.extend(left_out.into_iter().filter(|(_, count)| *count > 0));
+                let skipped = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
+                record.dropped.extend(skipped.into_iter().filter(|(_, count)| *count > 0));
                 remote.restarted(points.restarted);
                 if points.unfit > 0 {
-                    let why = points.why.unwrap_or("no series can express it");
+                    let why = points.why.unwrap_or("the data point cannot be represented as a series");
                     let item = QuarantineItem::new(&ledger.id, ledger.signal, frame.seq, "no_series", why, "otlp");
                     out.rejected.push(item.with_payload(raw, points.unfit.into()));
                 }
             }
-            _ => return Err(Malformed { part: "record", what: "it holds no metrics", at: 0 }),
+            _ => return Err(Malformed { part: "record", what: "the frame contains no metrics", at: 0 }),
         }
         for (rule, count) in record.dropped {
             remote.dropped(rule, count);
@@ -171,7 +171,7 @@ impl SeriesEncoder {
             self.waves.add(record.parts, frame.seq, received_at_ns);
             return Ok(());
         }
-        // A large scrape is several frames with one time.
+        // A large scrape consists of several frames with the same receive time.
         let before = active.get(&queue).filter(|(_, at)| *at == received_at_ns).map_or(0, |(series, _)| *series);
         let series = record.parts.iter().map(|part| part.tally.items()).fold(before, u32::saturating_add);
         active.insert(queue, (series, received_at_ns));
@@ -213,9 +213,9 @@ struct OpenRequest {
     series: HashSet<u64>,
 }
 
-/// Puts each part into the first request that has room and does not precede an earlier part of its queue.
+/// Puts each part into the first request that has space and does not precede an earlier part of its queue.
 fn pack(parts: Vec<TargetPart>, protocol: Protocol, samples_max: u32) -> Vec<Push> {
-    /// The number of newest requests that are searched for room.
+    /// The number of newest requests that are searched for space.
     const OPEN_MAX: usize = 8;
     let (mut requests, mut last_of_queue) = (Vec::<OpenRequest>::new(), HashMap::<u64, usize>::new());
     for part in parts {

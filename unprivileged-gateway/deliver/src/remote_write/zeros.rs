@@ -1,8 +1,8 @@
 //! Places the zeros at start times among the requests of a batch.
 //!
-//! A receiver rejects a whole request for one sample that is out of order, and may have newer samples than we know of.
-//! So zeros travel in requests of their own. Invariant: a zero goes after the earlier samples of its series and before
-//! the later ones. Apart from that, the zeros of a batch share requests, so that new series cost few of them.
+//! A receiver rejects a whole request for one out-of-order sample, and may have newer samples than this gateway knows
+//! of, so zeros are sent in separate requests. Invariant: a zero is sent after the earlier samples of its series and
+//! before the later ones. Otherwise the zeros of a batch share requests, so that new series need few requests.
 
 use crate::push::{Content, Push, TargetPart};
 use std::collections::HashSet;

@@ -1,6 +1,6 @@
 //! `gateway wal quarantine replay`: sends quarantined records again, oldest first and one request each.
 //!
-//! Accepted ones are resolved, and the others stay. Ledgers do not change.
+//! Accepted items are resolved, and the others stay in the quarantine. Ledgers do not change.
 
 use crate::replay_sender::{Outcome, ReplaySender};
 use bytes::Bytes;
@@ -14,18 +14,18 @@ use store::quarantine::{Header, Resolver, Selection, unresolved};
 use wal::DestinationId;
 use wal::inspect::LogView;
 
-/// What became of a destination's pieces.
+/// The result of a replay for one destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Row {
     pub destination: String,
-    /// Pieces, and the records in them.
+    /// The number of accepted items. `records` is the number of records in them.
     pub sent: u64,
     pub records: u64,
-    /// Pieces.
+    /// The number of items that were rejected again.
     pub refused: u64,
-    /// Pieces that were not tried, or found no answer.
+    /// The number of items that were not sent or got no response.
     pub left: u64,
-    /// The reason for the first item that stays.
+    /// The reason why the first remaining item was not delivered.
     pub why: Option<String>,
 }
 
@@ -35,48 +35,48 @@ enum ReplayDestination {
     Closed,
 }
 
-struct Round<'a> {
+struct Replay<'a> {
     store: &'a Store,
     config: &'a Config,
-    counters: BTreeMap<(String, String), ReplayDestination>,
+    destinations: BTreeMap<(String, String), ReplayDestination>,
     rows: BTreeMap<String, Row>,
 }
 
-/// Tries every selected entry once. It blocks on the disk. Errors: pieces were sent and cannot be marked as delivered.
+/// Sends every selected item once. It blocks on the disk, and fails if delivered items cannot be marked as resolved.
 pub async fn replay(
     store: &Store,
     config: &Config,
     view: &LogView,
     selection: &Selection,
 ) -> Result<Vec<Row>, Refusal> {
-    let mut round = Round { store, config, counters: BTreeMap::new(), rows: BTreeMap::new() };
+    let mut state = Replay { store, config, destinations: BTreeMap::new(), rows: BTreeMap::new() };
     let mut resolver = Resolver::new(store.quarantine());
     for item in unresolved(view) {
-        let is_taken = match selection.of(&item) {
-            Some((piece, bytes)) => round.take(piece, bytes).await,
+        let is_accepted = match selection.of(&item) {
+            Some((header, bytes)) => state.send_item(header, bytes).await,
             None => false,
         };
-        resolver.note(&item, is_taken)?;
+        resolver.note(&item, is_accepted)?;
     }
     resolver.finish(view)?;
-    Ok(round.rows.into_values().collect())
+    Ok(state.rows.into_values().collect())
 }
 
-impl Round<'_> {
-    /// True: the destination has it now.
-    async fn take(&mut self, piece: &Header, bytes: &Bytes) -> bool {
-        let row = self.rows.entry(piece.destination.clone()).or_default();
-        row.destination.clone_from(&piece.destination);
-        let counter = self.counters.entry((piece.destination.clone(), piece.signal.clone()));
-        let counter = counter.or_insert_with(|| match open(self.config, self.store, piece) {
-            Ok(again) => ReplayDestination::Open(Box::new(again)),
+impl Replay<'_> {
+    /// Returns whether the destination accepted the item.
+    async fn send_item(&mut self, header: &Header, bytes: &Bytes) -> bool {
+        let row = self.rows.entry(header.destination.clone()).or_default();
+        row.destination.clone_from(&header.destination);
+        let destination = self.destinations.entry((header.destination.clone(), header.signal.clone()));
+        let destination = destination.or_insert_with(|| match open(self.config, self.store, header) {
+            Ok(sender) => ReplayDestination::Open(Box::new(sender)),
             Err(why) => {
                 row.why.get_or_insert(why);
                 ReplayDestination::Closed
             }
         });
-        let outcome = match counter {
-            ReplayDestination::Open(again) => again.send(piece, bytes).await,
+        let outcome = match destination {
+            ReplayDestination::Open(sender) => sender.send(header, bytes).await,
             ReplayDestination::Closed => {
                 row.left += 1;
                 return false;
@@ -85,7 +85,7 @@ impl Round<'_> {
         match outcome {
             Outcome::Taken => {
                 row.sent += 1;
-                row.records += piece.items;
+                row.records += header.items;
                 return true;
             }
             Outcome::Refused(why) => {
@@ -93,7 +93,7 @@ impl Round<'_> {
                 row.why.get_or_insert(why);
             }
             Outcome::Closed(why) => {
-                *counter = ReplayDestination::Closed;
+                *destination = ReplayDestination::Closed;
                 row.left += 1;
                 row.why.get_or_insert(why);
             }
@@ -102,11 +102,10 @@ impl Round<'_> {
     }
 }
 
-/// Errors: a sentence.
-fn open(config: &Config, store: &Store, piece: &Header) -> Result<ReplaySender, String> {
-    let (kind, name) = piece.destination.split_once('/').unwrap_or((&piece.destination, ""));
+fn open(config: &Config, store: &Store, header: &Header) -> Result<ReplaySender, String> {
+    let (kind, name) = header.destination.split_once('/').unwrap_or((&header.destination, ""));
     let id = DestinationId::new(kind, name);
-    let signal = Signal::ALL.into_iter().find(|signal| signal.name() == piece.signal);
-    let signal = signal.ok_or_else(|| format!("{:?} is no signal that this version knows", piece.signal))?;
+    let signal = Signal::ALL.into_iter().find(|signal| signal.name() == header.signal);
+    let signal = signal.ok_or_else(|| format!("unknown signal {:?}", header.signal))?;
     ReplaySender::new(config, store, &id, signal).map_err(|e| e.to_string())
 }

@@ -1,7 +1,8 @@
-//! `gateway wal replay`: sends retained records of a time range ([`TimeRange`]) to one destination again, in the order of their receipt.
+//! `gateway wal replay`: sends retained records of a time range ([`TimeRange`]) to one destination again, in the order
+//! of their receipt.
 //!
-//! If the backend stays unavailable, the result names the time to continue from. `storage.retain` decides how far back it reaches. Loki
-//! discards duplicates; Tempo and Pyroscope store them.
+//! If the backend stays unavailable, the result has the time from which to continue. `storage.retain` limits how far
+//! back a replay can go. Loki discards duplicates; Tempo and Pyroscope store them.
 
 use crate::replay_sender::{ReplayCounts, ReplaySender};
 use config::{Config, DestinationKind};
@@ -12,12 +13,12 @@ use store::{Store, VIEW, destinations_of};
 use wal::inspect::LogView;
 use wal::{DestinationId, MergedItem, MergedReader};
 
-/// Log bytes that make a batch.
+/// The number of WAL bytes that are read per batch.
 const BATCH_BYTES: usize = 1 << 20;
-/// How long a destination may give no answer before the reading ends.
+/// How long a failing request is retried before the replay stops.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// When records came in. Unit: unix nanoseconds.
+/// A range of receive times, in Unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeRange {
     pub from: u64,
@@ -25,58 +26,56 @@ pub struct TimeRange {
 }
 
 impl TimeRange {
-    fn holds(self, at: u64) -> bool {
+    fn contains(self, at: u64) -> bool {
         (self.from..self.to).contains(&at)
     }
 }
 
-/// The result for one signal. Times: unix milliseconds, as in the web UI.
+/// The result for one signal. Times are in Unix milliseconds, as in the web UI.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Row {
     pub signal: String,
-    /// Records.
+    /// Records that the backend accepted.
     pub sent: u64,
     /// Records that the backend rejected.
     pub refused: u64,
-    /// The reason for the first of those.
+    /// The reason for the first rejection.
     pub why: Option<String>,
-    /// Since when the log holds everything; what was wanted of the time before may be gone.
+    /// The time since which the WAL is complete. Older records may have been deleted.
     pub held_since_ms: u64,
-    /// The backend stopped responding: records received from then on were not sent.
+    /// If the backend became unavailable, the receive time of the first record that may not have been sent.
     pub stopped_at_ms: Option<u64>,
 }
 
-/// Signals that can be replayed to a destination. Errors: there are none, and why.
+/// Returns the signals that can be replayed to a destination, or the reason why there are none.
 pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, String> {
     let why = match DestinationKind::from_name(id.kind()) {
-        Some(DestinationKind::RemoteWrite) => {
-            Some("receivers take samples in the order of their times, and refuse old ones")
-        }
-        Some(DestinationKind::Edge) => Some("a core knows what it has had, and would store nothing"),
-        _ if id.kind() == VIEW.0 => Some("the local view reads the log directly"),
+        Some(DestinationKind::RemoteWrite) => Some("remote-write receivers reject samples that are out of order"),
+        Some(DestinationKind::Edge) => Some("the receiving gateway would discard them as duplicates"),
+        _ if id.kind() == VIEW.0 => Some("the local view reads the WAL directly"),
         _ => None,
     };
     if let Some(why) = why {
-        return Err(format!("{id} gets nothing a second time: {why}"));
+        return Err(format!("cannot replay records to {id}: {why}"));
     }
-    let takes = |signal: &Signal| destinations_of(config, *signal).iter().any(|known| known.id() == *id);
-    let signals: Vec<Signal> = Signal::ALL.into_iter().filter(takes).collect();
+    let is_sent = |signal: &Signal| destinations_of(config, *signal).iter().any(|known| known.id() == *id);
+    let signals: Vec<Signal> = Signal::ALL.into_iter().filter(is_sent).collect();
     if signals.is_empty() { Err(format!("{id} is not in the configuration")) } else { Ok(signals) }
 }
 
-/// Sends what the WAL holds of `span`. Errors: the destination cannot be sent to, or the log cannot be read; a sentence.
+/// Sends the retained records that were received in `range`. Fails if the sender cannot be set up or the WAL read.
 pub async fn replay(
     (store, config): (&Store, &Config),
     id: &DestinationId,
     signal: Signal,
-    span: TimeRange,
+    range: TimeRange,
 ) -> Result<Row, String> {
     let mut to = ReplaySender::new(config, store, id, signal).map_err(|e| e.to_string())?;
     let (mut readers, mut held_since) = (Vec::new(), 0);
     for shard in store.shards(signal) {
-        let view = LogView::live(&shard.log).map_err(|e| format!("reading the log: {e}"))?;
-        let (first, since) = begins(&view, span.from);
-        // A shard that was added later, and has deleted nothing, lacks nothing.
+        let view = LogView::live(&shard.log).map_err(|e| format!("cannot read the WAL: {e}"))?;
+        let (first, since) = start_position(&view, range.from);
+        // A shard that was added later and has deleted nothing is complete.
         if shard.shard == 0 || view.segments().next().is_some_and(|oldest| oldest.first_seq > 1) {
             held_since = held_since.max(since);
         }
@@ -85,14 +84,14 @@ pub async fn replay(
     let mut row = Row { signal: signal.name().to_owned(), held_since_ms: held_since / 1_000_000, ..Row::default() };
     let mut reader: MergedReader = readers.into_iter().collect();
     loop {
-        let items = reader.read(BATCH_BYTES).map_err(|e| format!("reading the log: {e}"))?;
+        let items = reader.read(BATCH_BYTES).map_err(|e| format!("cannot read the WAL: {e}"))?;
         let mut frames: Vec<_> = items.iter().map(|(_, item)| item).filter_map(MergedItem::frame).cloned().collect();
         // Frames are in order of receipt, unless the clock was set back.
-        let is_past = frames.iter().all(|frame| frame.appended_at >= span.to) && !frames.is_empty();
+        let is_past = frames.iter().all(|frame| frame.appended_at >= range.to) && !frames.is_empty();
         if items.is_empty() || is_past {
             return Ok(row);
         }
-        frames.retain(|frame| span.holds(frame.appended_at));
+        frames.retain(|frame| range.contains(frame.appended_at));
         let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
         row.refused += refused;
@@ -105,8 +104,8 @@ pub async fn replay(
     }
 }
 
-/// Number of the first frame of the segment in which `at` falls, and since when there are any. Unit: unix nanoseconds.
-fn begins(view: &LogView, at: u64) -> (u64, u64) {
+/// Returns the first sequence number of the segment that contains time `at`, and the time of the oldest segment.
+fn start_position(view: &LogView, at: u64) -> (u64, u64) {
     let oldest = view.segments().next().map_or((0, 0), |segment| (segment.first_seq, segment.first_time));
     let segment = view.segments().take_while(|segment| segment.first_time <= at).last();
     (segment.map_or(oldest.0, |segment| segment.first_seq), oldest.1)

@@ -1,6 +1,6 @@
-//! A backend's response: what it means by the status table of the crate `retry`, and how it is described to users.
+//! Interprets a backend's response with the status table of the `retry` crate, and describes it for users.
 //!
-//! The body is untrusted. What is shown of it is one line of bounded length, without the destination's secrets.
+//! The body is untrusted. It is shown as one line of bounded length, with the destination's secrets masked.
 
 use config::SecretMask;
 use http::HeaderMap;
@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// How much of a body is searched for phrases.
 const SEARCHED_BYTES: usize = model::loki::push_response::TEXT_BYTES_MAX;
-/// A body up to this size, such as `OK`, is no web page although some frameworks label it as HTML.
+/// A body up to this size, such as `OK`, is not a web page, although some frameworks label it as HTML.
 const WORD_BYTES_MAX: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct Response {
     pub(crate) message: String,
     /// The description for users: the status, the URL and the message. It is empty for a plain success.
     pub(crate) text: String,
-    /// The number of records that an OTLP backend has rejected of a request that it has otherwise stored.
+    /// The number of records that an OTLP backend rejected in a partial success.
     pub(crate) rejected: u64,
     /// Whether the TLS handshake has failed.
     pub(crate) is_handshake: bool,
@@ -51,10 +51,9 @@ impl Response {
         }
         let location = reply.headers.get(http::header::LOCATION).filter(|_| (300..400).contains(&reply.status));
         if let Some(location) = location.map(|value| String::from_utf8_lossy(value.as_bytes())) {
-            response.message =
-                format!("redirected to {location} (if that is the backend, write it into the configuration)");
+            response.message = format!("redirected to {location} (if that is the backend, configure that URL)");
         } else if is_page && reply.status < 300 {
-            response.message = format!("a web page responded in place of the backend: {}", response.message);
+            response.message = format!("received a web page instead of a backend response: {}", response.message);
         }
         Response { retry_after: retry_after(&reply.headers, SystemTime::now()), ..response }
     }
@@ -79,7 +78,7 @@ impl Response {
         };
     }
 
-    /// The status as metrics have it: that of HTTP or gRPC, and -1 without a response.
+    /// Returns the HTTP or gRPC status for metrics, or -1 if there was no response.
     pub(crate) fn status_number(&self) -> i32 {
         match self.status {
             Status::Http(status) | Status::WebPage(status) => status.into(),
@@ -95,7 +94,7 @@ impl Response {
         Failed { failure, retry_after: self.retry_after, response }
     }
 
-    /// The reason under which records are counted that are rejected with this response.
+    /// Returns the reason under which the records rejected by this response are counted.
     pub(crate) fn reason(&self) -> &'static str {
         match self.meaning {
             Meaning::Success => "partly_stored",

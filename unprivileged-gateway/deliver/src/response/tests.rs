@@ -1,4 +1,4 @@
-//! What responses mean. `recorded.jsonl` has each distinct response that real servers gave to our requests.
+//! Tests the interpretation of responses. `recorded.jsonl` has each distinct response recorded from real servers.
 
 use super::*;
 use crate::push::Push;
@@ -23,7 +23,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
     message
 }
 
-/// A push of one entry with structured metadata.
+/// Returns a push of one entry with structured metadata.
 fn loki_push() -> Push {
     let entry = [field(2, b"line"), field(3, &[field(1, b"k"), field(2, b"v")].concat())].concat();
     let raw = field(1, &[field(1, b"{app=\"a\"}"), field(2, &entry)].concat());
@@ -86,7 +86,7 @@ fn no_status_blames_a_record_without_a_known_phrase() {
 }
 
 #[test]
-fn a_web_page_is_no_success_but_a_short_text_is() {
+fn a_web_page_is_not_a_success_but_a_short_text_is() {
     let html = [("content-type", "text/html; charset=utf-8")];
     let pages = [
         reply(200, &html, "<!DOCTYPE html><title>Sign in</title>"),
@@ -108,7 +108,7 @@ fn protocol_2_needs_written_samples() {
 }
 
 #[test]
-fn a_long_partial_success_counts_what_was_rejected() {
+fn a_long_partial_success_counts_the_rejected_records() {
     let body = field(1, &[&[0x08, 3][..], &field(2, &[b'x'; 70_000])].concat());
     let response = Backend::Otlp(Compression::None).response(&reply(200, &[], body), 8);
     assert_eq!((response.meaning, response.rejected), (Meaning::Success, 3));

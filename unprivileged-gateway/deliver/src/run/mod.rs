@@ -2,10 +2,11 @@
 //! chooses, and advances the cursor.
 //!
 //! Invariant: the cursor passes a record only when the backend has stored it, the quarantine has synced it, or an
-//! operator's rule has dropped it. The loop decides nothing about retries; [`outcome`] accounts for what the engine does.
+//! operator's rule has dropped it. The loop decides nothing about retries; [`outcome`] accounts for the engine's
+//! results.
 //!
-//! A line of a file may begin in one frame and end in another. The cursor then stays where the line began, `sent_upto`
-//! records what was sent, and the next start reads the frames in between only for their unfinished lines.
+//! A line of a file may begin in one frame and end in another. The cursor then stays where the line began and
+//! `sent_upto` records how far delivery got. After a restart, the frames in between are read only for unfinished lines.
 
 mod deferred;
 mod outcome;
@@ -41,17 +42,17 @@ use wal::{DestinationId, Frame, Log};
 /// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
 const LINGER: Duration = Duration::from_millis(200);
 const LINGER_MAX: Duration = Duration::from_secs(1);
-/// Each this many bytes of the last batch add one more [`LINGER`].
+/// The wait grows by one [`LINGER`] per this many bytes of the last batch.
 const LINGER_BYTES: u64 = 64 << 10;
-/// This much ends the wait, while the records are still in the WAL's memory. It is less than a batch, so that no small
-/// second batch follows.
-const ENOUGH_BYTES: u64 = BATCH_BYTES as u64 * 3 / 4;
+/// This much unread data ends the wait, while it is still in the WAL's memory. It is less than a batch, so that no
+/// small second batch follows.
+const LINGER_END_BYTES: u64 = BATCH_BYTES as u64 * 3 / 4;
 /// The maximum number of unfinished batches.
 const TRACKER_MAX: usize = 8_192;
-/// After the stop, the remaining pushes of partly sent batches are still begun for this long.
-const FINISH_FOR: Duration = Duration::from_millis(1_500);
+/// How long the remaining pushes of partly sent batches may still be started after the stop signal.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The pause after a failed read of the WAL.
-const READ_AGAIN: Duration = Duration::from_secs(1);
+const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Everything that one destination needs for one signal.
 pub(crate) struct Setup {
@@ -71,8 +72,8 @@ pub(crate) struct Setup {
     pub(crate) on_quarantine_full: OnQuarantineFull,
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) files: Arc<FileLabels>,
-    /// It holds the lines of files that are open between two batches.
-    pub(crate) joiner: LineAssembler,
+    /// The assembler with the lines that are unfinished between two batches.
+    pub(crate) assembler: LineAssembler,
 }
 
 /// A finished background operation of the loop.
@@ -80,18 +81,18 @@ enum Done {
     Responded(Box<Exchange>),
     /// Rejected records are settled. Each count comes with the batch that waits for it.
     Quarantined(Vec<(u64, Counts)>),
-    /// The operation has no result, or the process has ended first.
+    /// The operation has no result, or the gateway stopped first.
     Nothing,
 }
 
 type Work = FuturesUnordered<Pin<Box<dyn Future<Output = Done>>>>;
 
 /// Frames that are being encoded.
-struct Open {
+struct OpenBatch {
     frames: Vec<Frame>,
     batch: u64,
-    walk: EncodePosition,
-    /// These streams are left out, and read again later.
+    position: EncodePosition,
+    /// The streams that are omitted now and reread later.
     deferred: BTreeSet<String>,
 }
 
@@ -99,19 +100,19 @@ pub(crate) struct DestinationLoop {
     setup: Setup,
     tracker: CursorTracker,
     engine: Engine<Push>,
-    open: Option<Open>,
+    open: Option<OpenBatch>,
     deferred: Vec<Deferred>,
-    /// The records that wait for the next write to the quarantine, and whether a write is under way.
+    /// The records that wait for the next write to the quarantine, and whether a write is in progress.
     rejected: Vec<Rejected>,
     is_writing_quarantine: bool,
-    /// For each batch, the number of its records in either of those.
+    /// The number of each batch's records that are queued for the quarantine or being written to it.
     quarantining: BTreeMap<u64, u64>,
     /// The text of a failure that is not reported yet, and whether the destination refuses everything.
     failure: Option<(String, bool)>,
     /// An earlier run has sent the frames below this number.
     sent_upto: u64,
-    closing: IdleLineTimer,
-    /// Whether the WAL had nothing new, and when to read it again now that something has come.
+    idle_lines: IdleLineTimer,
+    /// Whether the last read found nothing new. `read_at` is the time of the next read.
     is_caught_up: bool,
     read_at: Option<Instant>,
     last_batch_bytes: u64,
@@ -135,7 +136,7 @@ impl DestinationLoop {
             quarantining: BTreeMap::new(),
             failure: None,
             sent_upto: 0,
-            closing: IdleLineTimer::default(),
+            idle_lines: IdleLineTimer::default(),
             is_caught_up: false,
             read_at: None,
             last_batch_bytes: 0,
@@ -144,7 +145,7 @@ impl DestinationLoop {
         }
     }
 
-    /// Runs until `stop` turns true. The next start reads again whatever was not finished.
+    /// Runs until `stop` becomes true. Unfinished records are read again after a restart.
     pub(crate) async fn run(mut self) {
         let cursor = self.setup.log.cursor(&self.setup.id).unwrap_or_default();
         self.sent_upto = if self.setup.signal == Signal::Logs { cursor.sent_upto } else { 0 };
@@ -153,8 +154,8 @@ impl DestinationLoop {
         let mut work = Work::new();
         while !*self.setup.stop.borrow() {
             if let Err(text) = self.fill(&mut reader) {
-                self.setup.ledger.failed(text, READ_AGAIN);
-                (self.read_at, self.is_caught_up) = (Some(Instant::now() + READ_AGAIN), false);
+                self.setup.ledger.failed(text, READ_RETRY_DELAY);
+                (self.read_at, self.is_caught_up) = (Some(Instant::now() + READ_RETRY_DELAY), false);
             }
             self.read_deferred();
             self.apply_operators_rules();
@@ -182,15 +183,16 @@ impl DestinationLoop {
     }
 
     async fn shut_down(&mut self, work: &mut Work) {
-        // Records that are proven to fail would make the next start send again everything that was sent after them.
+        // Records that are proven to fail hold the cursor, so a restart would resend everything after them.
         for settled in self.engine.withdraw_proven(Instant::now()) {
-            let text = "the destination failed on it and accepted others, until this gateway stopped or reloaded";
+            let text = "the destination accepted other records but kept failing on these until the gateway stopped or \
+                reloaded";
             self.reject(&settled.request, "unsettled", text, settled.request.items);
             self.finish(&settled);
         }
-        // The rest of the batches that were begun is sent, because the next start would repeat such a batch whole.
+        // Partly sent batches are completed, because a restart would resend them in full.
         // Later batches stay unfinished in the tracker, so the cursor stops before them.
-        let (until, begun) = (Instant::now() + FINISH_FOR, self.last_begun);
+        let (until, begun) = (Instant::now() + DRAIN_TIMEOUT, self.last_begun);
         self.engine.withdraw(|push| push.batch > begun);
         self.open.take_if(|open| open.batch > begun);
         loop {
@@ -199,14 +201,14 @@ impl DestinationLoop {
                 self.send(work);
             }
             self.write_quarantine(work);
-            // What is in flight may end within its grace period, and its response still moves the cursor.
+            // Requests in flight may finish within the grace period, and their responses still move the cursor.
             let Some(done) = work.next().await else { break };
             self.done(done);
         }
         self.step();
         if !self.engine.is_empty() || self.open.is_some() {
             let (destination, signal) = (&self.setup.id, self.setup.signal);
-            tracing::info!(%destination, %signal, "stopped within a batch; the next start sends it again");
+            tracing::info!(%destination, %signal, "stopped during a batch; it will be resent after the restart");
         }
     }
 
@@ -226,8 +228,8 @@ impl DestinationLoop {
             }
             let (destination, signal) = (&self.setup.id, self.setup.signal);
             let batch = reader.read(BATCH_BYTES).map_err(|e| {
-                tracing::error!(%destination, %signal, error = %e, "reading the log failed, will retry");
-                format!("reading the log: {e}")
+                tracing::error!(%destination, %signal, error = %e, "failed to read the WAL, will retry");
+                format!("cannot read the WAL: {e}")
             })?;
             self.read_at = None;
             self.is_caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
@@ -235,7 +237,9 @@ impl DestinationLoop {
                 return Ok(());
             }
             for gap in &batch.skipped {
-                tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "unreadable records skipped");
+                tracing::error!(
+                    %destination, %signal, from = gap.from, to = gap.to, "skipped unreadable records in the WAL"
+                );
                 let id = self.tracker.add_batch(gap.to, gap.items);
                 self.tracker.finish(id, Counts::damaged(gap.items));
             }
@@ -256,38 +260,38 @@ impl DestinationLoop {
         }
         self.tracker.count(batch, Counts::dropped("intake_off", self.filter().count_excluded(&frames[dropped..])));
         let begin = frames.partition_point(|frame| frame.seq < self.sent_upto).max(dropped);
-        let mut joiner = self.setup.joiner.clone();
-        let lead = joiner.first_needed_frame().unwrap_or(first.seq).min(first.seq);
+        let mut assembler = self.setup.assembler.clone();
+        let lead = assembler.first_needed_frame().unwrap_or(first.seq).min(first.seq);
         self.setup.encoding.skip(&frames[..begin]);
         if self.setup.signal == Signal::Logs {
-            self.filter().skim(&mut joiner, &frames[..begin]);
+            self.filter().skim(&mut assembler, &frames[..begin]);
         }
-        let walk = EncodePosition::new(Part { frames: begin..frames.len(), streams: None }, joiner);
+        let position = EncodePosition::new(Part { frames: begin..frames.len(), streams: None }, assembler);
         for deferred in &mut self.deferred {
-            deferred.follows(lead, frames[begin.min(frames.len() - 1)].seq);
+            deferred.begin_batch(lead, frames[begin.min(frames.len() - 1)].seq);
         }
         let deferred = self.deferred.iter().flat_map(|deferred| deferred.streams.iter().cloned()).collect();
-        self.open = Some(Open { batch, walk, deferred, frames });
+        self.open = Some(OpenBatch { batch, position, deferred, frames });
     }
 
     /// Encodes the next round of the open batch. Returns false if no batch is open.
     fn encode_next(&mut self) -> bool {
         let Some(mut open) = self.open.take() else { return false };
         let (batch, end) = (open.batch, open.frames.last().map_or(0, |frame| frame.seq + 1));
-        let Some(round) = self.round(&open.frames, &mut open.walk, &open.deferred) else {
+        let Some(round) = self.round(&open.frames, &mut open.position, &open.deferred) else {
             for deferred in &mut self.deferred {
-                if deferred.passes(end, batch) {
+                if deferred.end_batch(end, batch) {
                     self.tracker.hold(batch);
                 }
             }
-            self.setup.joiner = open.walk.into_joiner();
-            if let Some(seq) = self.setup.joiner.first_needed_frame() {
+            self.setup.assembler = open.position.into_assembler();
+            if let Some(seq) = self.setup.assembler.first_needed_frame() {
                 self.tracker.hold_cursor_at(batch, seq);
             }
             self.tracker.finish(batch, Counts::default());
             return true;
         };
-        self.deferred.iter_mut().for_each(|deferred| deferred.met(&round.skipped_deferred));
+        self.deferred.iter_mut().for_each(|deferred| deferred.note_skipped(&round.skipped_deferred));
         self.tracker.count(batch, Counts { cut: round.cut, dropped: round.dropped, ..Counts::default() });
         round.rejected.into_iter().for_each(|item| self.quarantine(item, batch, end - 1));
         let now = Instant::now();
@@ -300,10 +304,15 @@ impl DestinationLoop {
         RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files }
     }
 
-    fn round(&mut self, frames: &[Frame], walk: &mut EncodePosition, deferred: &BTreeSet<String>) -> Option<PushBatch> {
+    fn round(
+        &mut self,
+        frames: &[Frame],
+        position: &mut EncodePosition,
+        deferred: &BTreeSet<String>,
+    ) -> Option<PushBatch> {
         let filter = RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files };
         let is_isolated = |labels: &str| self.engine.is_isolated(source_of(labels));
-        self.setup.encoding.round(filter, frames, walk, (deferred, &is_isolated))
+        self.setup.encoding.round(filter, frames, position, (deferred, &is_isolated))
     }
 
     fn queue(&mut self, mut push: Push, batch: u64, waiting_since: Instant) {
@@ -312,7 +321,7 @@ impl DestinationLoop {
         self.engine.push(push, waiting_since);
     }
 
-    /// Starts the requests that the engine chooses, and returns when it wants to be asked again.
+    /// Starts the requests that the engine chooses, and returns when to poll it again.
     fn send(&mut self, work: &mut Work) -> Option<Instant> {
         loop {
             match self.engine.next(Instant::now()) {
@@ -359,7 +368,9 @@ impl DestinationLoop {
                 match unless_stopped(&stop, sender.send(body.into(), 0, 0)).await {
                     Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
                     Some((response, _)) => {
-                        tracing::debug!(destination = %ledger.id, error = response.text, "metric metadata not accepted");
+                        tracing::debug!(
+                            destination = %ledger.id, error = response.text, "receiver did not accept metric metadata"
+                        );
                         remote.failed(part.tally);
                     }
                     None => {}
@@ -373,9 +384,9 @@ impl DestinationLoop {
     /// Waits for a finished operation, for new records, or for the first of the `timers`.
     async fn wait(&mut self, reader: &wal::Reader, work: &mut Work, timers: [Option<Instant>; 3]) {
         let now = Instant::now();
-        let closing = self.closing.due(&self.setup.joiner).filter(|_| self.is_caught_up);
+        let idle_lines = self.idle_lines.due(&self.setup.assembler).filter(|_| self.is_caught_up);
         let can_read = self.can_read() && (self.open.is_some() || self.tracker.len() < TRACKER_MAX);
-        // Requests that were dropped or moved to the quarantine have made room since the last read.
+        // Requests that were dropped or moved to the quarantine may have freed capacity since the last read.
         let read_at = self.read_at.or((!self.is_caught_up).then_some(now)).filter(|_| can_read);
         let due = timers.into_iter().chain([read_at]).flatten().min();
         let timer = async |at: Option<Instant>| match at {
@@ -383,19 +394,20 @@ impl DestinationLoop {
             None => std::future::pending().await,
         };
         let waits_for_more = self.is_caught_up && self.read_at.is_none_or(|at| at > now);
-        // If requests still wait for the backend, more small ones would only wait behind them.
+        // While requests are queued for the backend, more small ones would only queue behind them.
         let linger = match self.engine.has_queue() && !self.engine.is_down() {
             true => LINGER_MAX,
             false => LINGER.mul_f64(1.0 + self.last_batch_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX),
         };
-        let it = &mut self.setup;
+        let setup = &mut self.setup;
         tokio::select! {
-            _ = it.stop.changed() => {}
+            _ = setup.stop.changed() => {}
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
             () = timer(due) => {}
-            () = timer(closing) => self.closing.append(&it.log, now_ns()),
-            _ = it.rounds.changed(), if waits_for_more => {
-                let (now, is_enough) = (Instant::now(), reader.unread_bytes().is_none_or(|bytes| bytes >= ENOUGH_BYTES));
+            () = timer(idle_lines) => self.idle_lines.append(&setup.log, now_ns()),
+            _ = setup.rounds.changed(), if waits_for_more => {
+                let now = Instant::now();
+                let is_enough = reader.unread_bytes().is_none_or(|bytes| bytes >= LINGER_END_BYTES);
                 self.read_at = Some(if is_enough { now } else { self.read_at.unwrap_or(now + linger) });
             }
         }

@@ -14,12 +14,12 @@ use store::{QUARANTINE_FULL, QuarantineItem};
 
 /// The reason of records that were over the limit of their stream for too long.
 const STREAM_LIMITED: &str = "stream_limited";
-/// Everything counts as refused once this many trials have failed. The first ones may have hit records that fail.
+/// The destination counts as refusing after this many failed trials, because the first may have hit invalid records.
 const REFUSED_AFTER_TRIALS: u32 = 4;
 /// Series in quarantine are compressed from this size on, because a backlog of them would otherwise grow tenfold.
 const COMPRESS_FROM_BYTES: usize = 1 << 10;
 
-/// Records on their way to quarantine.
+/// Records that are queued for the quarantine.
 pub(super) struct Rejected {
     item: QuarantineItem,
     batch: u64,
@@ -64,7 +64,7 @@ impl DestinationLoop {
             match failure {
                 Some(failure) if is_down || failure == Failure::Limited => limit.failed(),
                 None if is_first_attempt && response.is_plain_success() => {
-                    limit.answered(took, push.tally().items(), self.engine.has_queue());
+                    limit.succeeded(took, push.tally().items(), self.engine.has_queue());
                 }
                 _ => {}
             }
@@ -82,7 +82,7 @@ impl DestinationLoop {
         self.failure = Some((response.text, is_down && is_refused));
     }
 
-    /// Deals with the entries that Loki's response names. Returns `None` if it names none.
+    /// Handles the entries that Loki's response names. Returns `None` if it names none.
     fn named_entries(&mut self, push: &Push, response: &Response, is_control: bool) -> Option<Verdict<Push>> {
         let Encoding::Loki(encoder, rates) = &mut self.setup.encoding else { return None };
         let named = loki::named_entries(push, response, &self.setup.node)?;
@@ -98,7 +98,12 @@ impl DestinationLoop {
                 loki::Remedy::WithoutMetadata => {
                     if encoder.leave_out_metadata() {
                         let (destination, answer) = (&self.setup.id, described.text);
-                        tracing::warn!(%destination, answer, "this Loki stores no structured metadata: attributes of log records are left out from now on; allow it there, or set `line: alloy_json` here to keep them in the line");
+                        tracing::warn!(
+                            %destination,
+                            answer,
+                            "Loki does not accept structured metadata, so log attributes are omitted from now on; \
+                             enable it in Loki, or set `line: alloy_json` to keep them in the line"
+                        );
                     }
                     self.tracker.count(push.batch, Counts { cut: push.items, ..Counts::default() });
                     again.push((push, None));
@@ -120,7 +125,7 @@ impl DestinationLoop {
 
     fn stored(&mut self, push: &Push, response: &Response) {
         if response.rejected > 0 {
-            // OTLP does not say which records it has rejected, so the whole request is kept.
+            // OTLP does not identify the rejected records, so the whole request is kept.
             self.reject(push, response.reason(), &response.text, response.rejected.min(push.items));
         }
         let mut bytes = push.body.len() as u64;
@@ -131,17 +136,19 @@ impl DestinationLoop {
         self.tracker.count(push.batch, Counts::sent(bytes));
     }
 
-    /// Sends a request to quarantine as it is. `items` is the number of records that count as rejected.
+    /// Quarantines a request unchanged. `items` is the number of records that count as rejected.
     pub(super) fn reject(&mut self, push: &Push, reason: &'static str, text: &str, items: u64) {
         let (mut format, mut payload) = (self.setup.encoding.format(), push.body.clone());
         if let Form::Series(protocol, parts) = &push.form {
             self.setup.ledger.account().remote.failed(push.tally());
             if push.content == Content::StartZeros {
-                // The receiver has the series already. The zeros are no records, and a replay would fake a reset.
-                tracing::debug!(destination = %self.setup.id, items, error = text, "zeros at start times not accepted");
+                // The receiver has the series. The zeros are not records, and a replay would look like a reset.
+                tracing::debug!(
+                    destination = %self.setup.id, items, error = text, "receiver rejected start-time zeros"
+                );
                 return;
             }
-            payload = parts.iter().flat_map(|of| of.part.plain(*protocol)).collect();
+            payload = parts.iter().flat_map(|entry| entry.part.plain(*protocol)).collect();
             if payload.len() >= COMPRESS_FROM_BYTES
                 && let Ok(compressed) = snap::raw::Encoder::new().compress_vec(&payload)
             {
@@ -153,7 +160,12 @@ impl DestinationLoop {
     }
 
     fn set_aside(&mut self, push: &Push) {
-        self.reject(push, "set_aside", "set aside by an operator while the destination failed on it", push.items);
+        self.reject(
+            push,
+            "set_aside",
+            "set aside by an operator because the destination kept failing on these records",
+            push.items,
+        );
     }
 
     /// Queues records for the quarantine. Their batch waits until they are synced there.
@@ -188,20 +200,20 @@ impl DestinationLoop {
         }
     }
 
-    /// Starts to write the queued records to the quarantine, unless a write is under way.
+    /// Starts to write the queued records to the quarantine, unless a write is in progress.
     pub(super) fn write_quarantine(&mut self, work: &mut Work) {
         if self.rejected.is_empty() || self.is_writing_quarantine {
             return;
         }
         let rejected = std::mem::take(&mut self.rejected);
         self.is_writing_quarantine = true;
-        let (items, places): (Vec<_>, Vec<_>) =
-            rejected.into_iter().map(|of| (of.item, (of.batch, of.last_seq))).unzip();
+        let (items, positions): (Vec<_>, Vec<_>) =
+            rejected.into_iter().map(|entry| (entry.item, (entry.batch, entry.last_seq))).unzip();
         let (quarantine, ledger, stop) =
             (self.setup.quarantine.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
         let may_drop = self.setup.on_quarantine_full == OnQuarantineFull::Drop;
         work.push(Box::pin(async move {
-            let may_drop = || may_drop || places.iter().all(|(_, last_seq)| *last_seq < ledger.floor());
+            let may_drop = || may_drop || positions.iter().all(|(_, last_seq)| *last_seq < ledger.floor());
             if !keep_all(&quarantine, &ledger, &stop, &items, may_drop).await {
                 return Done::Nothing;
             }
@@ -209,7 +221,7 @@ impl DestinationLoop {
                 true => (*batch, Counts::quarantined(item.reason, item.items, item.bytes())),
                 false => (*batch, Counts::dropped(ledger.drop_rule(*last_seq).unwrap_or(QUARANTINE_FULL), item.items)),
             };
-            Done::Quarantined(items.iter().zip(&places).map(count).collect())
+            Done::Quarantined(items.iter().zip(&positions).map(count).collect())
         }));
     }
 
@@ -217,6 +229,6 @@ impl DestinationLoop {
         counts.into_iter().for_each(|(batch, counts)| self.tracker.finish(batch, counts));
         self.is_writing_quarantine = false;
         self.quarantining.clear();
-        self.rejected.iter().for_each(|of| *self.quarantining.entry(of.batch).or_default() += of.item.items);
+        self.rejected.iter().for_each(|entry| *self.quarantining.entry(entry.batch).or_default() += entry.item.items);
     }
 }

@@ -1,4 +1,4 @@
-//! Tells the ledger what the destination fails on, and which records are settled while others of their batch wait.
+//! Reports to the ledger the records that the destination fails on, and the settled records of unfinished batches.
 
 use super::DestinationLoop;
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ impl DestinationLoop {
 
     /// Without this, one failing record would keep all others of its batch from counting as sent.
     fn count_settled(&mut self) {
-        // Of these batches the engine does not hold everything that is unfinished.
+        // The engine does not hold all unfinished records of these batches.
         let deferred = self.deferred.iter().filter_map(|deferred| deferred.first_batch());
         let unknown_from = deferred.chain(self.open.as_ref().map(|open| open.batch)).min().unwrap_or(u64::MAX);
         let mut unfinished: BTreeMap<u64, u64> = BTreeMap::new();

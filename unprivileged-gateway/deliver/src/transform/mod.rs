@@ -1,7 +1,7 @@
 //! Encodes WAL records as requests, without I/O.
 //!
-//! The same records and the same configuration give the same entries, whenever and however often they are requested: a retry, a part of a batch and a
-//! start after a crash all come through here. Only which streams share a push follows from how busy they are.
+//! The same records and configuration always give the same entries, whether for a retry, a part of a batch or a restart
+//! after a crash. Only the grouping of streams into pushes depends on their rates.
 
 use crate::loki::StreamRates;
 use crate::otlp::REQUEST_BYTES;
@@ -30,70 +30,70 @@ use telemetry::destination::NOT_OTLP;
 use telemetry::now_ns;
 use wal::{DestinationId, Frame};
 
-/// What one round of pushes holds before it is sent, however large a request was. Unit: uncompressed bytes.
+/// The uncompressed size at which a round ends, however large the original request was.
 const PUSH_BYTES: usize = 4 << 20;
-/// Lines that a round may put aside before it ends: each holds a payload of its own.
-const BAD_MAX: usize = 4 << 10;
-/// What a line of a file grows by on its way into a request. Unit: bytes.
+/// A round also ends after this many rejected lines, because each has its own payload.
+const REJECTED_LINES_MAX: usize = 4 << 10;
+/// The approximate size that encoding adds to a line of a file.
 const LINE_OVERHEAD_BYTES: usize = 64;
-/// Approximate size of a pod's attributes. Unit: bytes.
-const NAMES_BYTES: usize = 512;
+/// The approximate size of a pod's attributes.
+const POD_ATTRIBUTES_BYTES: usize = 512;
 
-/// A part of a batch to be sent: frames by index, and which streams of them (all, by default).
+/// A part of a batch to send: a range of frames, and optionally only some of their streams.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) frames: Range<usize>,
     pub(super) streams: Option<BTreeSet<String>>,
 }
 
-/// One round of a part: its pushes hold different streams and may go concurrently; the next round comes after them.
+/// One round of a part. Its pushes hold different streams and may be sent concurrently, before the next round.
 #[derive(Debug, Default)]
 pub(super) struct PushBatch {
     pub(super) pushes: Vec<Push>,
     /// Records that can never be sent as they are.
     pub(super) rejected: Vec<QuarantineItem>,
-    /// Streams of `held` that were met and left out.
+    /// The deferred streams that had entries in this round, which were omitted.
     pub(super) skipped_deferred: BTreeSet<String>,
-    /// Lines whose end was cut off.
+    /// The number of truncated lines.
     pub(super) cut: u64,
-    /// The numbers of records that the protocol cannot carry or that a rule leaves out, by rule.
+    /// The numbers of records that the protocol cannot carry or that a rule drops, by rule.
     pub(super) dropped: BTreeMap<&'static str, u64>,
 }
 
-/// How far a part has been made into rounds. A part is walked once; only one round of it is in memory at a time.
+/// The progress of encoding a part. A part is encoded once, and only one round is in memory at a time.
 pub(super) struct EncodePosition {
     part: Part,
-    /// The next frame, and where in it; the end of the part's frames once everything has been made into rounds.
+    /// The index of the next frame. It is the end of the part once everything is encoded.
     at: usize,
     place: ResumePoint,
-    /// The same for a request that goes out as OTLP.
+    /// The position within a request that is sent as OTLP. `place` is the one for Loki.
     resource: attributes::ResumePoint,
-    /// The number of the next point, for series that go out as OTLP.
+    /// The index of the next point, for series that are sent as OTLP.
     point: usize,
-    /// Lines of files that are open, and where in a chunk the next one begins.
-    joiner: LineAssembler,
+    /// The unfinished lines of files. `lines` is the position of the next line within a chunk.
+    assembler: LineAssembler,
     lines: Option<join::Walk>,
 }
 
 impl EncodePosition {
-    /// `joiner`: as it is in front of the part's first frame.
-    pub(super) fn new(part: Part, joiner: LineAssembler) -> EncodePosition {
+    /// `assembler` must have the state from just before the part's first frame.
+    pub(super) fn new(part: Part, assembler: LineAssembler) -> EncodePosition {
         let (place, resource, point) = Default::default();
-        EncodePosition { at: part.frames.start, place, resource, point, part, joiner, lines: None }
+        EncodePosition { at: part.frames.start, place, resource, point, part, assembler, lines: None }
     }
 
-    /// Lines that are open behind what has been walked.
-    pub(super) fn into_joiner(self) -> LineAssembler {
-        self.joiner
+    /// Returns the assembler with the lines that are unfinished at this position.
+    pub(super) fn into_assembler(self) -> LineAssembler {
+        self.assembler
     }
 
-    /// Returns the frames that are left, if there are any, and moves behind them.
+    /// Returns the frames that are left, if there are any, and advances past them.
     pub(super) fn take_rest(&mut self) -> Option<Range<usize>> {
         let end = self.part.frames.end;
         Some(std::mem::replace(&mut self.at, end)..end).filter(|rest| !rest.is_empty())
     }
 
-    /// Whether the frame is not yet used up; if it is, the next one comes.
+    /// Advances to the next frame unless `more` of the current one remains.
     fn step(&mut self, more: bool) {
         if !more {
             (self.at, self.lines) = (self.at + 1, None);
@@ -102,10 +102,10 @@ impl EncodePosition {
     }
 }
 
-/// The Loki streams that are left out, and a test for those that get pushes of their own.
+/// The Loki streams that are omitted, and a test for those that get pushes of their own.
 pub(super) type SpecialStreams<'a> = (&'a BTreeSet<String>, &'a dyn Fn(&str) -> bool);
 
-/// Selects the records for one destination, leaving out those it already has.
+/// Selects the records for one destination, skipping those it already has.
 #[derive(Clone, Copy)]
 pub(super) struct RecipientFilter<'a> {
     pub(super) id: &'a DestinationId,
@@ -114,10 +114,10 @@ pub(super) struct RecipientFilter<'a> {
 }
 
 impl RecipientFilter<'_> {
-    /// Records of a batch that are excluded from this destination. Those that another gateway has already delivered to it do not count.
+    /// Counts the records excluded from this destination, except those that another gateway has delivered to it.
     pub(super) fn count_excluded(self, frames: &[Frame]) -> u64 {
-        let is_left_out = |f: &&Frame| f.is_done(self.id) && !f.was_delivered(self.id);
-        frames.iter().filter(is_left_out).map(|f| u64::from(f.items)).sum()
+        let is_excluded = |f: &&Frame| f.is_done(self.id) && !f.was_delivered(self.id);
+        frames.iter().filter(is_excluded).map(|f| u64::from(f.items)).sum()
     }
 
     pub(super) fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
@@ -125,30 +125,30 @@ impl RecipientFilter<'_> {
             .with_payload(frame_codec::raw_payload(frame), u64::from(frame.items))
     }
 
-    /// Reads frames that are not to be sent (again), since lines that begin in them may end in later ones.
-    pub(super) fn skim(self, joiner: &mut LineAssembler, frames: &[Frame]) {
+    /// Reads frames that are not sent, because lines that begin in them may end in later frames.
+    pub(super) fn skim(self, assembler: &mut LineAssembler, frames: &[Frame]) {
         for frame in frames.iter().filter(|f| !f.is_done(self.id)) {
             if let Some(chunk) = Chunk::open(frame) {
-                chunk.read_open_lines(joiner);
+                chunk.read_open_lines(assembler);
             }
         }
     }
 
-    /// OTLP: requests appended end to end, up to the size every receiver takes. None: the part is done.
+    /// Encodes the next round for OTLP, if any, by concatenating requests up to [`REQUEST_BYTES`].
     pub(super) fn otlp(
         self,
         mut series: Option<&mut SeriesAsOtlp>,
         frames: &[Frame],
-        walk: &mut EncodePosition,
+        position: &mut EncodePosition,
     ) -> Option<PushBatch> {
-        if walk.at >= walk.part.frames.end {
+        if position.at >= position.part.frames.end {
             return None;
         }
-        let (mut out, mut made) = (PushBatch::default(), 0);
+        let (mut out, mut round_bytes) = (PushBatch::default(), 0);
         // The two count their records differently, so they share no request.
         let mut open = [Content::Records, Content::TranslatedSeries].map(|content| Joined::new(self.kind(), content));
-        while walk.at < walk.part.frames.end && made < PUSH_BYTES {
-            let frame = &frames[walk.at];
+        while position.at < position.part.frames.end && round_bytes < PUSH_BYTES {
+            let frame = &frames[position.at];
             let (mut parts, [records, translated]) = (Vec::new(), &mut open);
             series.iter_mut().for_each(|series| series.begin_record(frame.seq));
             let decoded = (!frame.is_done(self.id)).then(|| frame_codec::open(frame));
@@ -158,31 +158,31 @@ impl RecipientFilter<'_> {
                     (false, records)
                 }
                 (Some(Ok(decoded)), Some(series)) if decoded.kind == Kind::Series => {
-                    (self.translated(series, (frame, &decoded), walk, &mut parts, &mut out), translated)
+                    (self.translated(series, (frame, &decoded), position, &mut parts, &mut out), translated)
                 }
-                (Some(decoded), _) => (self.requests((frame, decoded), walk, &mut parts, &mut out), records),
+                (Some(decoded), _) => (self.requests((frame, decoded), position, &mut parts, &mut out), records),
             };
-            // Of a frame that `process` has emptied there is nothing to send.
+            // A frame that `process` has emptied has nothing to send.
             for (body, items) in parts.into_iter().filter(|(body, _)| !body.is_empty()) {
-                made += body.len();
+                round_bytes += body.len();
                 out.pushes.extend(joined.add(body, items, frame.seq));
             }
-            walk.step(more);
+            position.step(more);
         }
         out.pushes.extend(open.iter_mut().filter_map(Joined::take));
         Some(out)
     }
 
-    /// The next request that a frame of series becomes. True: there is more of it.
+    /// Translates a frame of series into its next request. Returns `true` if more of the frame remains.
     fn translated(
         self,
         series: &mut SeriesAsOtlp,
         (frame, decoded): (&Frame, &DecodedFrame),
-        walk: &mut EncodePosition,
+        position: &mut EncodePosition,
         parts: &mut Vec<(Bytes, u64)>,
         out: &mut PushBatch,
     ) -> bool {
-        let round = series.round(&decoded.intake_meta, &decoded.raw, walk.point).unwrap_or_else(|e| {
+        let round = series.round(&decoded.intake_meta, &decoded.raw, position.point).unwrap_or_else(|e| {
             out.rejected.push(self.malformed(frame, &e.to_string()));
             Default::default()
         });
@@ -191,15 +191,15 @@ impl RecipientFilter<'_> {
         }
         // The push counts its samples itself.
         parts.push((round.request.into(), 0));
-        walk.point = round.next.unwrap_or_default();
+        position.point = round.next.unwrap_or_default();
         round.next.is_some()
     }
 
-    /// The requests that one frame becomes. True: there is more of it.
+    /// Encodes one frame as requests. Returns `true` if more of the frame remains.
     fn requests(
         self,
         (frame, decoded): (&Frame, Result<DecodedFrame, model::Malformed>),
-        walk: &mut EncodePosition,
+        position: &mut EncodePosition,
         parts: &mut Vec<(Bytes, u64)>,
         out: &mut PushBatch,
     ) -> bool {
@@ -210,7 +210,7 @@ impl RecipientFilter<'_> {
                 return false;
             }
             Ok(DecodedFrame { intake_meta, raw, .. }) => {
-                return self.named(frame, &intake_meta, &raw, walk, parts, out);
+                return self.with_pod_attributes(frame, &intake_meta, &raw, position, parts, out);
             }
             Err(e) => {
                 out.rejected.push(self.malformed(frame, &e.to_string()));
@@ -218,31 +218,31 @@ impl RecipientFilter<'_> {
             }
         };
         let Some(chunk) = Chunk::open(frame) else { return false };
-        let (mut made, mut bytes) = (Requests::default(), 0);
+        let (mut builder, mut bytes) = (Requests::default(), 0);
         let mut cut = 0;
         let mut take = |line: Line<'_>| {
             cut += u64::from(line.cut || line.text.len() > OTLP_LINE_BYTES);
-            let full = made.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES);
+            let full = builder.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES);
             bytes += line.text.len() + LINE_OVERHEAD_BYTES;
             parts.extend(full.map(|r| (r.body.into(), u64::from(r.items))));
             bytes < PUSH_BYTES
         };
-        let more = chunk.walk(&mut walk.joiner, &mut walk.lines, &mut take);
-        parts.extend(made.finish(self.files).map(|r| (r.body.into(), u64::from(r.items))));
+        let more = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
+        parts.extend(builder.finish(self.files).map(|r| (r.body.into(), u64::from(r.items))));
         out.cut += cut;
         match chunk.otlp().filter(|_| !more) {
-            Some(raw) => self.named(frame, &chunk.intake_meta, raw, walk, parts, out),
+            Some(raw) => self.with_pod_attributes(frame, &chunk.intake_meta, raw, position, parts, out),
             None => more,
         }
     }
 
-    /// A request unchanged, or with pod attributes added, and divided if they make it too large. True: there is more of it.
-    fn named(
+    /// Adds pod attributes to a request, and splits it if it becomes too large. Returns `true` if more of it remains.
+    fn with_pod_attributes(
         self,
         frame: &Frame,
         intake_meta: &IntakeMetadata,
         raw: &Bytes,
-        walk: &mut EncodePosition,
+        position: &mut EncodePosition,
         parts: &mut Vec<(Bytes, u64)>,
         out: &mut PushBatch,
     ) -> bool {
@@ -250,9 +250,9 @@ impl RecipientFilter<'_> {
             parts.push((raw.clone(), u64::from(frame.items)));
             return false;
         }
-        let (mut place, mut made) = (Some(walk.resource), 0);
-        while let Some(from) = place.filter(|_| made < PUSH_BYTES) {
-            let mut body = Vec::with_capacity(raw.len().min(REQUEST_BYTES) + NAMES_BYTES);
+        let (mut place, mut round_bytes) = (Some(position.resource), 0);
+        while let Some(from) = place.filter(|_| round_bytes < PUSH_BYTES) {
+            let mut body = Vec::with_capacity(raw.len().min(REQUEST_BYTES) + POD_ATTRIBUTES_BYTES);
             match splice(raw, &intake_meta.resources, from, REQUEST_BYTES, &mut body) {
                 Ok(next) => place = next,
                 Err(fault) => {
@@ -260,13 +260,13 @@ impl RecipientFilter<'_> {
                     return false;
                 }
             }
-            made += body.len();
+            round_bytes += body.len();
             let whole = from == attributes::ResumePoint::default() && place.is_none();
             let items =
                 if whole { frame.items } else { otlp::check(self.kind(), &body).map_or(0, |counts| counts.items) };
             parts.push((body.into(), u64::from(items)));
         }
-        walk.resource = place.unwrap_or_default();
+        position.resource = place.unwrap_or_default();
         place.is_some()
     }
 
@@ -278,24 +278,22 @@ impl RecipientFilter<'_> {
         }
     }
 
-    /// OTLP: a push for each profile, since each has its own dictionary. None: the part is done.
-    pub(super) fn otlp_profiles(self, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
-        let frame = frames[..walk.part.frames.end].get(walk.at)?;
-        walk.at += 1;
+    /// Encodes the next profile for OTLP, if any. Each has its own dictionary and therefore its own push.
+    pub(super) fn otlp_profiles(self, frames: &[Frame], position: &mut EncodePosition) -> Option<PushBatch> {
+        let frame = frames[..position.part.frames.end].get(position.at)?;
+        position.at += 1;
         let mut out = PushBatch::default();
         if frame.is_done(self.id) {
             return Some(out);
         }
-        let converted =
-            frame_codec::open(frame).map_err(|e| e.to_string()).and_then(|decoded| match decoded.kind {
-                Kind::Pprof => {
-                    let labels = &decoded.intake_meta.enrichment;
-                    let body = store::profiles::to_otlp(labels, &decoded.raw).map_err(|e| e.to_string())?;
-                    Ok((body, Labels::new(labels.iter().map(|(name, value)| (&name[..], &value[..]))).to_string()))
-                }
-                _ => Err("it was pushed to /ingest, and only a destination below `send.pyroscope` understands that"
-                    .to_owned()),
-            });
+        let converted = frame_codec::open(frame).map_err(|e| e.to_string()).and_then(|decoded| match decoded.kind {
+            Kind::Pprof => {
+                let labels = &decoded.intake_meta.enrichment;
+                let body = store::profiles::to_otlp(labels, &decoded.raw).map_err(|e| e.to_string())?;
+                Ok((body, Labels::new(labels.iter().map(|(name, value)| (&name[..], &value[..]))).to_string()))
+            }
+            _ => Err("profiles pushed to /ingest can only be sent to `send.pyroscope` destinations".to_owned()),
+        });
         match converted {
             Ok((body, labels)) => {
                 let bytes = body.len();
@@ -306,12 +304,12 @@ impl RecipientFilter<'_> {
         Some(out)
     }
 
-    /// Pyroscope: a push for each profile, in one round. None: the part is done.
+    /// Encodes all remaining profiles for Pyroscope, each as its own push. Returns `None` if there are none.
     ///
-    /// Of a push with several profiles Pyroscope stores the good ones and rejects the whole; sent again, they would count twice.
-    pub(super) fn pyroscope(self, to: &Packer, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
+    /// Pyroscope stores the valid profiles of a push even when it rejects the push, so a retry would duplicate them.
+    pub(super) fn pyroscope(self, to: &Packer, frames: &[Frame], position: &mut EncodePosition) -> Option<PushBatch> {
         let mut out = PushBatch::default();
-        for frame in frames[walk.take_rest()?].iter().filter(|frame| !frame.is_done(self.id)) {
+        for frame in frames[position.take_rest()?].iter().filter(|frame| !frame.is_done(self.id)) {
             let items = u64::from(frame.items);
             let DecodedFrame { intake_meta, raw, .. } = match frame_codec::open(frame) {
                 Ok(decoded) if decoded.kind == Kind::Pprof => decoded,
@@ -322,7 +320,7 @@ impl RecipientFilter<'_> {
                     continue;
                 }
                 Ok(_) => {
-                    out.rejected.push(self.malformed(frame, "it is no profile"));
+                    out.rejected.push(self.malformed(frame, "the frame is not a profile"));
                     continue;
                 }
                 Err(e) => {
@@ -332,9 +330,9 @@ impl RecipientFilter<'_> {
             };
             let labels = to.labels(&intake_meta.enrichment);
             let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
-            if let Err(offence) = to.evaluate(&labels, &raw) {
+            if let Err(violation) = to.evaluate(&labels, &raw) {
                 out.rejected.push(
-                    QuarantineItem::new(self.id, self.signal, frame.seq, offence.reason, &offence.detail, "pprof")
+                    QuarantineItem::new(self.id, self.signal, frame.seq, violation.reason, &violation.detail, "pprof")
                         .with_labels(shown)
                         .with_payload(raw, items),
                 );
@@ -347,31 +345,31 @@ impl RecipientFilter<'_> {
         Some(out)
     }
 
-    /// Loki: frames until a round is full, which a large request alone can do several times. None: the part is done.
+    /// Encodes the next round for Loki. A large request may span several rounds. Returns `None` after the last.
     pub(super) fn loki(
         self,
         encoder: &mut Encoder,
         rates: &mut StreamRates,
         frames: &[Frame],
-        walk: &mut EncodePosition,
-        (held, is_isolated): SpecialStreams<'_>,
+        position: &mut EncodePosition,
+        (deferred, is_isolated): SpecialStreams<'_>,
     ) -> Option<PushBatch> {
-        let first = frames[..walk.part.frames.end].get(walk.at)?.seq;
+        let first = frames[..position.part.frames.end].get(position.at)?.seq;
         let mut last = first;
         let mut out = PushBatch::default();
-        while walk.at < walk.part.frames.end {
-            let frame = &frames[walk.at];
+        while position.at < position.part.frames.end {
+            let frame = &frames[position.at];
             last = frame.seq;
-            let more = !frame.is_done(self.id) && self.encode(encoder, frame, walk, &mut out);
-            walk.step(more);
+            let more = !frame.is_done(self.id) && self.encode(encoder, frame, position, &mut out);
+            position.step(more);
             if more || encoder.bytes() >= PUSH_BYTES {
                 break;
             }
         }
-        let met = RefCell::new(BTreeSet::new());
-        let keep = |labels: &str| match (held.contains(labels), &walk.part.streams) {
+        let skipped = RefCell::new(BTreeSet::new());
+        let keep = |labels: &str| match (deferred.contains(labels), &position.part.streams) {
             (true, _) => {
-                met.borrow_mut().insert(labels.to_owned());
+                skipped.borrow_mut().insert(labels.to_owned());
                 false
             }
             (false, Some(only)) => only.contains(labels),
@@ -384,12 +382,12 @@ impl RecipientFilter<'_> {
         };
         let pushes = encoder.finish(&Packing { keep: &keep, alone: &alone });
         out.pushes = pushes.into_iter().map(|push| Push::loki(push, false, first..last + 1)).collect();
-        out.skipped_deferred = met.into_inner();
+        out.skipped_deferred = skipped.into_inner();
         Some(out)
     }
 
-    /// One frame into the encoder, from the current position. True: the encoder is full and there is more of the frame.
-    fn encode(self, encoder: &mut Encoder, frame: &Frame, walk: &mut EncodePosition, out: &mut PushBatch) -> bool {
+    /// Encodes a frame from the current position. Returns `true` if the encoder fills before the frame ends.
+    fn encode(self, encoder: &mut Encoder, frame: &Frame, position: &mut EncodePosition, out: &mut PushBatch) -> bool {
         let chunk = match Chunk::read(frame) {
             Ok(chunk) => chunk,
             Err(e) => {
@@ -397,19 +395,19 @@ impl RecipientFilter<'_> {
                 return false;
             }
         };
-        let PushBatch { rejected: bad, cut, .. } = &mut *out;
+        let PushBatch { rejected, cut, .. } = &mut *out;
         let mut take = |line: Line<'_>| {
             match encoder.add_line(&line) {
                 LineAdded::Entry { cut: was } => *cut += u64::from(was),
-                LineAdded::Refused(why) => bad.push(self.refused(frame, &line, &why)),
+                LineAdded::Refused(why) => rejected.push(self.refused(frame, &line, &why)),
             }
-            encoder.bytes() < PUSH_BYTES && bad.len() < BAD_MAX
+            encoder.bytes() < PUSH_BYTES && rejected.len() < REJECTED_LINES_MAX
         };
-        if chunk.walk(&mut walk.joiner, &mut walk.lines, &mut take) {
+        if chunk.walk(&mut position.assembler, &mut position.lines, &mut take) {
             return true;
         }
         let Some(raw) = chunk.otlp() else { return false };
-        let added = encoder.add_from(frame.seq, &chunk.intake_meta, raw, walk.place, PUSH_BYTES);
+        let added = encoder.add_from(frame.seq, &chunk.intake_meta, raw, position.place, PUSH_BYTES);
         out.cut += u64::from(added.cut);
         if let Some(e) = added.malformed {
             out.rejected.push(self.malformed(frame, &e.to_string()));
@@ -418,15 +416,15 @@ impl RecipientFilter<'_> {
             let item = QuarantineItem::new(self.id, self.signal, frame.seq, offender.reason, &offender.detail, "otlp");
             out.rejected.push(item.with_labels(offender.labels.to_string()).with_payload(offender.request().into(), 1));
         }
-        walk.place = added.next.unwrap_or_default();
+        position.place = added.next.unwrap_or_default();
         added.next.is_some()
     }
 
-    /// A line that Loki would not take, as an OTLP request of its own: it can be sent again once the limit is raised.
+    /// Wraps a line that exceeds Loki's limits in an OTLP request, so that it can be replayed once the limit is raised.
     fn refused(self, frame: &Frame, line: &Line<'_>, why: &model::loki::RefusedLine) -> QuarantineItem {
-        let mut made = Requests::default();
-        made.add(line, self.files, OTLP_LINE_BYTES, usize::MAX);
-        let body = made.finish(self.files).map(|r| r.body).unwrap_or_default();
+        let mut builder = Requests::default();
+        builder.add(line, self.files, OTLP_LINE_BYTES, usize::MAX);
+        let body = builder.finish(self.files).map(|r| r.body).unwrap_or_default();
         QuarantineItem::new(self.id, self.signal, frame.seq, why.reason, &why.detail, "otlp")
             .with_labels(why.labels.to_string())
             .with_payload(body.into(), 1)
@@ -447,7 +445,7 @@ impl Joined {
         Joined { kind, content, parts: Vec::new(), bytes: 0 }
     }
 
-    /// Returns the requests so far as one push if this one does not fit to them.
+    /// Adds a request. If it does not fit, the earlier requests are returned as one push.
     fn add(&mut self, body: Bytes, items: u64, seq: u64) -> Option<Push> {
         let full = if self.bytes + body.len() > REQUEST_BYTES { self.take() } else { None };
         self.bytes += body.len();

@@ -13,7 +13,7 @@ fn value(text: String) -> Option<AnyValue> {
     Some(AnyValue { value: Some(Value::StringValue(text)) })
 }
 
-/// `records` lines under a resource with `padding` bytes that go out with each of them.
+/// Returns a frame of `records` lines under a resource with `padding` bytes, which are sent with each line.
 fn frame(seq: u64, records: u32, padding: usize) -> Frame {
     let attribute = KeyValue { key: "padding".into(), value: value("x".repeat(padding)), ..KeyValue::default() };
     let line = |i| LogRecord { body: value(format!("line {seq}/{i}")), time_unix_nano: 1, ..LogRecord::default() };
@@ -25,7 +25,7 @@ fn frame(seq: u64, records: u32, padding: usize) -> Frame {
         }],
     };
     let mut payload = envelope::header(Kind::OtlpLogs, &IntakeMetadata::default());
-    request.encode(&mut payload).expect("a vector grows");
+    request.encode(&mut payload).expect("writing to a vector cannot fail");
     Frame {
         seq,
         epoch: wal::Epoch { counter: 1, random: 1 },
@@ -55,39 +55,41 @@ fn loki() -> Encoder {
 }
 
 #[test]
-fn a_request_that_grows_goes_out_in_rounds_and_every_record_once() {
+fn a_request_that_expands_is_sent_in_rounds_with_every_record_once() {
     let (mut to, frames) = (loki(), [frame(1, 3000, 4000), frame(2, 5, 10)]);
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
-    let mut walk = EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let (mut rounds, mut items) = (0, 0);
     while let Some(round) =
-        reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, (&BTreeSet::new(), &|_| false))
+        filter.loki(&mut to, &mut StreamRates::default(), &frames, &mut position, (&BTreeSet::new(), &|_| false))
     {
         assert!(round.rejected.is_empty() && round.skipped_deferred.is_empty());
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
     }
     assert_eq!(items, 3005);
-    assert!(rounds >= 3, "12 MB of lines in rounds of 4 MiB: {rounds}");
+    assert!(rounds >= 3, "12 MB of lines should need at least 3 rounds, got {rounds}");
 }
 
 #[test]
-fn a_held_stream_is_left_out_and_reported() {
+fn a_deferred_stream_is_omitted_and_reported() {
     let (mut to, frames) = (loki(), [frame(1, 3, 10)]);
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
-    let all = reader.loki(
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let all = filter.loki(
         &mut to,
         &mut StreamRates::default(),
         &frames,
         &mut EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
         (&BTreeSet::new(), &|_| false),
     );
-    let streams: BTreeSet<String> = all.expect("a round").pushes.into_iter().flat_map(|p| p.streams.to_vec()).collect();
-    let mut walk = EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
-    let round =
-        reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, (&streams, &|_| false)).expect("a round");
+    let streams: BTreeSet<String> =
+        all.expect("there should be a round").pushes.into_iter().flat_map(|p| p.streams.to_vec()).collect();
+    let mut position = EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
+    let round = filter
+        .loki(&mut to, &mut StreamRates::default(), &frames, &mut position, (&streams, &|_| false))
+        .expect("there should be a round");
     assert!(round.skipped_deferred == streams && round.pushes.iter().all(|p| p.items == 0), "{round:?}");
 }
 
@@ -97,21 +99,21 @@ fn frames_done_for_a_destination_are_not_sent_again() {
     let mut done = frame(1, 3, 10);
     done.done.push(id.to_string());
     let frames = [done, frame(2, 4, 10)];
-    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
-    assert_eq!(reader.count_excluded(&frames), 3);
-    let round = reader
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    assert_eq!(filter.count_excluded(&frames), 3);
+    let round = filter
         .otlp(
             None,
             &frames,
             &mut EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
         )
-        .expect("a round");
+        .expect("there should be a round");
     assert_eq!(round.pushes.iter().map(|p| p.items).sum::<u64>(), 4);
 }
 
 const UID: &str = "0d1c2b3a-0000-4000-8000-00000000abcd";
 
-/// Bytes of a container's log at an offset, received at `seconds`.
+/// Returns a chunk of a container log at `offset`, received at `seconds`.
 fn chunk(seq: u64, seconds: u64, offset: u64, raw: &str) -> Frame {
     let file =
         FileRef { root: "pods".into(), path: format!("shop_cart_{UID}/web/0.log"), offset, ..FileRef::default() };
@@ -126,31 +128,33 @@ fn record(tag: &str, text: &str) -> String {
     format!("2026-01-01T00:00:00.000000007Z stdout {tag} {text}\n")
 }
 
-/// Everything a walk sends: lines as Loki would store them, and records counted.
+/// Encodes all rounds, and returns the uncompressed pushes and the numbers of records and rounds.
 fn sent(
     to: &mut Encoder,
-    reader: RecipientFilter<'_>,
+    filter: RecipientFilter<'_>,
     frames: &[Frame],
-    walk: &mut EncodePosition,
+    position: &mut EncodePosition,
 ) -> (Vec<u8>, u64, usize) {
     let (mut raw, mut items, mut rounds) = (Vec::new(), 0, 0);
-    while let Some(round) = reader.loki(to, &mut StreamRates::default(), frames, walk, (&BTreeSet::new(), &|_| false)) {
+    while let Some(round) =
+        filter.loki(to, &mut StreamRates::default(), frames, position, (&BTreeSet::new(), &|_| false))
+    {
         assert!(round.rejected.is_empty());
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
         for push in round.pushes {
-            raw.extend(snap::raw::Decoder::new().decompress_vec(&push.body).expect("snappy"));
+            raw.extend(snap::raw::Decoder::new().decompress_vec(&push.body).expect("the push should be valid snappy"));
         }
     }
     (raw, items, rounds)
 }
 
-fn new_joiner() -> LineAssembler {
+fn new_assembler() -> LineAssembler {
     LineAssembler::new(1 << 20, 1 << 20)
 }
 
 #[test]
-fn a_line_torn_by_a_batch_or_a_stop_goes_out_once_and_byte_for_byte_the_same() {
+fn a_line_that_spans_batches_or_a_restart_is_sent_once_and_unchanged() {
     let texts = [record("P", "one "), record("P", "two "), record("F", "three") + &record("F", "next")];
     let mut frames = vec![frame(1, 2, 10)];
     let mut offset = 0;
@@ -159,40 +163,40 @@ fn a_line_torn_by_a_batch_or_a_stop_goes_out_once_and_byte_for_byte_the_same() {
         offset += text.len() as u64;
     }
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let mut to = loki();
-    let mut first = EncodePosition::new(Part { frames: 0..3, streams: None }, new_joiner());
-    let (raw, items, _) = sent(&mut to, reader, &frames, &mut first);
-    assert_eq!(items, 2, "the line is not yet whole: {}", String::from_utf8_lossy(&raw));
-    let between = first.into_joiner();
+    let mut first = EncodePosition::new(Part { frames: 0..3, streams: None }, new_assembler());
+    let (raw, items, _) = sent(&mut to, filter, &frames, &mut first);
+    assert_eq!(items, 2, "the line is not yet complete: {}", String::from_utf8_lossy(&raw));
+    let between = first.into_assembler();
     assert_eq!(between.first_needed_frame(), Some(2));
     let rest = || Part { frames: 3..4, streams: None };
-    let (raw, items, _) = sent(&mut to, reader, &frames, &mut EncodePosition::new(rest(), between));
+    let (raw, items, _) = sent(&mut to, filter, &frames, &mut EncodePosition::new(rest(), between));
     assert_eq!(items, 2);
     let text = String::from_utf8_lossy(&raw);
     assert!(text.contains("one two three") && text.contains("next"), "{text}");
-    // A start after a crash: from where the line began, past what had been sent.
-    let mut again = new_joiner();
-    reader.skim(&mut again, &frames[1..3]);
-    assert_eq!(sent(&mut loki(), reader, &frames, &mut EncodePosition::new(rest(), again)).0, raw);
+    // After a crash, reading resumes where the line began and skips the frames that were sent.
+    let mut again = new_assembler();
+    filter.skim(&mut again, &frames[1..3]);
+    assert_eq!(sent(&mut loki(), filter, &frames, &mut EncodePosition::new(rest(), again)).0, raw);
 }
 
 #[test]
-fn a_chunk_of_empty_lines_goes_out_in_rounds() {
+fn a_chunk_of_empty_lines_is_sent_in_rounds() {
     let frames = [chunk(1, 1, 0, &"\n".repeat(200_000)), chunk(2, 1, 200_000, "x\n")];
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let (_, items, rounds) = sent(
         &mut loki(),
-        reader,
+        filter,
         &frames,
-        &mut EncodePosition::new(Part { frames: 0..2, streams: None }, new_joiner()),
+        &mut EncodePosition::new(Part { frames: 0..2, streams: None }, new_assembler()),
     );
     assert_eq!(items, 200_001);
     assert!(rounds >= 4, "{rounds}");
-    let mut walk = EncodePosition::new(Part { frames: 0..2, streams: None }, new_joiner());
+    let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, new_assembler());
     let mut items = 0;
-    while let Some(round) = reader.otlp(None, &frames, &mut walk) {
+    while let Some(round) = filter.otlp(None, &frames, &mut position) {
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
         assert!(round.pushes.iter().map(|p| p.body.len()).sum::<usize>() < 2 * PUSH_BYTES + REQUEST_BYTES);
     }
@@ -203,33 +207,34 @@ fn a_chunk_of_empty_lines_goes_out_in_rounds() {
 fn an_otlp_destination_gets_lines_of_files_as_requests_between_the_others() {
     let frames = [frame(1, 2, 10), chunk(2, 1, 0, &record("F", "level=warn a")), frame(3, 1, 10)];
     let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
-    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
-    let round = reader
-        .otlp(None, &frames, &mut EncodePosition::new(Part { frames: 0..3, streams: None }, new_joiner()))
-        .expect("a round");
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let round = filter
+        .otlp(None, &frames, &mut EncodePosition::new(Part { frames: 0..3, streams: None }, new_assembler()))
+        .expect("there should be a round");
     assert_eq!((round.pushes.len(), round.pushes[0].items), (1, 4));
-    let read = ExportLogsServiceRequest::decode(&round.pushes[0].body[..]).expect("one request");
+    let read = ExportLogsServiceRequest::decode(&round.pushes[0].body[..]).expect("the push should be a valid request");
     let records: Vec<_> = read.resource_logs.iter().flat_map(|r| &r.scope_logs).flat_map(|s| &s.log_records).collect();
     assert_eq!(records.len(), 4);
     assert_eq!((records[2].severity_number, records[2].time_unix_nano), (13, 1_767_225_600_000_000_007));
 }
 
 #[test]
-fn a_line_that_stays_open_is_closed_by_any_later_frame_five_seconds_on() {
+fn a_line_that_stays_open_is_closed_by_any_later_frame_after_five_seconds() {
     let mut late = frame(2, 1, 10);
     let intake_meta = IntakeMetadata { received_at: 9_000_000_000, ..IntakeMetadata::default() };
-    let (_, _, raw) = envelope::decode(&late.payload).expect("a frame");
+    let (_, _, raw) = envelope::decode(&late.payload).expect("failed to decode the envelope");
     late.payload = [envelope::header(Kind::OtlpLogs, &intake_meta), raw.to_vec()].concat().into();
     let frames = [chunk(1, 1, 0, &record("P", "begun")), late];
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
-    let mut walk = EncodePosition::new(Part { frames: 0..2, streams: None }, new_joiner());
-    let (raw, items, _) = sent(&mut loki(), reader, &frames, &mut walk);
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, new_assembler());
+    let (raw, items, _) = sent(&mut loki(), filter, &frames, &mut position);
     assert!(items == 2 && String::from_utf8_lossy(&raw).contains("begun"));
-    assert_eq!(walk.into_joiner().first_needed_frame(), None);
+    assert_eq!(position.into_assembler().first_needed_frame(), None);
 }
 
-/// A traces frame of `resources` resources, each with one span and a name of `padding` bytes; every second one is of a known pod.
+/// Returns a frame of `resources` resources, each with one span whose name has `padding` bytes. Every other resource
+/// belongs to a known pod.
 fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
@@ -245,26 +250,29 @@ fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
     (0..resources).for_each(|i| table.next(if i % 2 == 0 { pod } else { 0 }));
     let mut payload =
         envelope::header(Kind::OtlpTraces, &IntakeMetadata { resources: table.finish(), ..IntakeMetadata::default() });
-    ExportTraceServiceRequest { resource_spans: vec![spans; resources] }.encode(&mut payload).expect("a vector grows");
+    ExportTraceServiceRequest { resource_spans: vec![spans; resources] }
+        .encode(&mut payload)
+        .expect("writing to a vector cannot fail");
     Frame { items: resources as u32, payload: payload.into(), ..frame(seq, 1, 1) }
 }
 
 #[test]
-fn names_of_pods_go_out_with_each_resource_and_a_request_that_becomes_too_large_is_cut_between_resources() {
+fn pod_attributes_are_added_and_an_oversized_request_is_split_between_resources() {
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
-    let reader = RecipientFilter { id: &id, signal: Signal::Traces, files: &labels };
+    let filter = RecipientFilter { id: &id, signal: Signal::Traces, files: &labels };
     // The second is 12 MB: several requests, and more than one round.
     let frames = [traces(1, 2, 10), traces(2, 120, 100_000), traces(3, 1, 10)];
     let rounds = || {
-        let mut walk = EncodePosition::new(Part { frames: 0..3, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
-        std::iter::from_fn(|| reader.otlp(None, &frames, &mut walk)).collect::<Vec<PushBatch>>()
+        let mut position =
+            EncodePosition::new(Part { frames: 0..3, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
+        std::iter::from_fn(|| filter.otlp(None, &frames, &mut position)).collect::<Vec<PushBatch>>()
     };
     let pushes: Vec<Push> = rounds().into_iter().flat_map(|round| round.pushes).collect();
-    assert!(pushes.iter().all(|push| push.body.len() <= REQUEST_BYTES), "receivers take 4 MiB");
+    assert!(pushes.iter().all(|push| push.body.len() <= REQUEST_BYTES), "a request exceeds the size limit");
     let mut named = Vec::new();
     for push in &pushes {
-        let request = ExportTraceServiceRequest::decode(push.body.clone()).expect("a request");
+        let request = ExportTraceServiceRequest::decode(push.body.clone()).expect("the push should be a valid request");
         assert_eq!(push.items, request.resource_spans.len() as u64);
         named.extend(request.resource_spans.iter().map(|spans| {
             spans.resource.as_ref().map_or(0, |resource| {
@@ -276,5 +284,5 @@ fn names_of_pods_go_out_with_each_resource_and_a_request_that_becomes_too_large_
     let expected: Vec<usize> = [2, 120, 1].into_iter().flat_map(|n| (0..n).map(|i| 1 - i % 2)).collect();
     assert_eq!(named, expected);
     let again: Vec<Push> = rounds().into_iter().flat_map(|round| round.pushes).collect();
-    assert!(pushes.iter().map(|p| &p.body).eq(again.iter().map(|p| &p.body)), "a retry is the same bytes");
+    assert!(pushes.iter().map(|p| &p.body).eq(again.iter().map(|p| &p.body)), "a retry should send the same bytes");
 }
