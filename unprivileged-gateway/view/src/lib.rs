@@ -1,8 +1,8 @@
 //! The local view: the last minutes of every signal in memory, for the web UI.
 //!
-//! The [`reader`] feeds frames to the [`View`], which decodes them in parts and after each part evicts the oldest
-//! beyond `max` bytes or the `window`. No signal pushes another below a quarter of the space. Allocator overhead is
-//! estimated. [`stored`] answers the same queries from the WAL.
+//! The [`reader`] feeds frames to the [`View`], which decodes them in parts. After each part it evicts the oldest
+//! records beyond `max` bytes or the `window`. No signal is evicted below a quarter of the space. Allocator overhead is
+//! estimated. [`stored`] runs the same queries on the WAL.
 
 mod log_line;
 mod logs;
@@ -49,17 +49,17 @@ use tokio::sync::broadcast;
 use traces::Traces;
 
 pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
-/// Memory for the state of series that come as OTLP, in addition to the samples that are shown.
+/// The memory for translating OTLP metrics to series, in addition to that of the samples.
 const TRANSLATOR_BYTES: usize = 4 << 20;
-/// Chunks that a tail may fall behind before lines are skipped for it.
+/// The number of chunks that a tail may fall behind before it misses lines.
 const TAIL_CHUNKS: usize = 1024;
 
-/// The time range that the view covers, by receipt; both zero while it is empty.
+/// The range of receive times that the view covers. Both ends are zero while it is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CoveredRange {
     pub from_ms: u64,
     pub to_ms: u64,
-    /// Lines, spans or samples evicted for space; those that left with the window are not counted.
+    /// The lines, spans or samples that were evicted for space. Expired ones are not counted.
     pub evicted: u64,
 }
 
@@ -73,33 +73,33 @@ pub struct ViewStats {
     pub spans_evicted: u64,
     pub series: u64,
     pub samples_evicted: u64,
-    /// Windows of stacks held, and samples in those that were evicted for space.
+    /// The number of profile windows in memory. `stacks_evicted` counts the samples that were evicted for space.
     pub profiles: u64,
     pub stacks_evicted: u64,
-    /// Over all signals; `None` while it is empty.
+    /// The range over all signals, or `None` while the view is empty.
     pub covers: Option<CoveredRange>,
-    /// Traces seen since the start, from which the number of new ones is computed.
+    /// The number of traces seen since startup, from which the number of new ones is computed.
     pub traces_seen: u64,
 }
 
-/// The bytes were not what their kind declares. They were checked before they went to the disk, so this means damage or a bug.
+/// A frame could not be decoded. Frames are validated before they are stored, so this indicates damage or a bug.
 #[derive(Debug, thiserror::Error)]
-#[error("frame {seq} of {signal} cannot be read: {source}; it is left out of the local view")]
+#[error("cannot decode frame {seq} of {signal}: {source}")]
 pub struct NotShown {
     pub seq: u64,
     pub signal: &'static str,
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// Cheap to clone; all clones are one view.
+/// A cheaply cloneable handle to the local view.
 #[derive(Clone)]
 pub struct View(Arc<Inner>);
 
 struct Inner {
     max: usize,
     window: u64,
-    held: Mutex<SignalBuffers>,
-    /// Sums up metrics that come as deltas. Locked before `held`, never after it.
+    buffers: Mutex<SignalBuffers>,
+    /// The translator sums delta metrics. It must be locked before `buffers`.
     translator: Mutex<Translator>,
     /// The references are weak, so that a slow reader cannot keep evicted lines in memory.
     tail: broadcast::Sender<Weak<Chunk>>,
@@ -115,13 +115,13 @@ struct SignalBuffers {
 }
 
 impl View {
-    /// `max` in bytes.
+    /// Creates a view of at most `max` bytes.
     pub fn new(max: u64, window: Duration) -> View {
         let (tail, _) = broadcast::channel(TAIL_CHUNKS);
         let window = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX);
         let max = usize::try_from(max).unwrap_or(usize::MAX);
         let translator = Mutex::new(Translator::new(TRANSLATOR_BYTES, TranslateOptions::default()));
-        View(Arc::new(Inner { max, window, held: Mutex::default(), translator, tail }))
+        View(Arc::new(Inner { max, window, buffers: Mutex::default(), translator, tail }))
     }
 
     /// Sets how OTLP metrics become series. Call it before the first frame of metrics.
@@ -129,29 +129,29 @@ impl View {
         *self.0.translator.lock().unwrap_or_else(PoisonError::into_inner) = Translator::new(TRANSLATOR_BYTES, options);
     }
 
-    fn held(&self) -> MutexGuard<'_, SignalBuffers> {
-        self.0.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn buffers(&self) -> MutexGuard<'_, SignalBuffers> {
+        self.0.buffers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows one frame of the logs' log; gives its number of lines. A frame at or below the last one is already shown (0).
-    /// Errors: [`NotShown`]; lines before the damage may stay.
+    /// Adds one frame of OTLP logs and returns its number of lines, or 0 if `seq` was already added. After an error,
+    /// the lines before the damage may remain.
     pub fn logs(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         let seen = {
-            let logs = &self.held().logs;
+            let logs = &self.buffers().logs;
             if logs.last_seq.is_some_and(|last| seq <= last) {
                 return Ok(0);
             }
             logs.seen
         };
         let lines = log_line::decode(seq, intake_meta, raw, seen, &mut |chunk| {
-            self.take_logs(seq, intake_meta.received_at, [chunk]);
+            self.add_chunks(seq, intake_meta.received_at, [chunk]);
             true
         });
         lines.map(u64::from).map_err(|e| NotShown { seq, signal: "logs", source: e.into() })
     }
 
-    /// Shows lines that a frame of file bytes has completed; `first` of them were shown before. Gives their number, 0 if the frame is
-    /// shown already.
+    /// Adds lines that a frame of file data has completed; `first` of its lines were added earlier. Returns their
+    /// number, or 0 if the frame was already added.
     pub fn lines(
         &self,
         (seq, first): (u64, u32),
@@ -160,24 +160,24 @@ impl View {
         labels: &FileLabels,
     ) -> u64 {
         let seen = {
-            let logs = &self.held().logs;
+            let logs = &self.buffers().logs;
             if first == 0 && logs.last_seq.is_some_and(|last| seq <= last) {
                 return 0;
             }
             logs.seen
         };
         let chunks = log_line::of_files((seq, first), received_at, lines, labels, seen);
-        self.take_logs(seq, received_at, chunks);
+        self.add_chunks(seq, received_at, chunks);
         lines.len() as u64
     }
 
-    fn take_logs(&self, seq: u64, received_at: u64, chunks: impl IntoIterator<Item = Chunk>) {
-        let mut held = self.held();
-        held.logs.last_seq = Some(seq);
+    fn add_chunks(&self, seq: u64, received_at: u64, chunks: impl IntoIterator<Item = Chunk>) {
+        let mut buffers = self.buffers();
+        buffers.logs.last_seq = Some(seq);
         for chunk in chunks.into_iter().map(Arc::new) {
-            // Having no subscriber is no error.
+            // Sending fails only if there is no subscriber.
             let _ = self.0.tail.send(Arc::downgrade(&chunk));
-            held.services.count(
+            buffers.services.count(
                 &chunk.group.service,
                 chunk.group.instance.as_ref(),
                 received_at / 1_000_000,
@@ -185,29 +185,29 @@ impl View {
                     chunk.lines.iter().for_each(|line| counts.add_line(line.level));
                 },
             );
-            held.logs.push(chunk);
+            buffers.logs.push(chunk);
         }
-        held.make_space(self.0.max);
-        held.expire(received_at.saturating_sub(self.0.window));
+        buffers.make_space(self.0.max);
+        buffers.expire(received_at.saturating_sub(self.0.window));
     }
 
-    /// Shows one frame of the traces' log; gives its number of spans. Otherwise as [`View::logs`].
+    /// Adds one frame of traces like [`View::logs`], and returns its number of spans.
     pub fn traces(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
-        if self.held().traces.last_seq.is_some_and(|last| seq <= last) {
+        if self.buffers().traces.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
         let mut take = |spans| {
-            self.take_spans(seq, intake_meta, spans);
+            self.add_spans(seq, intake_meta, spans);
             true
         };
         span::decode(intake_meta, raw, &mut take).map_err(|e| NotShown { seq, signal: "traces", source: e.into() })
     }
 
-    fn take_spans(&self, seq: u64, intake_meta: &IntakeMetadata, spans: Vec<span::HeldSpan>) {
-        let mut held = self.held();
-        held.traces.last_seq = Some(seq);
+    fn add_spans(&self, seq: u64, intake_meta: &IntakeMetadata, spans: Vec<span::HeldSpan>) {
+        let mut buffers = self.buffers();
+        buffers.traces.last_seq = Some(seq);
         for span in spans.iter().filter(|span| span.is_request()) {
-            held.services.count(
+            buffers.services.count(
                 &span.origin.service,
                 span.origin.instance.as_ref(),
                 intake_meta.received_at / 1_000_000,
@@ -216,85 +216,84 @@ impl View {
                 },
             );
         }
-        held.traces.push(spans, intake_meta.received_at);
-        held.make_space(self.0.max);
-        held.expire(intake_meta.received_at.saturating_sub(self.0.window));
+        buffers.traces.push(spans, intake_meta.received_at);
+        buffers.make_space(self.0.max);
+        buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
     }
 
-    /// Shows spans of the gateway itself, which no log holds. Errors: as [`View::traces`].
+    /// Adds the gateway's own spans, which are in no WAL.
     pub fn own_traces(&self, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         let mut take = |spans| {
-            let mut held = self.held();
-            held.traces.push(spans, intake_meta.received_at);
-            held.make_space(self.0.max);
+            let mut buffers = self.buffers();
+            buffers.traces.push(spans, intake_meta.received_at);
+            buffers.make_space(self.0.max);
             true
         };
         span::decode(intake_meta, raw, &mut take).map_err(|e| NotShown { seq: 0, signal: "traces", source: e.into() })
     }
 
-    /// Shows one frame of series of the metrics' log; gives its number of samples. Otherwise as [`View::logs`], but samples before
-    /// the damage of a damaged frame stay.
+    /// Adds one frame of series like [`View::logs`], and returns its number of samples.
     pub fn series(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
-        let mut held = self.held();
-        if held.metrics.last_seq.is_some_and(|last| seq <= last) {
+        let mut buffers = self.buffers();
+        if buffers.metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
-        held.metrics.last_seq = Some(seq);
-        let taken = held.metrics.push(raw, intake_meta.received_at, self.0.max);
-        held.make_space(self.0.max);
-        held.expire(intake_meta.received_at.saturating_sub(self.0.window));
-        taken.map_err(|e| NotShown { seq, signal: "metrics", source: e.into() })
+        buffers.metrics.last_seq = Some(seq);
+        let samples = buffers.metrics.push(raw, intake_meta.received_at, self.0.max);
+        buffers.make_space(self.0.max);
+        buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
+        samples.map_err(|e| NotShown { seq, signal: "metrics", source: e.into() })
     }
 
-    /// Shows one frame of the profiles' log; gives its number of samples. Otherwise as [`View::logs`].
+    /// Adds one frame of profiles like [`View::logs`], and returns its number of samples.
     pub fn profiles(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
-        if self.held().profiles.last_seq.is_some_and(|last| seq <= last) {
+        if self.buffers().profiles.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
         let window = profiles::Window::read(intake_meta, raw);
         let window = window.map_err(|e| NotShown { seq, signal: "profiles", source: e.into() })?;
         let samples = window.samples();
-        let mut held = self.held();
-        held.profiles.last_seq = Some(seq);
-        held.profiles.push(window);
-        held.make_space(self.0.max);
-        held.expire(intake_meta.received_at.saturating_sub(self.0.window));
+        let mut buffers = self.buffers();
+        buffers.profiles.last_seq = Some(seq);
+        buffers.profiles.push(window);
+        buffers.make_space(self.0.max);
+        buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
         Ok(samples)
     }
 
-    /// Evicts what is older than the window; to be called now and then, so that silence clears the view too. `now`: unix ns.
+    /// Removes records older than the window at `now` (Unix nanoseconds). Call it periodically, even while idle.
     pub fn expire(&self, now: u64) {
-        let mut held = self.held();
-        held.expire(now.saturating_sub(self.0.window));
-        held.services.expire(now / 1_000_000);
+        let mut buffers = self.buffers();
+        buffers.expire(now.saturating_sub(self.0.window));
+        buffers.services.expire(now / 1_000_000);
     }
 
-    /// Walks all held lines, some milliseconds a MiB: call it where waiting is allowed. The view stays open to others meanwhile.
+    /// Scans all lines outside the lock. It takes milliseconds per MiB, so call it where blocking is allowed.
     pub fn search(&self, query: &LogQuery) -> LogsAnswer {
-        let (chunks, covers) = self.held().logs.snapshot();
+        let (chunks, covers) = self.buffers().logs.snapshot();
         logs::search(&chunks, covers, query)
     }
 
-    /// Takes as long as two searches.
+    /// Groups the matching lines by pattern. It takes about twice as long as a search.
     pub fn patterns(&self, filter: &LogFilter) -> PatternsAnswer {
-        let (chunks, covers) = self.held().logs.snapshot();
+        let (chunks, covers) = self.buffers().logs.snapshot();
         patterns::patterns(&chunks, covers, &CompiledFilter::new(filter))
     }
 
     pub fn services(&self, now_ms: u64) -> ServicesAnswer {
-        let mut answer = self.held().services.list(now_ms);
+        let mut response = self.buffers().services.list(now_ms);
         let (windows, _) =
             self.windows(&ProfileQuery { from_ms: Some(now_ms.saturating_sub(60_000)), ..ProfileQuery::default() });
-        for row in &mut answer.services {
+        for row in &mut response.services {
             let (service, instances) = (row.name.clone(), row.instances.iter().cloned().collect());
             row.cores = profiles::cores(&windows, &ProfileQuery { service, instances, ..ProfileQuery::default() });
         }
-        answer
+        response
     }
 
-    /// Where a service has run in the last minutes, by its logs and spans.
+    /// Returns where a service has recently run, according to its logs and spans.
     pub fn instances_of(&self, service: &str) -> Vec<Instance> {
-        self.held()
+        self.buffers()
             .services
             .instances()
             .filter(|(_, name)| *name == service)
@@ -303,63 +302,63 @@ impl View {
     }
 
     pub fn each_series(&self, mut each: impl FnMut(model::labels::Labels)) {
-        self.held().metrics.each_series(&mut each);
+        self.buffers().metrics.each_series(&mut each);
     }
 
     pub fn list_traces(&self, query: &TraceQuery) -> TracesAnswer {
-        self.held().traces.list(query)
+        self.buffers().traces.list(query)
     }
 
-    /// `id` in hex. `None`: not held, or no trace id.
+    /// Returns the trace with the hexadecimal `id`, or `None` if the id is invalid or the trace is not in the view.
     pub fn trace(&self, id: &str) -> Option<TraceDetail> {
         let id = text_search::trace_id(id)?;
         let (detail, chunks) = {
-            let held = self.held();
-            (held.traces.detail(&id), held.logs.chunks.clone())
+            let buffers = self.buffers();
+            (buffers.traces.detail(&id), buffers.logs.chunks.clone())
         };
         let lines = chunks.iter().flat_map(|chunk| chunk.lines.iter());
         let logs = lines.filter(|line| line.trace_id == id).count() as u64;
         detail.map(|detail| TraceDetail { logs, ..detail })
     }
 
-    /// The same for a frame of metrics that came as OTLP.
+    /// Adds one frame of OTLP metrics like [`View::logs`], and returns its number of samples.
     pub fn otlp_metrics(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
-        if self.held().metrics.last_seq.is_some_and(|last| seq <= last) {
+        if self.buffers().metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
-        let shown = |e: model::Malformed| NotShown { seq, signal: "metrics", source: e.into() };
+        let not_shown = |e: model::Malformed| NotShown { seq, signal: "metrics", source: e.into() };
         let mut translator = self.0.translator.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut from, mut round, mut taken) = (Some(ResumePoint::default()), Vec::new(), 0);
-        while let Some(place) = from {
+        let (mut from, mut round, mut samples) = (Some(ResumePoint::default()), Vec::new(), 0);
+        while let Some(position) = from {
             round.clear();
-            from = translator.request(raw, intake_meta, place, &mut round).map_err(shown)?.next;
-            let mut held = self.held();
-            held.metrics.last_seq = Some(seq);
-            taken += held.metrics.push(&round, intake_meta.received_at, self.0.max).map_err(shown)?;
-            held.make_space(self.0.max);
-            held.expire(intake_meta.received_at.saturating_sub(self.0.window));
+            from = translator.request(raw, intake_meta, position, &mut round).map_err(not_shown)?.next;
+            let mut buffers = self.buffers();
+            buffers.metrics.last_seq = Some(seq);
+            samples += buffers.metrics.push(&round, intake_meta.received_at, self.0.max).map_err(not_shown)?;
+            buffers.make_space(self.0.max);
+            buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
         }
-        Ok(taken)
+        Ok(samples)
     }
 
-    /// Names of series that hold `q` in name or help; at most `limit` and [`NAMES_MAX`].
+    /// Returns the metrics whose name or help contains `q`, up to `limit` and [`NAMES_MAX`].
     pub fn series_names(&self, q: &str, limit: usize) -> NamesAnswer {
-        self.held().metrics.list(q, limit)
+        self.buffers().metrics.list(q, limit)
     }
 
     pub fn range(&self, query: &RangeQuery) -> RangeAnswer {
-        self.held().metrics.range(query)
+        self.buffers().metrics.range(query)
     }
 
-    /// CPU time by process.
+    /// Returns the CPU time by process.
     pub fn processes(&self, query: &ProfileQuery) -> ProcessesAnswer {
         let (windows, covers) = self.windows(query);
         let services =
-            self.held().services.instances().map(|(instance, name)| (instance.clone(), name.to_owned())).collect();
+            self.buffers().services.instances().map(|(instance, name)| (instance.clone(), name.to_owned())).collect();
         profiles::processes(&windows, covers, &services)
     }
 
-    /// CPU time by function. Decodes every matching window: call it where blocking is allowed.
+    /// Returns the CPU time by function. It decodes every matching window, so call it where blocking is allowed.
     pub fn profile(&self, query: &ProfileQuery) -> MergedProfile {
         let (windows, covers) = self.windows(query);
         let mut merged = MergedProfile::default();
@@ -369,51 +368,52 @@ impl View {
     }
 
     fn windows(&self, query: &ProfileQuery) -> (Vec<Arc<profiles::Window>>, CoveredRange) {
-        let held = self.held();
-        (held.profiles.matching(query), held.profiles.covers())
+        let buffers = self.buffers();
+        (buffers.profiles.matching(query), buffers.profiles.covers())
     }
 
     pub fn stats(&self) -> ViewStats {
-        let held = self.held();
-        let sides = [held.logs.covers(), held.traces.covers(), held.metrics.covers(), held.profiles.covers()];
-        let filled = sides.iter().filter(|covers| covers.to_ms > 0);
+        let buffers = self.buffers();
+        let ranges =
+            [buffers.logs.covers(), buffers.traces.covers(), buffers.metrics.covers(), buffers.profiles.covers()];
+        let filled = ranges.iter().filter(|covers| covers.to_ms > 0);
         let covers = filled.copied().reduce(|a, b| CoveredRange {
             from_ms: a.from_ms.min(b.from_ms),
             to_ms: a.to_ms.max(b.to_ms),
             evicted: a.evicted + b.evicted,
         });
         ViewStats {
-            bytes: held.bytes() as u64,
+            bytes: buffers.bytes() as u64,
             max_bytes: self.0.max as u64,
-            lines: held.logs.lines,
-            traces: held.traces.len() as u64,
-            lines_evicted: held.logs.evicted,
-            spans_evicted: held.traces.evicted,
-            series: held.metrics.series() as u64,
-            samples_evicted: held.metrics.evicted,
-            profiles: held.profiles.len() as u64,
-            stacks_evicted: held.profiles.evicted,
+            lines: buffers.logs.lines,
+            traces: buffers.traces.len() as u64,
+            lines_evicted: buffers.logs.evicted,
+            spans_evicted: buffers.traces.evicted,
+            series: buffers.metrics.series() as u64,
+            samples_evicted: buffers.metrics.evicted,
+            profiles: buffers.profiles.len() as u64,
+            stacks_evicted: buffers.profiles.evicted,
             covers,
-            traces_seen: held.traces.seen(),
+            traces_seen: buffers.traces.seen(),
         }
     }
 
-    /// Lines that pass `filter` from now on.
+    /// Subscribes to new lines that match `filter`.
     pub fn tail(&self, filter: LogFilter) -> Tail {
-        let held = self.held();
-        let (chunks, next) = (self.0.tail.subscribe(), held.logs.seen);
+        let buffers = self.buffers();
+        let (chunks, next) = (self.0.tail.subscribe(), buffers.logs.seen);
         Tail { chunks, next, filter: CompiledFilter::new(&filter) }
     }
 }
 
-/// What one signal holds, oldest first.
+/// The records of one signal, oldest first.
 trait SignalBuffer {
     fn bytes(&self) -> usize;
-    /// When the oldest of it was received, unix nanoseconds; `None`: it is empty.
+    /// Returns the receive time of the oldest entry in Unix nanoseconds, or `None` if the buffer is empty.
     fn oldest(&self) -> Option<u64>;
     /// Removes the oldest entry.
     fn drop_oldest(&mut self);
-    /// The same for lack of space, which is counted.
+    /// Removes the oldest entry for lack of space, and counts it as evicted.
     fn evict_oldest(&mut self);
 }
 
@@ -446,10 +446,10 @@ impl SignalBuffers {
         self.logs.bytes + self.traces.bytes + self.metrics.bytes + self.profiles.bytes
     }
 
-    /// Evicts oldest first, but takes no signal below a quarter of the space for another's sake.
+    /// Evicts the oldest entries first, but only from signals that use more than a quarter of the space.
     fn make_space(&mut self, max: usize) {
         while self.bytes() > max {
-            // Four signals cannot all be within their quarter while the whole is full.
+            // If the total exceeds `max`, at least one of the four signals exceeds its quarter.
             let buffers = self.buffers().into_iter().filter(|buffer| buffer.bytes() > max / 4);
             let oldest = buffers.filter_map(|buffer| Some((buffer.oldest()?, buffer))).min_by_key(|(at, _)| *at);
             match oldest {

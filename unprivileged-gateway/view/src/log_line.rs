@@ -1,6 +1,6 @@
-//! One OTLP log request, or lines of files, with labels and metadata: what a reader of Loki would see.
+//! Decodes OTLP logs and file lines into lines with the labels and metadata that they would have in Loki.
 //!
-//! Lines of one resource and scope share their labels and common metadata. A line is cut at [`LINE_BYTES_MAX`].
+//! Lines of one resource and scope share their labels and common metadata. A line is truncated at [`LINE_BYTES_MAX`].
 
 use crate::records::{DecodeError, Encoded};
 use crate::services::{Instance, is_loopback};
@@ -16,13 +16,13 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Bytes of a line that the view keeps.
+/// The maximum length of a line in the view.
 pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
-/// Lines that are stored and evicted together.
+/// The maximum number of lines in a chunk, which is stored and evicted as a unit.
 pub(super) const CHUNK_LINES_MAX: usize = 256;
 /// A chunk also ends with the line that reaches this size.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
-/// What one heap allocation costs beside its bytes.
+/// The estimated overhead of one heap allocation.
 pub(super) const ALLOCATION_BYTES: usize = 16;
 
 const LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
@@ -30,7 +30,7 @@ const UNKNOWN: &str = "unknown";
 
 pub(super) type Pairs = Vec<(String, String)>;
 
-/// What lines of one resource and scope have in common.
+/// The labels and metadata that the lines of one resource and scope share.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) service: String,
@@ -52,7 +52,7 @@ impl Group {
 
 #[derive(Debug)]
 pub(super) struct Line {
-    /// Unix nanoseconds.
+    /// The line's time in Unix nanoseconds.
     pub(super) at: u64,
     pub(super) level: &'static str,
     pub(super) line: Box<str>,
@@ -71,20 +71,20 @@ impl Line {
     }
 }
 
-/// Lines that came together, in the order in which they came.
+/// Lines of one frame and group, in arrival order.
 #[derive(Debug)]
 pub(super) struct Chunk {
-    /// Of the WAL frame.
+    /// The sequence number of the WAL frame.
     pub(super) seq: u64,
-    /// Of the first line, within the frame.
+    /// The index of the first line within the frame.
     pub(super) first_index: u32,
-    /// Lines that the view had seen before this chunk.
+    /// The number of lines that the view had seen before this chunk.
     pub(super) first_number: u64,
-    /// Unix nanoseconds.
+    /// The receive time in Unix nanoseconds.
     pub(super) received_at: u64,
     pub(super) group: Arc<Group>,
     pub(super) lines: Box<[Line]>,
-    /// All of it, the shared group included: two chunks of one group both pay for it, so the sum is never too small.
+    /// The chunk's total size. A shared group is counted in each of its chunks, so the sum is never too small.
     pub(super) bytes: usize,
 }
 
@@ -94,7 +94,7 @@ fn pairs_bytes<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> usi
 }
 
 fn group_bytes(group: &Group) -> usize {
-    // A map allocates its entries in nodes of eleven, which are half full at least.
+    // A map allocates its entries in nodes of eleven, which are at least half full.
     let map_bytes = |map: &BTreeMap<String, String>| {
         pairs_bytes(map.iter()) + if map.is_empty() { 0 } else { map.len().max(11) * size_of::<(String, String)>() }
     };
@@ -114,7 +114,7 @@ pub(super) fn shown_bytes(group: &Group, line: &Line) -> usize {
 /// Decodes one request and passes on each chunk as soon as it is complete, until `take` returns false. `seen` is how
 /// many lines the view had before. Returns the number of lines.
 ///
-/// Errors: the bytes are no such request; earlier chunks have been passed on.
+/// Fails if the request is invalid. Earlier chunks have been passed on by then.
 pub(super) fn decode(
     seq: u64,
     intake_meta: &IntakeMetadata,
@@ -145,7 +145,7 @@ pub(super) fn decode(
                 }
                 let first_index = index;
                 index = index.saturating_add(pending.len() as u32);
-                let goes_on = take(Chunk {
+                let wants_more = take(Chunk {
                     seq,
                     first_index,
                     first_number: seen + u64::from(first_index),
@@ -154,7 +154,7 @@ pub(super) fn decode(
                     lines: pending.drain(..).collect(),
                     bytes: size_of::<Chunk>() + 3 * ALLOCATION_BYTES + group_bytes(&group) + std::mem::take(&mut bytes),
                 });
-                if !goes_on {
+                if !wants_more {
                     return Ok(index);
                 }
             }
@@ -163,7 +163,7 @@ pub(super) fn decode(
     Ok(index)
 }
 
-/// Lines of files as chunks; adjacent lines of one file and output stream share one.
+/// Converts file lines to chunks. Adjacent lines of one file and output stream share a chunk.
 pub(super) fn of_files(
     (seq, first): (u64, u32),
     received_at: u64,
@@ -242,7 +242,7 @@ fn group<'a>(
             None => group.metadata.insert(metadata_name(name), value),
         }
     };
-    // Enrichment first: what the sender wrote overwrites it.
+    // Enrichment comes first, so that the sender's attributes overwrite it.
     for (name, value) in known {
         put(name, cut(value, VALUE_BYTES_MAX));
     }
@@ -269,7 +269,7 @@ fn group<'a>(
     group
 }
 
-/// Loki's name of a record's level: by the number where it has one, else by the words that Loki itself knows.
+/// Returns Loki's name for a record's level, from the severity number or else from the texts that Loki recognises.
 fn level(record: &LogRecord) -> &'static str {
     if let 1..=24 = record.severity_number {
         return LEVELS[(record.severity_number as usize - 1) / 4];
@@ -286,7 +286,7 @@ fn level(record: &LogRecord) -> &'static str {
     }
 }
 
-/// What the record's severity adds to its metadata: only what the level does not imply.
+/// Returns the metadata for a record's severity. The text and number are omitted if the level implies them.
 fn severity(record: &LogRecord, level: &str) -> Pairs {
     let (number, text) = (record.severity_number, record.severity_text.as_str());
     let mut pairs = Pairs::new();

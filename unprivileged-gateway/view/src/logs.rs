@@ -1,6 +1,6 @@
 //! The last minutes of log lines, and queries over them.
 //!
-//! A query scans a snapshot without an index: tens of milliseconds for 64 MiB.
+//! A query scans a snapshot without an index, which takes tens of milliseconds for 64 MiB.
 
 use crate::CoveredRange;
 use crate::log_line::{Chunk, Group, Line, shown_bytes};
@@ -10,28 +10,28 @@ use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Lines of one answer.
+/// The maximum number of lines in a response.
 pub const LINES_MAX: usize = 1000;
-/// JSON bytes of one answer's lines, roughly; fewer lines are given rather than more bytes.
-const ANSWER_BYTES_MAX: usize = 8 << 20;
-/// Values of one facet that are counted by name.
+/// The approximate maximum size of the lines in a response.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// The maximum number of distinct values per facet.
 const FACET_VALUES_MAX: usize = 200;
-/// Columns of the histogram.
+/// The number of columns in the histogram.
 const COLUMNS: u64 = 90;
 
-/// Which lines; the default is all of them.
+/// Selects log lines. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct LogFilter {
     /// See [`crate::search`].
     pub q: String,
-    /// Any of these; empty means all.
+    /// A line must have one of these levels. An empty list matches all.
     pub levels: Vec<String>,
     pub services: Vec<String>,
-    /// Hex; empty means all.
+    /// A hexadecimal trace id. An empty string matches all.
     pub trace_id: String,
-    /// Label or metadata name and its exact value; all must hold.
+    /// Label or metadata names with their exact values. All must match.
     pub pairs: Vec<(String, String)>,
-    /// Unix milliseconds of the line's own time, both ends included.
+    /// The inclusive range of the lines' own timestamps, in Unix milliseconds.
     pub from_ms: Option<u64>,
     pub to_ms: Option<u64>,
 }
@@ -45,13 +45,13 @@ impl LogFilter {
 #[derive(Clone, Debug, Default)]
 pub struct LogQuery {
     pub filter: LogFilter,
-    /// At most [`LINES_MAX`].
+    /// The number of lines to return, capped at [`LINES_MAX`].
     pub limit: usize,
-    /// Only lines that came before this one.
+    /// If set, only lines that arrived before this one are returned.
     pub before: Option<LineId>,
 }
 
-/// Names a line: the number of its frame and its place in it. Printed as 24 hex digits, so that text order is arrival order.
+/// Identifies a line by its frame and its index. It is printed as 24 hex digits, so text order is arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineId {
     seq: u64,
@@ -59,7 +59,7 @@ pub struct LineId {
 }
 
 impl LineId {
-    /// Errors: anything that [`LineId::to_text`] would not write.
+    /// Parses the output of [`LineId::to_text`], and returns `None` for anything else.
     pub fn parse(text: &str) -> Option<LineId> {
         if text.len() != 24 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
@@ -89,17 +89,17 @@ pub struct ShownLine {
 #[derive(Clone, Debug, Serialize)]
 pub struct LogsAnswer {
     pub covers: CoveredRange,
-    /// Lines in the requested time.
+    /// The number of lines in the requested time range.
     pub total: u64,
-    /// Of these, lines that pass the whole filter.
+    /// The number of lines that match the whole filter.
     pub matched: u64,
     pub facets: Facets,
     pub histogram: Histogram,
-    /// Newest arrival first.
+    /// The lines, most recently received first.
     pub lines: Vec<ShownLine>,
 }
 
-/// Counts by value. Each facet counts the lines that pass all filters but its own, so that the other choices stay visible.
+/// Line counts by value. Each facet applies all filters but its own, so that the other choices stay visible.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Facets {
     pub level: BTreeMap<String, u64>,
@@ -154,7 +154,7 @@ impl Logs {
     }
 }
 
-/// A filter made ready for many lines.
+/// A filter that is prepared for matching many lines.
 pub(super) struct CompiledFilter {
     filter: LogFilter,
     search: Search,
@@ -183,14 +183,14 @@ impl CompiledFilter {
         self.filter.levels.is_empty() || self.filter.levels.iter().any(|wanted| wanted == level())
     }
 
-    /// Everything but time, level and service.
-    fn rest(&self, group: &Group, line: &Line) -> bool {
+    /// Applies all conditions except time, level and service.
+    fn matches_content(&self, group: &Group, line: &Line) -> bool {
         let trace = self.filter.trace_id.is_empty() || self.trace_id.is_some_and(|id| id == line.trace_id);
         let pairs = || self.filter.pairs.iter().all(|(name, value)| label(group, line, name).as_ref() == Some(value));
         trace && pairs() && self.search.matches(&(group, line))
     }
 
-    /// False only if no line within these encoded bytes passes.
+    /// Returns `false` only if no line in these encoded bytes can match.
     pub(super) fn may_be_in(&self, encoded: &[u8]) -> bool {
         self.trace_id.is_none_or(|id| memchr::memmem::find(encoded, &id).is_some()) && self.search.may_be_in(encoded)
     }
@@ -199,11 +199,11 @@ impl CompiledFilter {
         self.in_time(line)
             && self.has_level(|| line.level)
             && self.filter.has_service(&group.service)
-            && self.rest(group, line)
+            && self.matches_content(group, line)
     }
 }
 
-/// The record wins over scope and resource, metadata over labels.
+/// Looks up a field. The record takes precedence over scope and resource, and metadata over labels.
 fn label(group: &Group, line: &Line, name: &str) -> Option<String> {
     match name {
         "trace_id" => return Some(line.trace_hex()),
@@ -232,12 +232,12 @@ impl Searchable for (&Group, &Line) {
     }
 }
 
-pub(super) fn shown(chunk: &Chunk, place: usize) -> Option<ShownLine> {
-    let line = chunk.lines.get(place)?;
+pub(super) fn shown(chunk: &Chunk, index: usize) -> Option<ShownLine> {
+    let line = chunk.lines.get(index)?;
     let mut metadata = chunk.group.metadata.clone();
     metadata.extend(line.metadata.iter().cloned());
     Some(ShownLine {
-        id: id_of(chunk, place).to_text(),
+        id: id_of(chunk, index).to_text(),
         ts_ns: line.at.to_string(),
         level: line.level.to_string(),
         service: chunk.group.service.clone(),
@@ -249,53 +249,53 @@ pub(super) fn shown(chunk: &Chunk, place: usize) -> Option<ShownLine> {
     })
 }
 
-fn id_of(chunk: &Chunk, place: usize) -> LineId {
-    let place = u32::try_from(place).unwrap_or(u32::MAX);
-    LineId { seq: chunk.seq, index: chunk.first_index.saturating_add(place) }
+fn id_of(chunk: &Chunk, index: usize) -> LineId {
+    let index = u32::try_from(index).unwrap_or(u32::MAX);
+    LineId { seq: chunk.seq, index: chunk.first_index.saturating_add(index) }
 }
 
-/// Answers from a snapshot of the buffer. Takes milliseconds per MiB: not for a task that must stay quick.
+/// Searches a snapshot of the buffer. It takes milliseconds per MiB, so call it where blocking is allowed.
 pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query: &LogQuery) -> LogsAnswer {
     let compiled = CompiledFilter::new(&query.filter);
-    let mut answer = LogsAnswer {
+    let mut response = LogsAnswer {
         covers,
         total: 0,
         matched: 0,
         facets: Facets::default(),
-        histogram: frame(chunks, &query.filter, covers),
+        histogram: empty_histogram(chunks, &query.filter, covers),
         lines: Vec::new(),
     };
     let mut bytes = 0;
     for chunk in chunks.iter().rev() {
         let service = query.filter.has_service(&chunk.group.service);
-        for (place, line) in chunk.lines.iter().enumerate().rev() {
+        for (index, line) in chunk.lines.iter().enumerate().rev() {
             if !compiled.in_time(line) {
                 continue;
             }
-            answer.total += 1;
+            response.total += 1;
             let level = compiled.has_level(|| line.level);
-            if !(level || service) || !compiled.rest(&chunk.group, line) {
+            if !(level || service) || !compiled.matches_content(&chunk.group, line) {
                 continue;
             }
             if service {
-                count(&mut answer.facets.level, line.level);
+                count(&mut response.facets.level, line.level);
             }
             if level {
-                count(&mut answer.facets.service, &chunk.group.service);
+                count(&mut response.facets.service, &chunk.group.service);
             }
             if !(level && service) {
                 continue;
             }
-            answer.matched += 1;
-            answer.histogram.add(line.level, line.at);
-            let wanted = query.before.is_none_or(|before| id_of(chunk, place) < before);
-            if wanted && answer.lines.len() < query.limit.min(LINES_MAX) && bytes < ANSWER_BYTES_MAX {
+            response.matched += 1;
+            response.histogram.add(line.level, line.at);
+            let wanted = query.before.is_none_or(|before| id_of(chunk, index) < before);
+            if wanted && response.lines.len() < query.limit.min(LINES_MAX) && bytes < RESPONSE_BYTES_MAX {
                 bytes += shown_bytes(&chunk.group, line);
-                answer.lines.extend(shown(chunk, place));
+                response.lines.extend(shown(chunk, index));
             }
         }
     }
-    answer
+    response
 }
 
 fn count(facet: &mut BTreeMap<String, u64>, value: &str) {
@@ -306,8 +306,8 @@ fn count(facet: &mut BTreeMap<String, u64>, value: &str) {
     }
 }
 
-/// An empty histogram over the requested time, or over the time that is held where nothing was requested.
-fn frame(chunks: &VecDeque<Arc<Chunk>>, filter: &LogFilter, covers: CoveredRange) -> Histogram {
+/// Returns an empty histogram over the requested time range, which defaults to the range of the view.
+fn empty_histogram(chunks: &VecDeque<Arc<Chunk>>, filter: &LogFilter, covers: CoveredRange) -> Histogram {
     if chunks.is_empty() {
         return Histogram { step_ms: 1000, ..Histogram::default() };
     }

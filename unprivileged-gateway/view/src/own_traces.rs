@@ -1,4 +1,4 @@
-//! Moves the gateway's own spans into the local view once a second, without passing the WAL.
+//! Moves the gateway's own spans into the local view once per second, bypassing the WAL.
 
 use crate::View;
 use model::envelope::IntakeMetadata;
@@ -8,12 +8,12 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 /// How long a span may wait before the view shows it.
-const EVERY: Duration = Duration::from_secs(1);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Samples spans and shows them, until `stop` is true.
 pub async fn run(telemetry: Telemetry, view: View, node: String, mut stop: watch::Receiver<bool>) {
     telemetry.trace();
-    let mut ticks = tokio::time::interval(EVERY);
+    let mut ticks = tokio::time::interval(FLUSH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
@@ -22,7 +22,7 @@ pub async fn run(telemetry: Telemetry, view: View, node: String, mut stop: watch
         }
         let Some((raw, _)) = telemetry.own_spans(&node) else { continue };
         if let Err(e) = view.own_traces(&IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() }, &raw) {
-            tracing::error!(error = %e, "own spans are left out of the local view");
+            tracing::error!(error = %e, "failed to add the gateway's own spans to the local view");
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Groups log lines by their constant words, after Drain (He, Zhu, Zheng, Lyu: ICWS 2017).
 //!
-//! Words with a digit are variable from the start. Among the patterns of the same service, level, length and first word, a line joins the most similar
-//! one if more than half of the constant words agree; the others become variable. At most [`SAMPLE_MAX`] lines of each level are read, so that rare
-//! errors are exact beside a flood of other lines.
+//! Words with a digit are always variable. Among the patterns with the same service, level, length and first word, a
+//! line joins the most similar one if more than half of the constant words agree; the others become variable. Each
+//! level is sampled separately, to about [`SAMPLE_MAX`] lines, so that rare errors are counted exactly among many other
+//! lines.
 
 use crate::CoveredRange;
 use crate::log_line::Chunk;
@@ -22,11 +23,11 @@ const VARIABLE: &str = "<*>";
 pub struct PatternsAnswer {
     pub covers: CoveredRange,
     pub matched: u64,
-    /// Counts are estimates.
+    /// Whether lines were sampled, which makes the counts estimates.
     pub sampled: bool,
-    /// Lines beyond the limit of patterns.
+    /// The number of lines that did not fit into the maximum number of patterns.
     pub other: u64,
-    /// Most lines first.
+    /// The patterns, most frequent first.
     pub patterns: Vec<Pattern>,
 }
 
@@ -36,13 +37,13 @@ pub struct Pattern {
     pub service: String,
     pub level: &'static str,
     pub count: u64,
-    /// By receipt, among the held lines.
+    /// The receive time of the pattern's first line in the view.
     pub first_ms: u64,
-    /// Lines in equal parts of the covered time.
+    /// The number of lines in each equal part of the covered time range.
     pub trend: [u64; TREND_POINTS],
 }
 
-/// Each word, and the delimiter behind it.
+/// Each word with the delimiter that follows it.
 type Words<'a> = Vec<(&'a str, &'a str)>;
 
 fn words(line: &str) -> Words<'_> {
@@ -55,7 +56,7 @@ fn words(line: &str) -> Words<'_> {
         .collect()
 }
 
-/// The number of equal constant words, if that is enough.
+/// Returns the number of equal constant words, if it is enough for a match.
 fn similarity(pattern: &Words<'_>, line: &Words<'_>) -> Option<usize> {
     let constant = line.iter().zip(pattern).filter(|((word, _), _)| !word.is_empty() && *word != VARIABLE);
     let equal = constant.clone().filter(|(ours, theirs)| ours == theirs).count();
@@ -67,14 +68,14 @@ pub(super) fn patterns(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, filt
     let lines = lines.filter(|(chunk, line)| filter.passes(&chunk.group, line));
     let mut by_level: HashMap<&str, u64> = HashMap::new();
     lines.clone().for_each(|(_, line)| *by_level.entry(line.level).or_default() += 1);
-    let mut answer = PatternsAnswer { covers, matched: by_level.values().sum(), ..PatternsAnswer::default() };
+    let mut response = PatternsAnswer { covers, matched: by_level.values().sum(), ..PatternsAnswer::default() };
     let (mut groups, mut found) = (HashMap::<_, Vec<(Words<'_>, Pattern)>>::new(), 0);
-    // Not every Nth line: programs log in cycles.
+    // Sampling is random because programs log in cycles, which would bias every Nth line.
     let mut random = fastrand::Rng::with_seed(1);
     for (chunk, line) in lines {
         let weight = by_level[line.level].div_ceil(SAMPLE_MAX);
         if random.u64(..weight) > 0 {
-            answer.sampled = true;
+            response.sampled = true;
             continue;
         }
         let (words, service, at_ms) = (words(&line.line), &chunk.group.service, chunk.received_at / 1_000_000);
@@ -89,7 +90,7 @@ pub(super) fn patterns(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, filt
             ));
         }
         let Some((known, pattern)) = group.get_mut(at) else {
-            answer.other += weight;
+            response.other += weight;
             continue;
         };
         known
@@ -106,7 +107,7 @@ pub(super) fn patterns(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, filt
         pattern: words.into_iter().flat_map(<[&str; 2]>::from).collect(),
         ..pattern
     };
-    answer.patterns = groups.into_values().flatten().map(named).collect();
-    answer.patterns.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.pattern.cmp(&b.pattern)));
-    answer
+    response.patterns = groups.into_values().flatten().map(named).collect();
+    response.patterns.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.pattern.cmp(&b.pattern)));
+    response
 }

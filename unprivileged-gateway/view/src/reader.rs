@@ -1,6 +1,6 @@
-//! The local view as a destination: one reader a signal that never fails, never waits and never holds back deletion.
+//! Feeds the local view, with one reader per signal that never fails, blocks or holds back deletion.
 //!
-//! After a start it finds the beginning of its window by binary search and reads from there, all shards in the order of receipt.
+//! At startup a reader finds the beginning of its window by binary search, and reads all shards in order of receipt.
 
 use crate::View;
 use config::{Config, LocalView};
@@ -20,16 +20,16 @@ use telemetry::now_ns;
 use tokio::sync::watch;
 use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 
-/// Old records expire also while nothing arrives.
+/// The interval at which old records expire while nothing arrives.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
-/// How much is read to learn the time at one place of the log. Unit: bytes.
+/// The number of bytes read in each step of the binary search.
 const PROBE_BYTES: usize = 64 << 10;
-/// Lines of a file's chunk that are shown at a time.
+/// The maximum number of a file chunk's lines that are added to the view at a time.
 const LINES_AT_A_TIME: usize = 4096;
-/// Bytes of an unfinished line that are kept; the web UI shows no more of it.
+/// The maximum length of an assembled line. The web UI shows no more than this.
 const LINE_BYTES_MAX: usize = 32 << 10;
 
-/// Starts a reader for each signal that the view shows. Errors: a refused thread.
+/// Starts a reader for each signal that the view shows. Fails if a thread cannot be spawned.
 pub fn start(
     config: &Config,
     store: &Store,
@@ -38,7 +38,7 @@ pub fn start(
 ) -> std::io::Result<Vec<JoinHandle<()>>> {
     let Some(settings) = &config.local_view else { return Ok(Vec::new()) };
     let id = DestinationId::new(VIEW.0, VIEW.1);
-    // The view shows the series that the first receiver of remote write gets.
+    // The view shows the same series that the first remote-write destination gets.
     view.translate_with(config.translate_options(config.send.remote_write.values().next()));
     let mut threads = Vec::new();
     for signal in Signal::ALL {
@@ -46,19 +46,19 @@ pub fn start(
         if shards.is_empty() {
             continue;
         }
-        let feed = ViewReader {
+        let reader = ViewReader {
             shards,
             number: 0,
             view: view.clone(),
             stop: stop.clone(),
             labels: file_lines::labels(config),
-            joiner: file_lines::joiner(config, LINE_BYTES_MAX),
-            closing: IdleLineTimer::default(),
+            assembler: file_lines::joiner(config, LINE_BYTES_MAX),
+            idle_lines: IdleLineTimer::default(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let settings = settings.clone();
         let name = format!("view/{signal}");
-        threads.push(std::thread::Builder::new().name(name).spawn(move || runtime.block_on(feed.run(settings)))?);
+        threads.push(std::thread::Builder::new().name(name).spawn(move || runtime.block_on(reader.run(settings)))?);
     }
     Ok(threads)
 }
@@ -68,7 +68,7 @@ struct Shard {
     log: Log,
     rounds: watch::Receiver<u64>,
     ledger: Arc<Ledger>,
-    /// What is below it was counted before the restart.
+    /// Frames below this sequence number were counted before the restart.
     counted_from: u64,
     tracker: CursorTracker,
 }
@@ -87,7 +87,7 @@ impl Shard {
     fn count(&mut self, item: &MergedItem) {
         let (seqs, items, damaged) = match item {
             MergedItem::Frame(frame) => (frame.seq..frame.seq + 1, frame.items.into(), 0),
-            // Segments that were deleted for space are skipped: the view never holds back deletion, and nothing is damaged.
+            // Deleted segments do not count as damage, because the view never holds back deletion.
             MergedItem::Skipped(gap) if gap.why == SkipReason::Deleted => (gap.from..gap.to, gap.items, 0),
             MergedItem::Skipped(gap) => (gap.from..gap.to, gap.items, gap.items),
         };
@@ -107,13 +107,13 @@ impl Shard {
 
 struct ViewReader {
     shards: Vec<Shard>,
-    /// The number under which the view knows the current frame.
+    /// The number that identifies the current frame in the view.
     number: u64,
     view: View,
     stop: watch::Receiver<bool>,
     labels: Arc<FileLabels>,
-    joiner: LineAssembler,
-    closing: IdleLineTimer,
+    assembler: LineAssembler,
+    idle_lines: IdleLineTimer,
 }
 
 impl ViewReader {
@@ -134,43 +134,46 @@ impl ViewReader {
                     self.shards.iter_mut().for_each(Shard::advance);
                 }
                 Err(e) => {
-                    tracing::warn!(error = %e, "the local view cannot read the log; trying again");
-                    tokio::select! { _ = self.stop.changed() => {} () = tokio::time::sleep(Duration::from_secs(1)) => {} }
+                    tracing::warn!(error = %e, "failed to read the WAL for the local view, will retry");
+                    tokio::select! {
+                        _ = self.stop.changed() => {}
+                        () = tokio::time::sleep(Duration::from_secs(1)) => {}
+                    }
                 }
             }
         }
     }
 
     fn show(&mut self, frame: &Frame) {
-        // The view needs rising numbers. Those of shards overlap, so the time takes their place.
+        // The view needs increasing numbers. Sequence numbers of shards overlap, so the time is used instead.
         self.number = if self.shards.len() == 1 { frame.seq } else { frame.appended_at.max(self.number + 1) };
         let DecodedFrame { kind, intake_meta, raw } = match frame_codec::open(frame) {
             Ok(decoded) => decoded,
-            Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "left out of the local view"),
+            Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "skipped a frame in the local view"),
         };
         let shown = match kind {
             Kind::OtlpLogs => self.view.logs(self.number, &intake_meta, &raw),
             Kind::OtlpTraces => self.view.traces(self.number, &intake_meta, &raw),
             Kind::OtlpMetrics => self.view.otlp_metrics(self.number, &intake_meta, &raw),
             Kind::Series => self.view.series(self.number, &intake_meta, &raw),
-            Kind::Pprof if !is_of_time(&intake_meta) => return,
+            Kind::Pprof if !is_time_profile(&intake_meta) => return,
             Kind::Pprof => self.view.profiles(self.number, &intake_meta, &raw),
             Kind::LogChunk => return self.show_lines(frame),
-            // What SDKs push has many forms, and most of them carry too little to be shown beside the rest.
+            // Profiles pushed to `/ingest` have many formats, and most lack the data that the view needs.
             Kind::Quarantined | Kind::PyroscopeIngest => return,
         };
         if let Err(e) = shown {
-            tracing::warn!(error = %e, "left out of the local view");
+            tracing::warn!(error = %e, "skipped a frame in the local view");
         }
     }
 
-    /// Lines that a chunk completes, some at a time: a chunk of empty lines is a hundred times larger as lines.
+    /// Adds the lines that a chunk completes in small batches, because empty lines expand a hundredfold when decoded.
     fn show_lines(&mut self, frame: &Frame) {
         let Some(chunk) = Chunk::open(frame) else { return };
         let (received_at, mut place, mut first) = (chunk.intake_meta.received_at, None, 0);
         loop {
             let mut shown = Vec::new();
-            let more = chunk.walk(&mut self.joiner, &mut place, &mut |line| {
+            let more = chunk.walk(&mut self.assembler, &mut place, &mut |line| {
                 let text = std::borrow::Cow::Owned(line.text.into_owned());
                 shown.push(Line { text, ..line });
                 shown.len() < LINES_AT_A_TIME
@@ -187,9 +190,9 @@ impl ViewReader {
         self.shards.iter().for_each(|shard| shard.ledger.idle());
         let log_of_files = self.shards[0].log.clone();
         let commits = select_all(self.shards.iter_mut().map(|shard| Box::pin(shard.rounds.changed())));
-        let closing = self.closing.due(&self.joiner);
+        let idle_lines = self.idle_lines.due(&self.assembler);
         let silence = async {
-            match closing {
+            match idle_lines {
                 Some(at) => tokio::time::sleep_until(at.into()).await,
                 None => std::future::pending().await,
             }
@@ -197,22 +200,22 @@ impl ViewReader {
         tokio::select! {
             _ = self.stop.changed() => {}
             _ = commits => {}
-            () = silence => self.closing.append(&log_of_files, now_ns()),
+            () = silence => self.idle_lines.append(&log_of_files, now_ns()),
             () = tokio::time::sleep(EXPIRE_EVERY) => self.view.expire(now_ns()),
         }
     }
 }
 
-/// Flame graphs are not drawn of memory and locks.
-pub(super) fn is_of_time(intake_meta: &IntakeMetadata) -> bool {
+/// Whether a profile measures CPU or off-CPU time. The view does not show memory and lock profiles.
+pub(super) fn is_time_profile(intake_meta: &IntakeMetadata) -> bool {
     !intake_meta
         .enrichment
         .iter()
         .any(|(name, value)| name == "__name__" && ![model::pprof::CPU, model::pprof::OFF_CPU].contains(&&**value))
 }
 
-/// The first held frame that was appended at or after `since` (unix ns), found by halving: times grow with seqs, give or take a clock
-/// that was set back, in which case the window begins a little early or late.
+/// Returns the first frame appended at or after `since` (Unix nanoseconds), by binary search. If the clock was set
+/// back, the result may be slightly early or late.
 pub(super) fn first_since(log: &Log, since: u64) -> u64 {
     let stats = log.stats();
     let (mut low, mut high) = (stats.oldest_seq, stats.synced_seq);

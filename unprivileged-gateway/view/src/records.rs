@@ -13,20 +13,20 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
 
-/// Marks a record, resource or scope of which the view shows only a part.
+/// The attribute that marks a record, resource or scope that the view has truncated.
 pub(super) const CUT_ATTRIBUTE: &str = "bulkhead.view.cut";
 
-/// The limit for the body, the attributes or the events of one record. It allows some thousand values.
+/// The limit for the body, the attributes or the events of one record. It allows a few thousand values.
 const RECORD_LIMIT: FieldLimit = FieldLimit { bytes: 1 << 20, text_bytes: LINE_BYTES_MAX };
 /// The limit for the attributes of a resource or scope. It is lower, because each shown record repeats them.
 const SHARED_LIMIT: FieldLimit = FieldLimit { bytes: 128 << 10, text_bytes: VALUE_BYTES_MAX };
 
-/// The field of a request with its resources, and of a resource or scope with its description.
+/// The field number of a request's resources, and of the description of a resource or scope.
 const HEADER: u32 = 1;
-/// The field of a resource with its scopes, and of a scope with its records.
+/// The field number of a resource's scopes, and of a scope's records.
 const ITEMS: u32 = 2;
 
-/// Why bytes are not an OTLP request.
+/// The reason why an OTLP request is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DecodeError {
     #[error("{}", .0.text())]

@@ -1,26 +1,26 @@
-//! The search syntax for lines and spans. All terms must hold, in any order and any case:
+//! The search syntax for lines and spans. All terms must match, in any order and ignoring case:
 //!
-//! | term | holds if |
+//! | term | matches if |
 //! |---|---|
 //! | `word`, `"two words"` | the text or the value of an attribute contains it |
 //! | `key=value` | the field has that value, or the text contains the term |
 //! | `/regex/` | the text or the value of an attribute matches |
-//! | `-term` | the term does not |
+//! | `-term` | the term does not match |
 //!
-//! No input is an error: what is no valid expression is searched as written.
+//! No input is an error: an invalid regular expression is searched for literally.
 
 use regex::bytes::{Regex, RegexBuilder};
 
 const REGEX_BYTES_MAX: usize = 1 << 20;
 /// The last term takes the rest of the query.
 const TERMS_MAX: usize = 16;
-/// Shorter numbers are in many ids, so beside other terms they are not looked for there.
+/// Shorter numbers occur in many ids, so they are matched against ids only as the sole term.
 const ID_DIGITS_MIN: usize = 6;
 
 /// A line or a span.
 pub(super) trait Searchable {
     fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool;
-    /// The ids by which it is found, hexadecimal.
+    /// Returns the hexadecimal ids by which the record can be found.
     fn ids(&self) -> [String; 2];
     fn field(&self, key: &str) -> Option<String>;
 }
@@ -30,7 +30,7 @@ struct Term {
     is_negated: bool,
     is_literal: bool,
     may_be_id: bool,
-    /// `None`: longer than any text that is kept.
+    /// This is `None` if the term is too long to compile, and so longer than any stored text.
     pattern: Option<Regex>,
 }
 
@@ -54,10 +54,10 @@ impl Search {
         self.0.iter().all(|term| term.is_in(record) != term.is_negated)
     }
 
-    /// Whether a record within these encoded bytes can match, which spares decoding most of them.
+    /// Whether a record within these encoded bytes can match, which avoids decoding most of them.
     pub(super) fn may_be_in(&self, encoded: &[u8]) -> bool {
         let is_missing = |term: &Term| term.is_stored_as_written() && !term.is_match(encoded);
-        // A colour code may divide a word. The bytes of one also occur in ids, without its `m`.
+        // A colour code may split a word. Its first bytes also occur in ids, so the final `m` is required.
         let has_colour = || {
             memchr::memmem::find_iter(encoded, b"\x1b[")
                 .any(|at| encoded[at + 2..].iter().find(|byte| !matches!(byte, b'0'..=b';')) == Some(&b'm'))

@@ -1,7 +1,8 @@
-//! One row a service: requests, errors and latency from its spans, error lines from its logs, and where it runs.
+//! Summarises each service: requests, errors and latency from its spans, error lines from its logs, and its instances.
 //!
-//! Everything is counted on arrival, by the minute, so the rates hold also when the view has evicted the records. A request is a root, server or
-//! consumer span. "Now" is this minute and the one before; it is compared with the rest of the last [`MINUTES`]. Percentiles are exact to 5 %.
+//! Records are counted per minute on arrival, so the rates stay correct after they are evicted. A request is a root,
+//! server or consumer span. "Now" is this minute and the previous one; it is compared with the rest of the last
+//! [`MINUTES`]. Percentiles are accurate to 5 %.
 
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,11 +12,11 @@ const NAME_BYTES_MAX: usize = 256;
 const INSTANCES_MAX: usize = 64;
 const MINUTES: u64 = 15;
 const MINUTE_MS: u64 = 60_000;
-const BUCKETS_A_DOUBLING: f64 = 8.0;
+const BUCKETS_PER_DOUBLING: f64 = 8.0;
 /// Fewer records are not enough to detect a change of latency or rate.
 const RECORDS_MIN: u64 = 10;
 
-/// What ties records to CPU profiles.
+/// A pod or process, which links records to CPU profiles.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(untagged)]
 pub enum Instance {
@@ -23,14 +24,14 @@ pub enum Instance {
         namespace: String,
         pod: String,
     },
-    /// On this machine, outside of containers.
+    /// A process on this machine that is not in a container.
     Process {
         pid: u32,
     },
 }
 
 impl Instance {
-    /// `local_pid`: the `process.pid` of a sender on loopback that is in no container; any other means nothing here.
+    /// `local_pid` is the `process.pid` of a loopback sender outside containers. Other pids are meaningless here.
     pub(super) fn of(namespace: Option<&str>, pod: Option<&str>, local_pid: Option<u32>) -> Option<Instance> {
         let pod = namespace.zip(pod).filter(|(namespace, pod)| namespace.len().max(pod.len()) <= NAME_BYTES_MAX);
         pod.map(|(namespace, pod)| Instance::Pod { namespace: namespace.into(), pod: pod.into() })
@@ -42,7 +43,7 @@ pub(super) fn is_loopback(peer: &str) -> bool {
     peer.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
 }
 
-/// In the order of the list.
+/// A notable change in a service. The list is sorted in the order of these variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -65,7 +66,7 @@ pub struct ServiceRow {
     pub error_lines_per_s: f64,
     /// The first error since the last whole minute without one.
     pub errors_since_ms: Option<u64>,
-    /// `None`: none of its instances is profiled here.
+    /// The CPU cores in use, or `None` if no instance is profiled on this node.
     pub cores: Option<f64>,
     pub instances: BTreeSet<Instance>,
     /// Failed requests and error lines of each minute.
@@ -75,7 +76,7 @@ pub struct ServiceRow {
 #[derive(Debug, Serialize)]
 pub struct ServicesAnswer {
     pub services: Vec<ServiceRow>,
-    /// Some are left out, for their number or the length of their name.
+    /// Whether services were omitted because there are too many or a name is too long.
     pub is_cut: bool,
 }
 
@@ -85,7 +86,7 @@ pub(super) struct Counts {
     errors: u64,
     lines: u64,
     error_lines: u64,
-    /// Requests by the logarithm of their microseconds.
+    /// A histogram of request durations, by the logarithm of their microseconds.
     latency: BTreeMap<u8, u32>,
 }
 
@@ -93,7 +94,7 @@ impl Counts {
     pub(super) fn add_request(&mut self, duration_ns: u64, has_failed: bool) {
         self.requests += 1;
         self.errors += u64::from(has_failed);
-        *self.latency.entry(((duration_ns as f64 / 1e3).log2() * BUCKETS_A_DOUBLING).round() as u8).or_default() += 1;
+        *self.latency.entry(((duration_ns as f64 / 1e3).log2() * BUCKETS_PER_DOUBLING).round() as u8).or_default() += 1;
     }
 
     pub(super) fn add_line(&mut self, level: &str) {
@@ -122,7 +123,7 @@ impl Counts {
             below += u64::from(**count);
             100 * below >= 95 * self.requests
         })?;
-        Some((f64::from(*bucket) / BUCKETS_A_DOUBLING).exp2() / 1e3)
+        Some((f64::from(*bucket) / BUCKETS_PER_DOUBLING).exp2() / 1e3)
     }
 }
 
@@ -130,9 +131,9 @@ impl Counts {
 struct Service {
     first_ms: u64,
     minutes: VecDeque<(u64, Counts)>,
-    /// With the last minute in which each sent.
+    /// Each instance with the last minute in which it sent records.
     instances: BTreeMap<Instance, u64>,
-    /// First and last of the current run of errors.
+    /// The times of the first and last error in the current run of errors.
     errors_ms: Option<(u64, u64)>,
 }
 
@@ -158,7 +159,7 @@ impl Services {
         } else if service.instances.len() < INSTANCES_MAX {
             service.instances.extend(instance.map(|instance| (instance.clone(), minute)));
         }
-        // After a start, logs and traces are read again at their own pace.
+        // After a restart, logs and traces are reread independently, so minutes may arrive out of order.
         let at = service.minutes.binary_search_by_key(&minute, |(minute, _)| *minute).unwrap_or_else(|at| {
             service.minutes.insert(at, (minute, Counts::default()));
             at
@@ -201,7 +202,7 @@ impl Services {
 
 impl Service {
     fn row(&self, name: &str, oldest_ms: u64, now_ms: u64) -> ServiceRow {
-        /// SDKs send what they have collected in 5 s.
+        /// SDKs send a batch every 5 s, so rates over shorter times would be inflated.
         const MEASURED_MS_MIN: u64 = 5_000;
         let first_minute = (now_ms / MINUTE_MS).saturating_sub(1);
         let [now, before] = [true, false].map(|is_now| {
@@ -258,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changed_comes_first_with_its_rates_and_its_first_error() {
+    fn changed_services_come_first_with_their_rates_and_first_error() {
         let mut services = Services::default();
         for second in 0..600 {
             let is_late = second >= 550;

@@ -1,7 +1,7 @@
-//! One OTLP trace request, as spans ready to be shown.
+//! Decodes an OTLP trace request into spans for display.
 //!
-//! Each span is translated once, at arrival, into the JSON that the web UI gets: the view holds text, not trees. A search for
-//! `key=value` parses it again.
+//! Each span is converted once, on arrival, into the JSON that the web UI gets, so the view stores text instead of
+//! trees. A search for `key=value` parses it again.
 
 use crate::log_line::ALLOCATION_BYTES;
 use crate::records::{DecodeError, Encoded};
@@ -17,13 +17,13 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 
-/// Events of one span that are kept.
+/// The maximum number of events kept per span.
 const EVENTS_MAX: usize = 256;
 /// A batch ends with the span that reaches this size.
 const BATCH_BYTES_MAX: usize = 2 << 20;
-const _: () = assert!(DEPTH_MAX < 100, "prost itself stops at 100");
+const _: () = assert!(DEPTH_MAX < 100, "prost limits recursion to 100 levels");
 
-/// What spans of one resource have in common.
+/// The data that the spans of one resource share.
 #[derive(Debug)]
 pub(super) struct Origin {
     pub(super) service: Arc<str>,
@@ -38,7 +38,7 @@ pub(super) struct HeldSpan {
     pub(super) parent_id: Box<str>,
     pub(super) name: Box<str>,
     pub(super) kind: &'static str,
-    /// Unix nanoseconds.
+    /// The start and end are in Unix nanoseconds.
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) status: &'static str,
@@ -79,12 +79,12 @@ fn plain(value: &Value) -> String {
 }
 
 impl HeldSpan {
-    /// Whether its service began some work with it.
+    /// Whether the span is an entry point into its service.
     pub(super) fn is_request(&self) -> bool {
         self.parent_id.is_empty() || matches!(self.kind, "server" | "consumer")
     }
 
-    /// Returns the span's bytes on the heap. Its trace counts the struct itself, and [`origin_bytes`] once a batch.
+    /// Returns the span's bytes on the heap. Its trace counts the struct itself, and [`origin_bytes`] once per batch.
     pub(super) fn bytes(&self) -> usize {
         let texts = [&self.span_id, &self.parent_id, &self.name, &self.status_message];
         8 * ALLOCATION_BYTES
@@ -109,9 +109,9 @@ fn raw(value: Value) -> Box<RawValue> {
 }
 
 /// Decodes one request and passes on its spans in batches, until `take` returns false. Returns their number. A span
-/// without a valid trace id is shown nowhere and left out.
+/// without a valid trace id is skipped.
 ///
-/// Errors: the bytes are no such request; earlier batches have been passed on.
+/// Fails if the request is invalid. Earlier batches have been passed on by then.
 pub(super) fn decode(
     intake_meta: &IntakeMetadata,
     bytes: &[u8],
@@ -144,7 +144,7 @@ pub(super) fn decode(
 
 fn origin<'a>(attributes: &[KeyValue], known: impl Iterator<Item = (&'a str, &'a str)>, peer: &str) -> Origin {
     let sent = object(attributes, 0);
-    // Enrichment never overwrites what the sender wrote.
+    // Enrichment never overwrites the sender's attributes.
     let mut all: serde_json::Map<String, Value> =
         known.map(|(name, value)| (name.to_owned(), Value::from(cut(value, VALUE_BYTES_MAX)))).collect();
     all.extend(sent);

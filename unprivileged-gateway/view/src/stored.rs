@@ -1,12 +1,13 @@
-//! Queries over everything that the WAL holds, a page at a time.
+//! Paginated queries over the whole WAL.
 //!
-//! There is no index: the time is found by binary search, and a frame is decoded only if its bytes can match. Memory is one batch and one page. A query
-//! never holds back deletion; what is deleted or damaged under it is counted. Limitation: a record is looked for only in what arrived from
-//! [`EARLY_MS`] before the requested time to [`LATE_MS`] after it.
+//! There is no index: the start is found by binary search, and a frame is decoded only if its bytes can match. A query
+//! keeps one batch and one page in memory. It never holds back deletion, and counts the records that are deleted or
+//! damaged. Limitation: only frames received from [`EARLY_MS`] before the requested range to [`LATE_MS`] after it are
+//! searched.
 
 use crate::logs::{self, CompiledFilter};
 use crate::profiles::Window;
-use crate::reader::{first_since, is_of_time};
+use crate::reader::{first_since, is_time_profile};
 use crate::search::Search;
 use crate::{
     LogFilter, MergedProfile, ProfileQuery, ShownLine, ShownSpan, TraceQuery, log_line, span, text_search, traces,
@@ -21,7 +22,7 @@ use wal::{Frame, Log, MergedItem, MergedReader};
 
 const EARLY_MS: u64 = 60_000;
 const LATE_MS: u64 = 3_600_000;
-/// A page ends after so many bytes of records, or of frames that were read for it.
+/// A page ends after this many bytes of results, or after `READ_BYTES` of frames have been read.
 const PAGE_BYTES: usize = 2 << 20;
 const READ_BYTES: u64 = 128 << 20;
 
@@ -37,7 +38,7 @@ struct Position {
     /// The frame in which the oldest unfinished line begins.
     read_from: u64,
     seq: u64,
-    /// Matches of that frame that earlier pages had.
+    /// The number of matches in frame `seq` that earlier pages returned.
     returned: u64,
 }
 
@@ -64,15 +65,15 @@ impl std::str::FromStr for Cursor {
 pub struct Page<T> {
     pub records: Vec<T>,
     pub next: Cursor,
-    /// False: `next` gives only what arrives from now on.
+    /// If this is false, `next` returns only records that arrive later.
     pub has_more: bool,
     /// Records that were deleted during the query, or are damaged.
     pub unreadable: u64,
-    /// On the first page, if the requested time begins before the oldest record that is left.
+    /// The time of the oldest retained record. It is set on the first page if the requested range begins earlier.
     pub held_since_ms: Option<u64>,
     #[serde(skip)]
     bytes: usize,
-    /// Of the current frame.
+    /// The shard of the current frame.
     #[serde(skip)]
     shard: usize,
     #[serde(skip)]
@@ -89,12 +90,12 @@ impl<T> Page<T> {
         }
     }
 
-    /// Returns false once the page is full and a further match has shown that the next page begins in this frame.
+    /// Returns false once this page is full and a further match has shown that the next page begins in this frame.
     fn wants_more(&self) -> bool {
         self.bytes < PAGE_BYTES || self.matches <= self.next.0[self.shard].returned
     }
 
-    /// An empty page that continues at `cursor`, or else begins at `from_ms`.
+    /// Returns an empty page that continues at `cursor`, or else begins at `from_ms`.
     fn begin(shards: &[Log], from_ms: Option<u64>, cursor: Option<Cursor>) -> Result<Page<T>, ReadError> {
         let (mut next, mut held_since_ms) = (cursor.unwrap_or_default(), None);
         if next.0.is_empty() {
@@ -107,13 +108,13 @@ impl<T> Page<T> {
                 }
             }
         }
-        // A restart may have added shards since the cursor was given out.
+        // A restart may have added shards since the cursor was issued.
         next.0.resize(shards.len(), Position::default());
         let records = Vec::new();
         Ok(Page { records, next, has_more: false, unreadable: 0, held_since_ms, bytes: 0, shard: 0, matches: 0 })
     }
 
-    /// `visit` offers a frame's matches, and returns the first frame of its shard that it would need again.
+    /// Reads one page. `visit` offers a frame's matches, and returns the first frame of its shard that it still needs.
     fn read(
         shards: &[Log],
         (from_ms, to_ms): (Option<u64>, Option<u64>),
@@ -162,7 +163,7 @@ impl<T> Page<T> {
     }
 }
 
-/// The lines of a page are in the order of their time.
+/// Returns one page of matching lines, sorted by time.
 pub fn lines(
     shards: &[Log],
     config: &Config,
@@ -170,7 +171,7 @@ pub fn lines(
     cursor: Option<Cursor>,
 ) -> Result<Page<ShownLine>, ReadError> {
     let (compiled, labels) = (CompiledFilter::new(filter), file_lines::labels(config));
-    let mut joiner = file_lines::joiner(config, log_line::LINE_BYTES_MAX);
+    let mut assembler = file_lines::joiner(config, log_line::LINE_BYTES_MAX);
     let mut page = Page::read(shards, (filter.from_ms, filter.to_ms), cursor, |frame, page| {
         // Files are in the first shard. The shard's number keeps the ids of lines unique.
         let (has_files, number) = (page.shard == 0, (page.shard as u64) << 56 | frame.seq);
@@ -182,7 +183,7 @@ pub fn lines(
         };
         let (chunk, mut index) = (Chunk::read(frame)?, 0);
         if has_files {
-            chunk.walk(&mut joiner, &mut None, &mut |line| {
+            chunk.walk(&mut assembler, &mut None, &mut |line| {
                 let is_service = line.source.service().is_none_or(|service| filter.has_service(service));
                 if is_service
                     && compiled.may_be_in(&line.text)
@@ -200,13 +201,14 @@ pub fn lines(
         if let Some(raw) = chunk.otlp().filter(|raw| compiled.may_be_in(raw)) {
             log_line::decode(number, &chunk.intake_meta, raw, 0, &mut offer)?;
         }
-        Ok(joiner.first_needed_frame().filter(|_| has_files))
+        Ok(assembler.first_needed_frame().filter(|_| has_files))
     })?;
     page.records.sort_by_cached_key(|line| line.ts_ns.parse::<u64>().ok());
     Ok(page)
 }
 
-/// All spans of `trace_id`. Without one: the spans that match a search or have failed, if the query has such a filter, and else the requests.
+/// Returns one page of the spans of `trace_id`. Without an id, it returns the spans that match the search or have
+/// failed, or the requests if the query has neither filter.
 pub fn spans(
     shards: &[Log],
     query: &TraceQuery,
@@ -243,7 +245,7 @@ pub fn profile(shards: &[Log], query: &ProfileQuery) -> Result<MergedProfile, Re
     loop {
         let page = Page::<()>::read(shards, (query.from_ms, query.to_ms), cursor, |frame, _| {
             let decoded = frame_codec::open(frame)?;
-            if decoded.kind == Kind::Pprof && is_of_time(&decoded.intake_meta) {
+            if decoded.kind == Kind::Pprof && is_time_profile(&decoded.intake_meta) {
                 let window = Window::read(&decoded.intake_meta, &decoded.raw)?;
                 if window.is_within(query) {
                     merged.add(&window, query);

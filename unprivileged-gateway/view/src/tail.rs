@@ -8,10 +8,10 @@ use tokio::sync::broadcast;
 /// The maximum size of the lines that one call returns; further ones are counted as skipped.
 const TAILED_BYTES_MAX: usize = 2 << 20;
 
-/// New lines as they come, for one reader.
+/// One reader's subscription to new lines.
 pub struct Tail {
     pub(super) chunks: broadcast::Receiver<Weak<Chunk>>,
-    /// Number of the line that comes next, if none is missed.
+    /// The number of the next line, if none is missed.
     pub(super) next: u64,
     pub(super) filter: CompiledFilter,
 }
@@ -19,14 +19,14 @@ pub struct Tail {
 /// The lines since the last call.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tailed {
-    /// Oldest first.
+    /// The lines, oldest first.
     pub lines: Vec<ShownLine>,
-    /// Lines that the reader was too slow for, whether they would have passed the filter or not.
+    /// The number of lines that the reader missed, whether or not they match the filter.
     pub skipped: u64,
 }
 
 impl Tail {
-    /// Waits for the next chunk; its matching lines may be none. `None`: the view is gone.
+    /// Waits for the next chunk and returns its matching lines, if any. Returns `None` once the view is dropped.
     pub async fn next(&mut self) -> Option<Tailed> {
         loop {
             match self.chunks.recv().await {
@@ -35,7 +35,7 @@ impl Tail {
                         return Some(self.take(&chunk));
                     }
                 }
-                // What was missed shows in the number of the next chunk.
+                // The missed lines are counted from the line number of the next chunk.
                 Err(broadcast::error::RecvError::Lagged(_)) => {}
                 Err(broadcast::error::RecvError::Closed) => return None,
             }
@@ -47,10 +47,10 @@ impl Tail {
         self.next = chunk.first_number + chunk.lines.len() as u64;
         let (mut lines, mut bytes) = (Vec::new(), 0);
         let passing = chunk.lines.iter().enumerate().filter(|(_, line)| self.filter.passes(&chunk.group, line));
-        for (place, line) in passing {
+        for (index, line) in passing {
             if bytes < TAILED_BYTES_MAX {
                 bytes += shown_bytes(&chunk.group, line);
-                lines.extend(logs::shown(chunk, place));
+                lines.extend(logs::shown(chunk, index));
             } else {
                 skipped += 1;
             }

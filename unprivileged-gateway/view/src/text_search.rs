@@ -1,6 +1,6 @@
-//! Case-insensitive search. ASCII needs no copy; other patterns lower-case each line, about five times slower.
+//! Case-insensitive search. ASCII needs no copy; other patterns lowercase each line, which is about five times slower.
 
-/// What is looked for.
+/// The text to search for.
 pub(super) struct Needle {
     lower: String,
 }
@@ -10,7 +10,7 @@ impl Needle {
         Needle { lower: text.to_lowercase() }
     }
 
-    /// An empty needle is in everything.
+    /// An empty needle matches everything.
     pub(super) fn is_in(&self, text: &str) -> bool {
         if !self.lower.is_ascii() {
             return text.to_lowercase().contains(&self.lower);
@@ -23,7 +23,7 @@ impl Needle {
     }
 }
 
-/// A trace id as users paste it: 32 hex digits, in any case.
+/// Parses a trace id of 32 hex digits in either case.
 pub(super) fn trace_id(text: &str) -> Option<[u8; 16]> {
     if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;

@@ -1,7 +1,7 @@
-//! Traces put together from spans that arrive in any order.
+//! Assembles traces from spans that arrive in any order.
 //!
-//! Each trace's summary (root, duration, errors) is updated on arrival. The oldest trace is evicted first; its later spans begin a new
-//! one.
+//! Each trace's summary (root, duration, errors) is updated on arrival. The oldest trace is evicted first; its later
+//! spans begin a new one.
 
 use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
@@ -12,15 +12,15 @@ use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Traces of one answer.
+/// The maximum number of traces in a response.
 pub const TRACES_MAX: usize = 1000;
-/// Spans kept of one trace; further ones are counted as evicted.
+/// The maximum number of spans per trace; further spans are counted as evicted.
 pub const SPANS_MAX: usize = 10_000;
 /// The maximum size of one trace in a response; further spans are counted as evicted.
 const SHOWN_BYTES_MAX: usize = 32 << 20;
-/// Services named of one trace.
+/// The maximum number of services listed per trace.
 const SERVICES_MAX: usize = 64;
-/// Services named in one answer.
+/// The maximum number of services listed in a response.
 const SERVICES_LISTED_MAX: usize = 1000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,23 +30,23 @@ pub enum TraceOrder {
     Slowest,
 }
 
-/// Which traces; the default is all of them.
+/// Selects traces. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct TraceQuery {
-    /// A service that took part.
+    /// A service that the trace must include.
     pub service: String,
-    /// Holds for some span; see [`crate::search`].
+    /// A search that at least one span must match; see [`crate::search`].
     pub q: String,
-    /// Only traces with a failed span.
+    /// Whether to select only traces with a failed span.
     pub failed: bool,
     pub min_ms: f64,
-    /// Only traces that overlap this time.
+    /// The time range that a trace must overlap.
     pub from_ms: Option<u64>,
     pub to_ms: Option<u64>,
-    /// Leave out those of the gateway itself.
+    /// Whether to omit the gateway's own traces.
     pub without_own: bool,
     pub order: TraceOrder,
-    /// At most [`TRACES_MAX`].
+    /// The number of traces to return, capped at [`TRACES_MAX`].
     pub limit: usize,
 }
 
@@ -60,7 +60,7 @@ impl TraceQuery {
 #[derive(Clone, Debug, Serialize)]
 pub struct TracesAnswer {
     pub covers: CoveredRange,
-    /// Traces held, before filtering.
+    /// The number of traces in the view, before filtering.
     pub total: u64,
     pub matched: u64,
     pub services: Vec<Arc<str>>,
@@ -82,16 +82,16 @@ pub struct TraceRow {
 #[derive(Debug, Serialize)]
 pub struct TraceDetail {
     pub trace_id: String,
-    /// By start time.
+    /// The spans, sorted by start time.
     pub spans: Vec<ShownSpan>,
-    /// Held log lines that carry this trace id.
+    /// The number of log lines in the view that have this trace id.
     pub logs: u64,
 }
 
 #[derive(Debug, Serialize)]
 pub struct ShownSpan {
     pub trace_id: String,
-    /// Where its CPU profile is.
+    /// The pod or process by which the span's CPU profile is found.
     pub instance: Option<crate::Instance>,
     pub span_id: Box<str>,
     pub parent_id: Box<str>,
@@ -109,7 +109,7 @@ pub struct ShownSpan {
 }
 
 struct Trace {
-    /// When its first span came, unix nanoseconds.
+    /// The receive time of the first span, in Unix nanoseconds.
     received_at: u64,
     spans: Vec<HeldSpan>,
     bytes: usize,
@@ -118,13 +118,13 @@ struct Trace {
     end: u64,
     errors: usize,
     services: Vec<Arc<str>>,
-    /// Index of the span that names the trace.
+    /// The index of the span that names the trace.
     root: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Traces {
-    held: HashMap<[u8; 16], Trace>,
+    by_id: HashMap<[u8; 16], Trace>,
     by_arrival: BTreeMap<u64, [u8; 16]>,
     pub(super) bytes: usize,
     next: u64,
@@ -134,14 +134,14 @@ pub(super) struct Traces {
 }
 
 impl Traces {
-    /// Takes a batch of spans; gives the number of traces not seen before.
+    /// Adds a batch of spans and returns the number of new traces.
     pub(super) fn push(&mut self, spans: Vec<HeldSpan>, received_at: u64) -> u64 {
         self.newest_at = self.newest_at.max(received_at);
         let before = self.next;
-        // A resource is paid for once a trace and batch.
-        let mut paid: BTreeSet<([u8; 16], *const Origin)> = BTreeSet::new();
+        // A resource's size is counted once per trace and batch.
+        let mut counted: BTreeSet<([u8; 16], *const Origin)> = BTreeSet::new();
         for span in spans {
-            let shared = match paid.insert((span.trace_id, Arc::as_ptr(&span.origin))) {
+            let shared = match counted.insert((span.trace_id, Arc::as_ptr(&span.origin))) {
                 true => origin_bytes(&span.origin),
                 false => 0,
             };
@@ -151,7 +151,7 @@ impl Traces {
     }
 
     fn add(&mut self, span: HeldSpan, shared: usize, received_at: u64) {
-        let trace = self.held.entry(span.trace_id).or_insert_with(|| {
+        let trace = self.by_id.entry(span.trace_id).or_insert_with(|| {
             let order = self.next;
             self.next += 1;
             self.by_arrival.insert(order, span.trace_id);
@@ -171,18 +171,18 @@ impl Traces {
     /// Removes the trace whose first span came first; returns its number of spans.
     pub(super) fn pop(&mut self) -> u64 {
         let Some((_, id)) = self.by_arrival.pop_first() else { return 0 };
-        let Some(trace) = self.held.remove(&id) else { return 0 };
+        let Some(trace) = self.by_id.remove(&id) else { return 0 };
         self.bytes -= trace.bytes;
         trace.spans.len() as u64
     }
 
     pub(super) fn oldest(&self) -> Option<u64> {
         let (_, id) = self.by_arrival.first_key_value()?;
-        self.held.get(id).map(|trace| trace.received_at)
+        self.by_id.get(id).map(|trace| trace.received_at)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.held.len()
+        self.by_id.len()
     }
 
     pub(super) fn seen(&self) -> u64 {
@@ -190,7 +190,7 @@ impl Traces {
     }
 
     pub(super) fn covers(&self) -> CoveredRange {
-        let to_ms = if self.held.is_empty() { 0 } else { self.newest_at / 1_000_000 };
+        let to_ms = if self.by_id.is_empty() { 0 } else { self.newest_at / 1_000_000 };
         CoveredRange { from_ms: self.oldest().unwrap_or(0) / 1_000_000, to_ms, evicted: self.evicted }
     }
 
@@ -199,7 +199,7 @@ impl Traces {
         let mut services = BTreeSet::new();
         let mut rows = Vec::new();
         for id in self.by_arrival.values().rev() {
-            let Some(trace) = self.held.get(id) else { continue };
+            let Some(trace) = self.by_id.get(id) else { continue };
             if services.len() < SERVICES_LISTED_MAX {
                 services.extend(trace.services.iter().cloned());
             }
@@ -215,16 +215,16 @@ impl Traces {
         let limit = query.limit.min(TRACES_MAX);
         TracesAnswer {
             covers: self.covers(),
-            total: self.held.len() as u64,
+            total: self.by_id.len() as u64,
             matched,
             services: services.into_iter().collect(),
             traces: rows.into_iter().take(limit).map(|(id, trace)| trace.row(id)).collect(),
         }
     }
 
-    /// The spans of one trace by start time; `logs` is left at 0.
+    /// Returns the spans of one trace by start time, with `logs` set to 0.
     pub(super) fn detail(&self, id: &[u8; 16]) -> Option<TraceDetail> {
-        let trace = self.held.get(id)?;
+        let trace = self.by_id.get(id)?;
         let mut spans: Vec<&HeldSpan> = trace.spans.iter().collect();
         spans.sort_by_key(|span| (span.start, std::cmp::Reverse(span.end)));
         let spans = spans.into_iter().map(shown).collect();
@@ -264,7 +264,7 @@ impl Trace {
         if self.spans.get(self.root).is_none_or(|root| rank(&span) < rank(root)) {
             self.root = self.spans.len();
         }
-        // Exact growth, so that no spare capacity goes uncounted.
+        // The capacity grows exactly, so that the accounted size is the allocated size.
         if self.spans.len() == self.spans.capacity() {
             let more = (self.spans.len() / 4).max(1);
             self.spans.reserve_exact(more);

@@ -1,6 +1,6 @@
-//! OpenTelemetry's loosely typed values, as text and as JSON.
+//! Formats OpenTelemetry's `AnyValue` as text and as JSON.
 //!
-//! Values deeper than [`DEPTH_MAX`] or longer than [`VALUE_BYTES_MAX`] are cut with a marker.
+//! Values deeper than [`DEPTH_MAX`] or longer than [`VALUE_BYTES_MAX`] are truncated with a marker.
 
 use model::base64;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
@@ -8,13 +8,13 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use serde_json::{Map, Value};
 use std::fmt::Write as _;
 
-/// Lists and maps within each other that are shown.
+/// The maximum nesting depth of lists and maps that is shown.
 pub(super) const DEPTH_MAX: usize = 32;
-/// Bytes of one attribute's value that are shown.
+/// The maximum length of an attribute value that is shown.
 pub(super) const VALUE_BYTES_MAX: usize = 8 * 1024;
-const DEEPER: &str = "(nested deeper than is shown)";
+const TOO_DEEP: &str = "(truncated: nested too deeply)";
 
-/// Lower-case hex.
+/// Returns lowercase hexadecimal digits.
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
@@ -22,7 +22,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The longest head of `text` that has at most `bytes_max` bytes and ends between two characters.
+/// Returns the longest prefix of `text` that has at most `bytes_max` bytes and ends at a character boundary.
 pub(super) fn head(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {
@@ -31,15 +31,15 @@ pub(super) fn head(text: &str, bytes_max: usize) -> &str {
     &text[..end]
 }
 
-/// `text` if it is short enough, else its head and how much there was.
+/// Truncates `text` to `bytes_max` bytes and appends its full length, if it is longer.
 pub(super) fn cut(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();
     }
-    format!("{}… (cut, {} bytes in all)", head(text, bytes_max), text.len())
+    format!("{}… (truncated, {} bytes in total)", head(text, bytes_max), text.len())
 }
 
-/// A body or an attribute as one text, as Loki gets it: a string is itself, lists and maps are JSON, bytes are base64.
+/// Formats a body or attribute as Loki receives it: strings unchanged, lists and maps as JSON, bytes as base64.
 pub(super) fn text(value: Option<&AnyValue>, bytes_max: usize) -> String {
     match value.and_then(|value| value.value.as_ref()) {
         None => String::new(),
@@ -63,7 +63,7 @@ fn scalar(value: &Any) -> String {
     }
 }
 
-/// The shortest digits that read back as the same number; an exponent below 1e-6 and from 1e21 on, as in JSON.
+/// Formats the shortest digits that round-trip, with an exponent below 1e-6 and from 1e21 on, as in JSON.
 fn double(value: f64) -> String {
     let size = value.abs();
     if value.is_infinite() {
@@ -87,18 +87,18 @@ fn json(value: Option<&AnyValue>, depth: usize) -> Value {
         // Beyond 2^53 a browser would round it.
         Some(Any::IntValue(value)) if value.unsigned_abs() > 1 << 53 => value.to_string().into(),
         Some(Any::IntValue(value)) => (*value).into(),
-        // Without a point, as JavaScript and Loki's JSON write it.
+        // Whole numbers have no decimal point, as in JavaScript and Loki's JSON.
         Some(Any::DoubleValue(value)) if value.fract() == 0.0 && value.abs() < 1e15 => (*value as i64).into(),
         Some(Any::DoubleValue(value)) if value.is_finite() => (*value).into(),
         Some(Any::BytesValue(bytes)) => base64::encode(&bytes[..bytes.len().min(VALUE_BYTES_MAX / 2)]).into(),
-        Some(Any::ArrayValue(_) | Any::KvlistValue(_)) if depth >= DEPTH_MAX => DEEPER.into(),
+        Some(Any::ArrayValue(_) | Any::KvlistValue(_)) if depth >= DEPTH_MAX => TOO_DEEP.into(),
         Some(Any::ArrayValue(list)) => list.values.iter().map(|value| json(Some(value), depth + 1)).collect(),
         Some(Any::KvlistValue(map)) => Value::Object(object(&map.values, depth + 1)),
         Some(other) => scalar(other).into(),
     }
 }
 
-/// Attributes as a JSON object; of two with one key the later wins.
+/// Converts attributes to a JSON object. If a key is repeated, the last value wins.
 pub(super) fn object(attributes: &[KeyValue], depth: usize) -> Map<String, Value> {
     attributes
         .iter()
@@ -106,7 +106,7 @@ pub(super) fn object(attributes: &[KeyValue], depth: usize) -> Map<String, Value
         .collect()
 }
 
-/// An attribute's name as structured metadata has it.
+/// Converts an attribute name to its form in Loki's structured metadata.
 pub(super) fn metadata_name(name: &str) -> String {
     let name = model::loki::metadata_name(head(name, VALUE_BYTES_MAX).as_bytes());
     String::from_utf8_lossy(&name).into_owned()
@@ -128,13 +128,13 @@ mod tests {
             value = any(Any::ArrayValue(ArrayValue { values: vec![value] }));
         }
         let text = text(Some(&value), 4096);
-        assert!(text.contains(DEEPER) && text.starts_with(&"[".repeat(DEPTH_MAX)), "{text}");
+        assert!(text.contains(TOO_DEEP) && text.starts_with(&"[".repeat(DEPTH_MAX)), "{text}");
     }
 
     #[test]
     fn long_values_are_cut_between_characters() {
         let value = any(Any::StringValue("é".repeat(100)));
-        assert_eq!(text(Some(&value), 11), format!("{}… (cut, 200 bytes in all)", "é".repeat(5)));
+        assert_eq!(text(Some(&value), 11), format!("{}… (truncated, 200 bytes in total)", "é".repeat(5)));
         assert_eq!(head("日本", 1), "");
     }
 

@@ -1,7 +1,7 @@
 //! The last minutes of series, and queries over them.
 //!
-//! A sample takes 12 bytes: a value and the number of its scrape. Series are sorted by name and labels. Evicting a scrape visits every
-//! series, which suits one machine and not a cluster.
+//! A sample takes 12 bytes: its value and the index of its timestamp. Series are sorted by name and labels. Evicting a
+//! scrape visits every series, which is fast enough for one machine but not for a cluster.
 
 mod points;
 mod select;
@@ -17,19 +17,19 @@ use points::Window;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
-/// Series that are held; further ones are counted as evicted.
+/// The maximum number of series. Samples of further series are counted as evicted.
 const SERIES_MAX: usize = 50_000;
-/// Names of one answer.
+/// The maximum number of names in a response.
 pub const NAMES_MAX: usize = 10_000;
-/// Series of one answer; how many more there were is reported in it.
+/// The maximum number of series in a response, which also reports how many were omitted.
 pub const SERIES_ANSWERED_MAX: usize = 200;
-/// Values of one label that an answer names.
+/// The maximum number of values per label in a response.
 const VALUES_MAX: usize = 100;
-/// Families whose type and help are remembered, and the longest name and help, in bytes.
+/// The maximum number of families whose type and help are stored, and the maximum length of name and help.
 const FAMILIES_MAX: usize = 10_000;
 const HELP_BYTES_MAX: usize = 1024;
-/// Different times of one request; samples at further ones are counted as evicted. A scrape has one.
-const MOMENTS_MAX: usize = 1000;
+/// The maximum number of distinct timestamps per request; a scrape has one. Further samples are counted as evicted.
+const TIMESTAMPS_MAX: usize = 1000;
 /// A series grows by at least this many samples at a time.
 const GROWTH_MIN: usize = 8;
 
@@ -37,37 +37,36 @@ const GROWTH_MIN: usize = 8;
 #[derive(Clone, Debug, Serialize)]
 pub struct NamesAnswer {
     pub covers: CoveredRange,
-    /// Names that match, whatever the limit.
+    /// The number of matching names, regardless of the limit.
     pub total: u64,
-    /// Of all matching names, listed or not.
+    /// The number of series of all matching names, listed or not.
     pub series: u64,
     pub names: Vec<NameRow>,
 }
 
-/// One name.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NameRow {
     pub name: String,
-    /// `counter`, `gauge`, `histogram` (of buckets) or empty.
+    /// The type is `counter`, `gauge`, `histogram` (for buckets) or empty.
     #[serde(rename = "type")]
     pub kind: &'static str,
     pub help: String,
-    /// Series of that name.
+    /// The number of series with this name.
     pub series: u64,
     /// The first hundred values of each label.
     pub labels: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// Points of series over time.
+/// A query for the points of series over time.
 #[derive(Clone, Debug, Default)]
 pub struct RangeQuery {
     pub selector: Selector,
-    /// Unix milliseconds, both ends included; absent: what is held.
+    /// The inclusive range in Unix milliseconds. It defaults to the range of the view.
     pub from_ms: Option<u64>,
     pub to_ms: Option<u64>,
-    /// Of one series; at most [`POINTS_MAX`].
+    /// The maximum number of points per series, capped at [`POINTS_MAX`].
     pub max_points: usize,
-    /// Increase per second instead of values, as fits a counter.
+    /// Whether to return the increase per second instead of the values, as is usual for counters.
     pub rate: bool,
 }
 
@@ -78,14 +77,14 @@ pub struct RangeAnswer {
     #[serde(rename = "type")]
     pub kind: &'static str,
     pub rate: bool,
-    /// Width of a step where points were thinned, else the usual time between two samples; 0: too few to estimate.
+    /// The step of downsampled points, or else the median time between samples. It is 0 if there are too few.
     pub step_ms: u64,
-    /// Series that match and were left out.
+    /// The number of matching series that were omitted.
     pub cut: u64,
     pub series: Vec<RangeRow>,
 }
 
-/// One series of an answer; a value that is no number is null.
+/// One series of a response. NaN and infinite values are null.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RangeRow {
     pub labels: BTreeMap<String, String>,
@@ -95,10 +94,10 @@ pub struct RangeRow {
 /// Labels without the name, sorted.
 type Labels = Box<[(Box<str>, Box<str>)]>;
 
-/// Of each sample the scrape's number and the value.
+/// The timestamp index and the value of each sample.
 #[derive(Default)]
 struct SeriesSamples {
-    moments: VecDeque<u32>,
+    timestamps: VecDeque<u32>,
     values: VecDeque<f64>,
 }
 
@@ -108,7 +107,7 @@ struct SampleTime {
     received_at: u64,
 }
 
-struct Meaning {
+struct FamilyMetadata {
     kind: Type,
     help: Box<str>,
 }
@@ -117,9 +116,9 @@ struct Meaning {
 #[derive(Default)]
 pub(super) struct Metrics {
     names: BTreeMap<Box<str>, BTreeMap<Labels, SeriesSamples>>,
-    meanings: HashMap<Box<str>, Meaning>,
-    moments: VecDeque<SampleTime>,
-    /// Number of the first moment held.
+    families: HashMap<Box<str>, FamilyMetadata>,
+    timestamps: VecDeque<SampleTime>,
+    /// The index of the first entry of `timestamps`.
     first: u32,
     series: usize,
     pub(super) bytes: usize,
@@ -129,18 +128,18 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    /// Takes one request; gives its number of samples. Errors: bytes that are no request; what came before them is kept.
+    /// Adds one request and returns its number of samples. If it is invalid, the samples before the error are kept.
     /// Once the request has added half of `max` bytes, its further new series are counted as evicted.
     pub(super) fn push(&mut self, raw: &[u8], received_at: u64, max: usize) -> Result<u64, model::Malformed> {
         let full_at = self.bytes.saturating_add(max / 2);
-        let mut moments: BTreeMap<i64, u32> = BTreeMap::new();
-        let mut taken = 0;
+        let mut timestamps: BTreeMap<i64, u32> = BTreeMap::new();
+        let mut added = 0;
         for part in parts(raw) {
             match part? {
-                Part::Family(family) => self.learn(family.name, family.kind, family.help),
+                Part::Family(family) => self.set_metadata(family.name, family.kind, family.help),
                 Part::Series(series) => {
                     let name = series.name();
-                    // Of a native histogram only `_count` and `_sum` are shown, and only if there are no classic buckets of that name.
+                    // A native histogram is shown as `_count` and `_sum`, unless it also has classic buckets.
                     let [bucket, count, sum] = match series.histograms.is_empty() {
                         true => Default::default(),
                         false => ["bucket", "count", "sum"].map(|end| format!("{name}_{end}")),
@@ -149,33 +148,33 @@ impl Metrics {
                     let native = native.flat_map(|h| [(&*count, h.at_ms, h.count), (&*sum, h.at_ms, h.sum)]);
                     let samples = series.samples.iter().map(|(at_ms, value)| (name, *at_ms, *value));
                     for (name, at_ms, value) in samples.chain(native).collect::<Vec<_>>() {
-                        if moments.len() == MOMENTS_MAX && !moments.contains_key(&at_ms) {
+                        if timestamps.len() == TIMESTAMPS_MAX && !timestamps.contains_key(&at_ms) {
                             self.evicted += 1;
                             continue;
                         }
-                        let moment = *moments.entry(at_ms).or_insert_with(|| self.begin(at_ms, received_at));
-                        self.add(name, &series, (moment, value), self.series < SERIES_MAX && self.bytes < full_at);
-                        taken += 1;
+                        let timestamp = *timestamps.entry(at_ms).or_insert_with(|| self.begin(at_ms, received_at));
+                        self.add(name, &series, (timestamp, value), self.series < SERIES_MAX && self.bytes < full_at);
+                        added += 1;
                     }
                 }
             }
         }
-        Ok(taken)
+        Ok(added)
     }
 
-    fn learn(&mut self, name: &str, kind: Type, help: &str) {
+    fn set_metadata(&mut self, name: &str, kind: Type, help: &str) {
         let cut = (0..=HELP_BYTES_MAX.min(help.len())).rev().find(|at| help.is_char_boundary(*at)).unwrap_or(0);
         let help = &help[..cut];
-        let has_capacity = self.meanings.len() < FAMILIES_MAX && name.len() <= HELP_BYTES_MAX;
-        match self.meanings.get_mut(name) {
+        let has_capacity = self.families.len() < FAMILIES_MAX && name.len() <= HELP_BYTES_MAX;
+        match self.families.get_mut(name) {
             Some(known) if known.kind == kind && &*known.help == help => {}
             Some(known) => {
                 self.bytes = self.bytes + help.len() - known.help.len();
-                *known = Meaning { kind, help: help.into() };
+                *known = FamilyMetadata { kind, help: help.into() };
             }
             None if has_capacity => {
-                self.bytes += meaning_bytes(name, help);
-                self.meanings.insert(name.into(), Meaning { kind, help: help.into() });
+                self.bytes += metadata_bytes(name, help);
+                self.families.insert(name.into(), FamilyMetadata { kind, help: help.into() });
             }
             None => {}
         }
@@ -183,11 +182,11 @@ impl Metrics {
 
     fn begin(&mut self, at_ms: i64, received_at: u64) -> u32 {
         self.bytes += size_of::<SampleTime>();
-        self.moments.push_back(SampleTime { at_ms, received_at });
-        self.first.wrapping_add(self.moments.len() as u32 - 1)
+        self.timestamps.push_back(SampleTime { at_ms, received_at });
+        self.first.wrapping_add(self.timestamps.len() as u32 - 1)
     }
 
-    fn add(&mut self, name: &str, series: &model::series::Series<'_>, (moment, value): (u32, f64), has_space: bool) {
+    fn add(&mut self, name: &str, series: &model::series::Series<'_>, (timestamp, value): (u32, f64), has_space: bool) {
         let labels = series.labels.iter().filter(|(label, _)| *label != NAME);
         let labels: Labels = labels.map(|(label, value)| ((*label).into(), (*value).into())).collect();
         if !self.names.contains_key(name) {
@@ -208,32 +207,32 @@ impl Metrics {
             self.bytes += labels_bytes(&labels);
             by_labels.insert(labels.clone(), SeriesSamples::default());
         }
-        if let Some(strip) = by_labels.get_mut(&labels) {
-            self.bytes -= strip.bytes();
-            strip.push(moment, value);
-            self.bytes += strip.bytes();
+        if let Some(stored) = by_labels.get_mut(&labels) {
+            self.bytes -= stored.bytes();
+            stored.push(timestamp, value);
+            self.bytes += stored.bytes();
             self.samples += 1;
         }
     }
 
     /// Removes the oldest scrape; returns its number of samples.
     pub(super) fn pop(&mut self) -> u64 {
-        if self.moments.pop_front().is_none() {
+        if self.timestamps.pop_front().is_none() {
             return 0;
         }
-        let moment = self.first;
+        let timestamp = self.first;
         self.first = self.first.wrapping_add(1);
         let (mut samples, mut series, mut bytes) = (0, 0, size_of::<SampleTime>());
         self.names.retain(|name, by_labels| {
-            by_labels.retain(|labels, strip| {
-                bytes += strip.bytes();
-                samples += strip.remove_front(moment);
-                bytes -= strip.bytes();
-                if strip.moments.is_empty() {
+            by_labels.retain(|labels, stored| {
+                bytes += stored.bytes();
+                samples += stored.remove_front(timestamp);
+                bytes -= stored.bytes();
+                if stored.timestamps.is_empty() {
                     series += 1;
-                    bytes += labels_bytes(labels) + strip.bytes();
+                    bytes += labels_bytes(labels) + stored.bytes();
                 }
-                !strip.moments.is_empty()
+                !stored.timestamps.is_empty()
             });
             if by_labels.is_empty() {
                 bytes += name_bytes(name);
@@ -241,7 +240,7 @@ impl Metrics {
             !by_labels.is_empty()
         });
         if self.names.is_empty() {
-            bytes += self.meanings.drain().map(|(name, meaning)| meaning_bytes(&name, &meaning.help)).sum::<usize>();
+            bytes += self.families.drain().map(|(name, metadata)| metadata_bytes(&name, &metadata.help)).sum::<usize>();
         }
         self.bytes -= bytes;
         self.series -= series;
@@ -250,7 +249,7 @@ impl Metrics {
     }
 
     pub(super) fn oldest(&self) -> Option<u64> {
-        self.moments.front().map(|moment| moment.received_at)
+        self.timestamps.front().map(|timestamp| timestamp.received_at)
     }
 
     pub(super) fn series(&self) -> usize {
@@ -258,37 +257,37 @@ impl Metrics {
     }
 
     pub(super) fn covers(&self) -> CoveredRange {
-        let ms = |moment: Option<&SampleTime>| moment.map_or(0, |moment| moment.received_at / 1_000_000);
-        CoveredRange { from_ms: ms(self.moments.front()), to_ms: ms(self.moments.back()), evicted: self.evicted }
+        let ms = |timestamp: Option<&SampleTime>| timestamp.map_or(0, |timestamp| timestamp.received_at / 1_000_000);
+        CoveredRange { from_ms: ms(self.timestamps.front()), to_ms: ms(self.timestamps.back()), evicted: self.evicted }
     }
 
-    /// Type and help of a name: its own, or those of the histogram or summary that it is a part of.
-    fn meaning(&self, name: &str) -> (&'static str, &str) {
-        if let Some(known) = self.meanings.get(name) {
+    /// Returns the type and help of a name, or those of the family that it belongs to.
+    fn metadata(&self, name: &str) -> (&'static str, &str) {
+        if let Some(known) = self.families.get(name) {
             return (known.kind.name(), &known.help);
         }
         // OpenMetrics names a counter's family without its suffix.
         let parts = [("_bucket", "histogram"), ("_count", "counter"), ("_sum", "counter"), ("_total", "counter")];
         for (suffix, kind) in parts {
-            if let Some(known) = name.strip_suffix(suffix).and_then(|family| self.meanings.get(family)) {
+            if let Some(known) = name.strip_suffix(suffix).and_then(|family| self.families.get(family)) {
                 return (kind, &known.help);
             }
         }
         ("", "")
     }
 
-    /// Names that hold `q` in themselves or in their help, in any case.
+    /// Returns the metrics whose name or help contains `q`, ignoring case.
     pub(super) fn list(&self, q: &str, limit: usize) -> NamesAnswer {
         let needle = Needle::new(q);
-        let mut answer = NamesAnswer { covers: self.covers(), total: 0, series: 0, names: Vec::new() };
+        let mut response = NamesAnswer { covers: self.covers(), total: 0, series: 0, names: Vec::new() };
         for (name, by_labels) in &self.names {
-            let (kind, help) = self.meaning(name);
+            let (kind, help) = self.metadata(name);
             if !needle.is_in(name) && !needle.is_in(help) {
                 continue;
             }
-            answer.total += 1;
-            answer.series += by_labels.len() as u64;
-            if answer.names.len() >= limit.min(NAMES_MAX) {
+            response.total += 1;
+            response.series += by_labels.len() as u64;
+            if response.names.len() >= limit.min(NAMES_MAX) {
                 continue;
             }
             let mut labels: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -299,9 +298,9 @@ impl Metrics {
                 }
             }
             let (name, help, series) = (name.to_string(), help.to_owned(), by_labels.len() as u64);
-            answer.names.push(NameRow { name, kind, help, series, labels });
+            response.names.push(NameRow { name, kind, help, series, labels });
         }
-        answer
+        response
     }
 
     pub(super) fn each_series(&self, each: &mut dyn FnMut(model::labels::Labels)) {
@@ -314,14 +313,14 @@ impl Metrics {
         }
     }
 
-    /// Points of the series that a selector names.
+    /// Returns the points of the series that match a selector.
     pub(super) fn range(&self, query: &RangeQuery) -> RangeAnswer {
         let covers = self.covers();
         let name = query.selector.name.as_str();
-        let (kind, _) = self.meaning(name);
+        let (kind, _) = self.metadata(name);
         let by_labels = self.names.get(name);
         let matching = by_labels.into_iter().flatten().filter(|(labels, _)| {
-            query.selector.holds(|label| {
+            query.selector.matches(|label| {
                 if label == NAME {
                     return name;
                 }
@@ -330,42 +329,43 @@ impl Metrics {
         });
         let mut window = Window::new(query);
         let (name, rate) = (name.to_owned(), query.rate);
-        let mut answer = RangeAnswer { covers, name, kind, rate, step_ms: 0, cut: 0, series: Vec::new() };
-        for (labels, strip) in matching {
-            if answer.series.len() >= SERIES_ANSWERED_MAX {
-                answer.cut += 1;
+        let mut response = RangeAnswer { covers, name, kind, rate, step_ms: 0, cut: 0, series: Vec::new() };
+        for (labels, stored) in matching {
+            if response.series.len() >= SERIES_ANSWERED_MAX {
+                response.cut += 1;
                 continue;
             }
             let labels = labels.iter().map(|(label, value)| (label.to_string(), value.to_string())).collect();
-            let points = window.points(strip.moments.iter().zip(&strip.values).filter_map(|(moment, value)| {
-                let moment = self.moments.get(moment.wrapping_sub(self.first) as usize)?;
-                Some((moment.at_ms, *value))
-            }));
-            answer.series.push(RangeRow { labels, points });
+            let points =
+                window.points(stored.timestamps.iter().zip(&stored.values).filter_map(|(timestamp, value)| {
+                    let timestamp = self.timestamps.get(timestamp.wrapping_sub(self.first) as usize)?;
+                    Some((timestamp.at_ms, *value))
+                }));
+            response.series.push(RangeRow { labels, points });
         }
-        answer.step_ms = window.step_ms();
-        answer
+        response.step_ms = window.step_ms();
+        response
     }
 }
 
 impl SeriesSamples {
-    fn push(&mut self, moment: u32, value: f64) {
-        // Exact growth, so that what is counted is what is held.
-        if self.moments.len() == self.moments.capacity() {
-            let more = (self.moments.len() / 4).max(GROWTH_MIN);
-            self.moments.reserve_exact(more);
+    fn push(&mut self, timestamp: u32, value: f64) {
+        // The capacity grows exactly, so that the accounted size is the allocated size.
+        if self.timestamps.len() == self.timestamps.capacity() {
+            let more = (self.timestamps.len() / 4).max(GROWTH_MIN);
+            self.timestamps.reserve_exact(more);
             self.values.reserve_exact(more);
         }
-        self.moments.push_back(moment);
+        self.timestamps.push_back(timestamp);
         self.values.push_back(value);
     }
 
-    /// Removes what belongs to a moment or an earlier one from the front; gives how much.
-    fn remove_front(&mut self, moment: u32) -> u64 {
+    /// Removes the leading samples whose timestamp index is at most `timestamp`, and returns their number.
+    fn remove_front(&mut self, timestamp: u32) -> u64 {
         let mut removed = 0;
-        // A request with several times may number them in another order than a series has them.
-        while self.moments.front().is_some_and(|front| moment.wrapping_sub(*front) <= u32::MAX / 2) {
-            self.moments.pop_front();
+        // A request with several timestamps may number them in a different order than a series has them.
+        while self.timestamps.front().is_some_and(|front| timestamp.wrapping_sub(*front) <= u32::MAX / 2) {
+            self.timestamps.pop_front();
             self.values.pop_front();
             removed += 1;
         }
@@ -373,7 +373,7 @@ impl SeriesSamples {
     }
 
     fn bytes(&self) -> usize {
-        self.moments.capacity() * size_of::<u32>() + self.values.capacity() * size_of::<f64>()
+        self.timestamps.capacity() * size_of::<u32>() + self.values.capacity() * size_of::<f64>()
     }
 }
 
@@ -387,8 +387,8 @@ fn labels_bytes(labels: &Labels) -> usize {
     texts + pairs + size_of::<Labels>() + size_of::<SeriesSamples>() + 3 * ALLOCATION_BYTES
 }
 
-fn meaning_bytes(name: &str, help: &str) -> usize {
-    name.len() + help.len() + size_of::<Box<str>>() + size_of::<Meaning>() + 2 * ALLOCATION_BYTES
+fn metadata_bytes(name: &str, help: &str) -> usize {
+    name.len() + help.len() + size_of::<Box<str>>() + size_of::<FamilyMetadata>() + 2 * ALLOCATION_BYTES
 }
 
 #[cfg(test)]

@@ -1,18 +1,17 @@
-//! `NAME{label="value", other=~"pattern"}`, as users know it from Prometheus.
+//! Parses Prometheus series selectors: `NAME{label="value", other=~"pattern"}`.
 //!
-//! A label that a series does not have is the empty text. Patterns are anchored at both ends and run in linear time, whatever they contain.
-//! Limitation: Rust's patterns, not RE2's: `\d` and `\w` know more letters than ASCII's, and `[a&&b]` is an intersection.
+//! A missing label matches as the empty string. Patterns are anchored at both ends and always run in linear time.
+//! Limitation: the syntax is that of Rust's `regex`, not RE2: `\d` and `\w` match beyond ASCII, and `[a&&b]` is an
+//! intersection.
 
 use regex::{Regex, RegexBuilder};
 
-/// Longest selector, in bytes.
 const SELECTOR_BYTES_MAX: usize = 4 << 10;
-/// Matchers of one selector.
 const MATCHERS_MAX: usize = 32;
-/// Memory of one compiled pattern, in bytes.
+/// The maximum size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 256 << 10;
 
-/// Which series; `name` is always given.
+/// Selects series. `name` is never empty after parsing.
 #[derive(Clone, Debug, Default)]
 pub struct Selector {
     pub name: String,
@@ -23,8 +22,7 @@ pub struct Selector {
 struct Matcher {
     label: String,
     test: Test,
-    /// Pass if the test does not.
-    not: bool,
+    is_negated: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -35,18 +33,17 @@ enum Test {
 
 /// The text is not a selector; the message gives the position and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("query is not a selector: {0}; write NAME{{label=\"value\", other=~\"pattern\"}}")]
+#[error("invalid selector: {0}; the syntax is NAME{{label=\"value\", other=~\"pattern\"}}")]
 pub struct BadSelector(String);
 
-fn bad(what: impl Into<String>) -> BadSelector {
+fn invalid(what: impl Into<String>) -> BadSelector {
     BadSelector(what.into())
 }
 
 impl Selector {
-    /// Reads a selector. Errors: [`BadSelector`].
     pub fn parse(text: &str) -> Result<Selector, BadSelector> {
         if text.len() > SELECTOR_BYTES_MAX {
-            return Err(bad(format!("it has more than {SELECTOR_BYTES_MAX} bytes")));
+            return Err(invalid(format!("it is longer than {SELECTOR_BYTES_MAX} bytes")));
         }
         let mut rest = text.trim();
         let mut selector = Selector { name: word(&mut rest, true).to_owned(), matchers: Vec::new() };
@@ -55,19 +52,19 @@ impl Selector {
             rest = selector.matchers(inside)?.trim_start();
         }
         if !rest.is_empty() {
-            return Err(bad(format!("`{}` follows where it should end", shown(rest))));
+            return Err(invalid(format!("unexpected `{}` at the end", shown(rest))));
         }
-        let named = |matcher: &Matcher| match (&matcher.test, matcher.not) {
+        let named = |matcher: &Matcher| match (&matcher.test, matcher.is_negated) {
             (Test::Equal(name), false) if matcher.label == model::series::NAME => Some(name.clone()),
             _ => None,
         };
         if selector.name.is_empty() {
             selector.name = selector.matchers.iter().find_map(named).unwrap_or_default();
         }
-        if selector.name.is_empty() { Err(bad("it names no metric")) } else { Ok(selector) }
+        if selector.name.is_empty() { Err(invalid("the metric name is missing")) } else { Ok(selector) }
     }
 
-    /// Reads matchers up to the closing brace; gives what follows it.
+    /// Reads matchers up to the closing brace, and returns the text after it.
     fn matchers<'a>(&mut self, mut rest: &'a str) -> Result<&'a str, BadSelector> {
         loop {
             rest = rest.trim_start();
@@ -75,12 +72,12 @@ impl Selector {
                 return Ok(after);
             }
             if self.matchers.len() == MATCHERS_MAX {
-                return Err(bad(format!("it has more than {MATCHERS_MAX} matchers")));
+                return Err(invalid(format!("it has more than {MATCHERS_MAX} matchers")));
             }
             let is_quoted = rest.starts_with(['"', '\'', '`']);
             let label = if is_quoted { quoted(&mut rest)? } else { word(&mut rest, false).to_owned() };
             if label.is_empty() {
-                return Err(bad(format!("`{}` is no label", shown(rest))));
+                return Err(invalid(format!("expected a label name at `{}`", shown(rest))));
             }
             rest = rest.trim_start();
             if is_quoted && self.name.is_empty() && rest.starts_with([',', '}']) {
@@ -89,55 +86,55 @@ impl Selector {
             }
             let operators = [("=~", true, false), ("!~", true, true), ("!=", false, true), ("=", false, false)];
             let operator = operators.into_iter().find(|(sign, ..)| rest.starts_with(sign));
-            let Some((sign, like, not)) = operator else {
-                return Err(bad(format!("after `{label}` comes none of =, !=, =~ and !~")));
+            let Some((sign, like, is_negated)) = operator else {
+                return Err(invalid(format!("expected one of =, !=, =~ or !~ after `{label}`")));
             };
             rest = rest[sign.len()..].trim_start();
             let value = quoted(&mut rest)?;
             let test = if like { Test::Like(pattern(&value)?) } else { Test::Equal(value) };
-            self.matchers.push(Matcher { label, test, not });
+            self.matchers.push(Matcher { label, test, is_negated });
             rest = rest.trim_start();
             match rest.strip_prefix(',') {
                 Some(after) => rest = after,
                 None if rest.starts_with('}') => {}
-                None => return Err(bad("a matcher is followed by neither a comma nor the closing brace")),
+                None => return Err(invalid("expected a comma or a closing brace after a matcher")),
             }
         }
     }
 
-    /// True if every matcher passes what `value_of` returns for its label; an absent one is the empty text.
-    pub(super) fn holds<'a>(&self, value_of: impl Fn(&str) -> &'a str) -> bool {
+    /// Whether every matcher accepts its label's value. `value_of` returns an empty string for a missing label.
+    pub(super) fn matches<'a>(&self, value_of: impl Fn(&str) -> &'a str) -> bool {
         self.matchers.iter().all(|matcher| {
             let value = value_of(&matcher.label);
             let passes = match &matcher.test {
                 Test::Equal(wanted) => wanted == value,
                 Test::Like(pattern) => pattern.is_match(value),
             };
-            passes != matcher.not
+            passes != matcher.is_negated
         })
     }
 }
 
-/// A few characters of a text, for a message.
+/// Returns the first characters of a text, for an error message.
 fn shown(text: &str) -> String {
     text.chars().take(20).collect()
 }
 
-/// A name at the beginning; metric names may hold colons.
+/// Reads a leading name. Metric names may contain colons.
 fn word<'a>(rest: &mut &'a str, colons: bool) -> &'a str {
-    let fine = |at: usize, c: char| {
+    let is_valid = |at: usize, c: char| {
         c.is_ascii_alphabetic() || c == '_' || (colons && c == ':') || (at > 0 && c.is_ascii_digit())
     };
-    let end = rest.char_indices().find(|(at, c)| !fine(*at, *c)).map_or(rest.len(), |(at, _)| at);
+    let end = rest.char_indices().find(|(at, c)| !is_valid(*at, *c)).map_or(rest.len(), |(at, _)| at);
     let (word, after) = rest.split_at(end);
     *rest = after;
     word
 }
 
-/// A text between quotes of either kind, with the usual escapes; between backticks there are none.
+/// Reads a quoted string. Escapes apply in single and double quotes, but not in backticks.
 fn quoted(rest: &mut &str) -> Result<String, BadSelector> {
     let quote = rest.chars().next().filter(|c| matches!(c, '"' | '\'' | '`'));
-    let Some(quote) = quote else { return Err(bad("a value must be between quotes")) };
+    let Some(quote) = quote else { return Err(invalid("a value must be quoted")) };
     let mut value = String::new();
     let mut characters = rest.char_indices().skip(1);
     while let Some((at, c)) = characters.next() {
@@ -153,19 +150,19 @@ fn quoted(rest: &mut &str) -> Result<String, BadSelector> {
             Some((_, 'n')) => value.push('\n'),
             Some((_, 't')) => value.push('\t'),
             Some((_, c @ ('\\' | '"' | '\'' | '`'))) => value.push(c),
-            // Prometheus wants `\\.` for a dot in a pattern; a user who writes `\.` means the same.
+            // Prometheus requires `\\.` for a literal dot, but a user who writes `\.` means the same.
             Some((_, c)) => value.extend(['\\', c]),
             None => break,
         }
     }
-    Err(bad("a value has no closing quote"))
+    Err(invalid("a value has no closing quote"))
 }
 
 fn pattern(text: &str) -> Result<Regex, BadSelector> {
     let built = RegexBuilder::new(&format!("^(?s:{text})$")).size_limit(PATTERN_BYTES_MAX).build();
     built.map_err(|e| match e {
-        regex::Error::CompiledTooBig(_) => bad(format!("the pattern `{}` is too large", shown(text))),
-        _ => bad(format!("the pattern `{}` is not a regular expression", shown(text))),
+        regex::Error::CompiledTooBig(_) => invalid(format!("the pattern `{}` is too large", shown(text))),
+        _ => invalid(format!("the pattern `{}` is not a regular expression", shown(text))),
     })
 }
 
@@ -173,9 +170,9 @@ fn pattern(text: &str) -> Result<Regex, BadSelector> {
 mod tests {
     use super::*;
 
-    fn holds(text: &str, labels: &[(&str, &'static str)]) -> bool {
+    fn matches(text: &str, labels: &[(&str, &'static str)]) -> bool {
         let selector = Selector::parse(text).unwrap();
-        selector.holds(|label| labels.iter().find(|(name, _)| *name == label).map_or("", |(_, value)| value))
+        selector.matches(|label| labels.iter().find(|(name, _)| *name == label).map_or("", |(_, value)| value))
     }
 
     #[test]
@@ -197,11 +194,11 @@ mod tests {
             let selector = Selector::parse(text).unwrap();
             assert_eq!(selector.name, "m", "{text}");
             let of = |label: &str| labels.iter().find(|(name, _)| *name == label).map_or(named(label), |(_, v)| *v);
-            assert!(selector.holds(of), "{text}");
+            assert!(selector.matches(of), "{text}");
         }
-        assert!(!holds("m{mode=~\"id\"}", &labels), "patterns are anchored");
-        assert!(!holds("m{none=~\".+\"}", &labels));
-        assert!(holds("m{path=~`C:\\\\.`}", &labels), "a dot passes a line's end");
+        assert!(!matches("m{mode=~\"id\"}", &labels), "patterns are anchored");
+        assert!(!matches("m{none=~\".+\"}", &labels));
+        assert!(matches("m{path=~`C:\\\\.`}", &labels), "a dot should match a newline");
         assert_eq!(Selector::parse("a:b:c").unwrap().name, "a:b:c");
     }
 
@@ -232,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_makes_the_selector_parser_panic() {
+    fn arbitrary_input_does_not_panic() {
         let mut rng = fastrand::Rng::with_seed(11);
         let pieces =
             ["m", "{", "}", "a", "=", "!", "~", "\"", "'", "`", "\\", ",", " ", "[", "(", "*", "ä", "\0", "x=\"y\""];
@@ -240,7 +237,7 @@ mod tests {
             let text: String = (0..rng.usize(0..12)).map(|_| pieces[rng.usize(0..pieces.len())]).collect();
             if let Ok(selector) = Selector::parse(&text) {
                 assert!(!selector.name.is_empty(), "{text}");
-                let _ = selector.holds(|_| "value");
+                let _ = selector.matches(|_| "value");
             }
         }
     }

@@ -10,7 +10,7 @@ fn intake_meta(at_ms: i64) -> IntakeMetadata {
     IntakeMetadata { received_at: at_ms as u64 * 1_000_000, ..IntakeMetadata::default() }
 }
 
-/// Rows of name, mode and value, at one time.
+/// Encodes one scrape from rows of name, mode and value.
 fn scrape(at_ms: i64, rows: &[(&str, &str, f64)]) -> Vec<u8> {
     let mut writer = SeriesWriter::new(&[("job", "host"), ("instance", "n1")]);
     writer.family("node_cpu_seconds_total", Type::Counter, "Seconds the CPUs spent.");
@@ -26,7 +26,7 @@ fn view() -> View {
     View::new(64 << 20, Duration::from_secs(900))
 }
 
-/// A gauge that reports its own number once a second, and a counter that is reset in the middle.
+/// Adds a gauge that reports the current second, and a counter that is reset halfway.
 fn minute(view: &View) {
     for second in 0..60 {
         let at_ms = T0_MS + second * 1000;
@@ -41,8 +41,8 @@ fn query(view: &View, selector: &str, max_points: usize, rate: bool) -> RangeAns
     view.range(&RangeQuery { selector, from_ms: None, to_ms: None, max_points, rate })
 }
 
-fn values(answer: &RangeAnswer) -> Vec<Option<f64>> {
-    answer.series[0].points.iter().map(|(_, value)| *value).collect()
+fn values(response: &RangeAnswer) -> Vec<Option<f64>> {
+    response.series[0].points.iter().map(|(_, value)| *value).collect()
 }
 
 #[test]
@@ -72,11 +72,11 @@ fn names_are_found_with_type_help_and_label_values() {
 fn the_points_of_a_series_are_its_samples_where_they_fit() {
     let view = view();
     minute(&view);
-    let answer = query(&view, "node_load1", 300, false);
-    assert_eq!(values(&answer), (0..60).map(|i| Some(f64::from(i))).collect::<Vec<_>>());
-    assert_eq!((answer.step_ms, answer.cut, answer.kind), (1000, 0, "gauge"));
-    let labels: Vec<_> = answer.series[0].labels.iter().map(|(n, v)| format!("{n}={v}")).collect();
-    assert_eq!(labels, ["instance=n1", "job=host"], "no name, and no empty label");
+    let response = query(&view, "node_load1", 300, false);
+    assert_eq!(values(&response), (0..60).map(|i| Some(f64::from(i))).collect::<Vec<_>>());
+    assert_eq!((response.step_ms, response.cut, response.kind), (1000, 0, "gauge"));
+    let labels: Vec<_> = response.series[0].labels.iter().map(|(n, v)| format!("{n}={v}")).collect();
+    assert_eq!(labels, ["instance=n1", "job=host"], "the name and empty labels should be omitted");
     let part = RangeQuery {
         selector: Selector::parse("node_load1").unwrap(),
         from_ms: Some(T0_MS as u64 + 10_000),
@@ -92,12 +92,12 @@ fn the_points_of_a_series_are_its_samples_where_they_fit() {
 fn a_rate_survives_the_reset_of_its_counter() {
     let view = view();
     minute(&view);
-    let answer = query(&view, "node_cpu_seconds_total{mode=\"idle\"}", 300, true);
-    let rates = values(&answer);
+    let response = query(&view, "node_cpu_seconds_total{mode=\"idle\"}", 300, true);
+    let rates = values(&response);
     assert_eq!(rates.len(), 59);
     assert_eq!((rates[0], rates[28], rates[29], rates[30]), (Some(2.0), Some(2.0), Some(0.0), Some(4.0)));
     assert!(rates.iter().all(|rate| rate.is_some_and(|rate| rate >= 0.0)));
-    // The first point of a part has its rate from the sample before it.
+    // The rate of the first point in the range uses the sample before it.
     let part = RangeQuery {
         selector: Selector::parse("node_cpu_seconds_total").unwrap(),
         from_ms: Some(T0_MS as u64 + 10_000),
@@ -109,7 +109,7 @@ fn a_rate_survives_the_reset_of_its_counter() {
 }
 
 #[test]
-fn thinning_loses_no_spike() {
+fn downsampling_loses_no_spike() {
     let view = view();
     for second in 0..900_i64 {
         let at_ms = T0_MS + second * 1000;
@@ -120,16 +120,16 @@ fn thinning_loses_no_spike() {
         };
         view.series(second as u64 + 1, &intake_meta(at_ms), &scrape(at_ms, &[("node_load1", "", value)])).unwrap();
     }
-    let answer = query(&view, "node_load1", 50, false);
-    let points = &answer.series[0].points;
+    let response = query(&view, "node_load1", 50, false);
+    let points = &response.series[0].points;
     assert!(points.len() <= 50, "{} points", points.len());
     assert!(points.is_sorted_by_key(|(at, _)| *at));
     assert!(points.contains(&(T0_MS + 137_000, Some(1000.0))) && points.contains(&(T0_MS + 611_000, Some(-1000.0))));
-    assert_eq!(answer.step_ms, 899_000 / 25 + 1);
+    assert_eq!(response.step_ms, 899_000 / 25 + 1);
 }
 
 #[test]
-fn a_value_that_is_no_number_is_null() {
+fn nan_and_infinity_are_null() {
     let view = view();
     for (seq, value) in [f64::NAN, f64::INFINITY, 3.0].into_iter().enumerate() {
         let at_ms = T0_MS + seq as i64 * 1000;
@@ -160,16 +160,16 @@ fn eviction_frees_every_counted_byte() {
         metrics.push(&scrape(T0_MS + second, &rows), second as u64, usize::MAX).unwrap();
     }
     assert!(metrics.bytes > 200 * 20 * 12 && metrics.samples == 4000 && metrics.series() == 22);
-    let mut torn = 0;
+    let mut removed = 0;
     while metrics.oldest().is_some() {
-        torn += metrics.pop();
+        removed += metrics.pop();
     }
-    assert_eq!(torn, 4000);
+    assert_eq!(removed, 4000);
     assert_eq!((metrics.bytes, metrics.samples, metrics.series()), (0, 0, 0));
 }
 
 #[test]
-fn the_view_keeps_to_its_bytes_and_counts_evictions() {
+fn the_view_stays_within_its_size_and_counts_evictions() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     for second in 0..600_i64 {
         let rows: Vec<String> = (0..200).map(|i| format!("mode{i}")).collect();
@@ -177,8 +177,8 @@ fn the_view_keeps_to_its_bytes_and_counts_evictions() {
         view.series(second as u64 + 1, &intake_meta(T0_MS + second), &scrape(T0_MS + second, &rows)).unwrap();
         assert!(view.stats().bytes <= 1 << 20);
     }
-    let answer = query(&view, "node_load1{mode=\"mode7\"}", 2000, false);
-    assert!(answer.covers.evicted > 0 && answer.series[0].points.len() > 100, "{:?}", answer.covers);
+    let response = query(&view, "node_load1{mode=\"mode7\"}", 2000, false);
+    assert!(response.covers.evicted > 0 && response.series[0].points.len() > 100, "{:?}", response.covers);
     assert_eq!(query(&view, "node_load1", 2, false).series.len(), SERIES_ANSWERED_MAX);
     view.expire(u64::MAX);
     assert_eq!((view.stats().series, view.stats().bytes), (0, 0));
@@ -189,8 +189,8 @@ fn the_timestamps_of_one_request_are_limited() {
     let mut metrics = Metrics::default();
     let mut writer = SeriesWriter::new(&[]);
     (0..5000).for_each(|i| writer.sample("m", &[], 0.0, i));
-    assert_eq!(metrics.push(&writer.finish(), 1, usize::MAX).unwrap(), MOMENTS_MAX as u64);
-    assert_eq!((metrics.moments.len(), metrics.evicted), (MOMENTS_MAX, 4000));
+    assert_eq!(metrics.push(&writer.finish(), 1, usize::MAX).unwrap(), TIMESTAMPS_MAX as u64);
+    assert_eq!((metrics.timestamps.len(), metrics.evicted), (TIMESTAMPS_MAX, 4000));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn metrics_that_come_as_otlp_show_their_sums_and_histograms_their_count() {
         let raw = request.encode_to_vec();
         let samples = view.otlp_metrics(second, &intake_meta(T0_MS + 1000 * second as i64), &raw).unwrap();
         assert_eq!(samples, if second == 1 { 5 } else { 4 }, "the running sum begins with a zero");
-        assert_eq!(view.otlp_metrics(second, &intake_meta(T0_MS), &raw).unwrap(), 0, "shown already");
+        assert_eq!(view.otlp_metrics(second, &intake_meta(T0_MS), &raw).unwrap(), 0, "the frame was already added");
     }
     assert_eq!(values(&query(&view, "hits_total", 100, false)), [0.0, 1.0, 3.0, 6.0].map(Some), "deltas add up");
     assert_eq!(values(&query(&view, "wait_count", 100, false)), [2.0, 3.0, 4.0].map(Some));

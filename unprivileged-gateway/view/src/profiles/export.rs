@@ -1,4 +1,4 @@
-//! A merged profile in the formats of other tools.
+//! Exports a merged profile as folded stacks or pprof.
 
 use super::MergedProfile;
 use super::tree::Step;
@@ -9,16 +9,16 @@ const BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    #[error("no samples match: widen the time, or leave out the service")]
+    #[error("no samples match; widen the time range or omit the service")]
     Empty,
-    #[error("the profile exceeds 64 MiB: narrow the time, or name a service")]
+    #[error("the profile exceeds 64 MiB; narrow the time range or select a service")]
     TooLarge,
     #[error("the profile cannot be encoded: {0}")]
     Encoding(String),
 }
 
 impl MergedProfile {
-    /// `root;caller;leaf COUNT`, as Speedscope and flamegraph.pl read it.
+    /// Returns lines of the form `root;caller;leaf COUNT`, which Speedscope and flamegraph.pl read.
     pub fn folded(&self) -> Result<Vec<u8>, ExportError> {
         let text = |number: u32| {
             self.tree.texts()[number as usize].replace(|c: char| c == ';' || model::visible::is_hidden(c), ",")
@@ -37,7 +37,7 @@ impl MergedProfile {
         if out.is_empty() { Err(ExportError::Empty) } else { Ok(out) }
     }
 
-    /// Gzipped.
+    /// Returns the profile as gzipped pprof.
     pub fn pprof(&self) -> Result<Vec<u8>, ExportError> {
         let (mut locations, mut numbers, mut stacks, mut bytes) = (Vec::new(), HashMap::new(), Vec::new(), 0);
         for (steps, count) in self.tree.stacks() {

@@ -1,7 +1,7 @@
 //! Profiles of the last minutes.
 //!
-//! Each window is kept gzipped, a tenth of its size, with a summary for the list of processes. A flame graph decodes its windows
-//! outside the lock into one [`tree`], some milliseconds for a minute of a busy machine.
+//! Each window is kept gzipped, at a tenth of its size, with a summary for the process list. A flame graph decodes its
+//! windows into one [`tree`] outside the lock, which takes milliseconds for one minute of a busy machine.
 
 mod export;
 mod tree;
@@ -22,31 +22,31 @@ pub use export::ExportError;
 pub use tree::NODES_MAX;
 use tree::Tree;
 
-/// Groups of one answer, and processes of one group.
+/// The maximum number of groups in a response, and of processes in a group.
 pub const GROUPS_MAX: usize = 1_000;
 pub const PROCESSES_MAX: usize = 500;
 /// The maximum length of the name of a process or script. Each process has its own copy.
 const PROCESS_NAME_BYTES_MAX: usize = 128;
-/// Points of the chart of used processors.
+/// The maximum number of points in the CPU usage chart.
 const POINTS_MAX: u64 = 300;
-/// Smallest width of a point: the probe's window.
+/// The minimum width of a point, which is the length of the probe's window.
 const STEP_MS: u64 = 15_000;
-/// A longer window counts with this length in the sums. Unit: nanoseconds.
+/// Longer windows are clamped to this duration.
 const WINDOW_NS_MAX: u64 = 3_600 * 1_000_000_000;
 
-/// Which windows and stacks; the default is all of them.
+/// Selects windows and stacks. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct ProfileQuery {
-    /// Of the profile, or of the logs and spans of its process; empty: any.
+    /// The service of the profile, or of its process's logs and spans. An empty string matches all.
     pub service: String,
     pub pid: Option<u32>,
-    /// `NAMESPACE/POD`; empty: any.
+    /// The pod as `NAMESPACE/POD`. An empty string matches all.
     pub pod: String,
-    /// Time asleep instead of CPU time.
+    /// Whether to select off-CPU time instead of CPU time.
     pub off_cpu: bool,
-    /// Calls from different lines stay apart.
+    /// Whether calls from different source lines are kept separate.
     pub with_lines: bool,
-    /// Where `service` is known to run: [`crate::View::instances_of`].
+    /// The known instances of `service`, from [`crate::View::instances_of`].
     pub instances: Vec<Instance>,
     pub from_ms: Option<u64>,
     pub to_ms: Option<u64>,
@@ -56,11 +56,11 @@ pub struct ProfileQuery {
 pub struct ProcessesAnswer {
     pub covers: CoveredRange,
     pub total_samples: u64,
-    /// Of the newest window.
+    /// The sampling period of the newest window.
     pub period_ns: u64,
-    /// Most samples first.
+    /// The groups, in descending order of samples.
     pub groups: Vec<Group>,
-    /// Groups left out.
+    /// The number of omitted groups.
     pub cut: usize,
     pub timeline: Timeline,
 }
@@ -68,16 +68,16 @@ pub struct ProcessesAnswer {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Group {
     pub service: Arc<str>,
-    /// Of the process with the most samples.
+    /// The name of the process with the most samples.
     pub comm: Arc<str>,
     pub container: Arc<str>,
     pub namespace: Arc<str>,
     pub pod: Arc<str>,
     pub samples: u64,
     pub cpu_ms: f64,
-    /// Most samples first.
+    /// The processes, in descending order of samples.
     pub processes: Vec<ProcessRow>,
-    /// Processes left out.
+    /// The number of omitted processes.
     pub cut: usize,
 }
 
@@ -85,13 +85,13 @@ pub struct Group {
 pub struct ProcessRow {
     pub pid: u32,
     pub comm: Arc<str>,
-    /// The script that it runs, and its `service.name`; empty if unknown.
+    /// The script that the process runs. It is empty if unknown, as is `service`.
     pub script: Arc<str>,
     pub service: String,
     pub samples: u64,
 }
 
-/// Processors in use, all groups together.
+/// The CPU cores used by all groups over time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Timeline {
     pub t0_ms: u64,
@@ -109,9 +109,9 @@ pub struct ProfileAnswer {
     pub ends: BTreeMap<&'static str, u64>,
     pub names: Vec<String>,
     pub files: Vec<String>,
-    /// Parent, name, file, kind, self, total; node 0 is the root, and parents come before their children.
+    /// Each node is parent, name, file, kind, self and total. Node 0 is the root, and parents precede their children.
     pub nodes: Vec<[u64; 6]>,
-    /// Nodes left out, the smallest ones.
+    /// The number of omitted nodes. The smallest are omitted first.
     pub cut: usize,
 }
 
@@ -133,14 +133,14 @@ impl ProfileLabels {
     }
 }
 
-/// One profile of the log.
+/// One profile from the WAL.
 pub(super) struct Window {
     received_at: u64,
     from_ns: u64,
     to_ns: u64,
     period_ns: u64,
     off_cpu: bool,
-    who: ProfileLabels,
+    labels: ProfileLabels,
     processes: Box<[ProcessRow]>,
     samples: u64,
     gzip: Box<[u8]>,
@@ -156,7 +156,7 @@ pub(super) struct Profiles {
 }
 
 impl Window {
-    /// Decodes a record once, to compute its summary. Errors: it is not a profile.
+    /// Decodes a profile once to compute its summary.
     pub(super) fn read(intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<Window, Malformed> {
         let inflated = inflate(raw)?;
         let profile = pprof::read(&inflated)?;
@@ -174,7 +174,7 @@ impl Window {
             to_ns: profile.time_ns.saturating_add(duration),
             period_ns: profile.period_ns,
             off_cpu: *label("__name__") == *pprof::OFF_CPU,
-            who: ProfileLabels {
+            labels: ProfileLabels {
                 service: label("service_name"),
                 container: first_of(["container", "container_id"]),
                 namespace: label("namespace"),
@@ -197,36 +197,36 @@ impl Window {
 
     fn has_process(&self, query: &ProfileQuery, pid: u32) -> bool {
         let is_service = query.service.is_empty()
-            || *query.service == *self.who.service
-            || query.instances.iter().any(|instance| self.who.runs(instance, pid));
+            || *query.service == *self.labels.service
+            || query.instances.iter().any(|instance| self.labels.runs(instance, pid));
         is_service && query.pid.is_none_or(|wanted| wanted == pid)
     }
 
     pub(super) fn is_within(&self, query: &ProfileQuery) -> bool {
         let ms = |ns: u64| ns / 1_000_000;
         self.off_cpu == query.off_cpu
-            && (query.pod.is_empty() || query.pod.split_once('/') == Some((&self.who.namespace, &self.who.pod)))
+            && (query.pod.is_empty() || query.pod.split_once('/') == Some((&self.labels.namespace, &self.labels.pod)))
             && self.processes.iter().any(|process| self.has_process(query, process.pid))
             && query.from_ms.is_none_or(|from| ms(self.to_ns) > from)
             && query.to_ms.is_none_or(|to| ms(self.from_ns) < to)
     }
 }
 
-/// The file of a stack's outermost interpreted frame that is not the runtime's own.
+/// Returns the file of a stack's outermost interpreted frame that does not belong to the runtime.
 fn script<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> {
-    const OF_RUNTIMES: [&str; 6] = ["node:", "<", "[", "/lib/python", "/lib/ruby/", "node_modules/"];
+    const RUNTIME_PATHS: [&str; 6] = ["node:", "<", "[", "/lib/python", "/lib/ruby/", "node_modules/"];
     let mut frames = sample.frames.iter().rev().filter_map(|frame| profile.frames.get(*frame as usize));
     let is_own = |frame: &&pprof::Frame<'_>| match frame.kind {
         Kind::User | Kind::Kernel | Kind::Truncated => false,
         Kind::Java => frame.name.ends_with(".main") && !frame.file.starts_with('['),
         Kind::Python | Kind::JavaScript | Kind::Php | Kind::Ruby => {
-            !OF_RUNTIMES.iter().any(|part| frame.file.contains(part))
+            !RUNTIME_PATHS.iter().any(|part| frame.file.contains(part))
         }
     };
     frames.find(is_own)?.file.rsplit('/').next()
 }
 
-/// Samples a process, most first.
+/// Returns the samples of each process, in descending order.
 fn summary(profile: &Profile<'_>) -> Vec<ProcessRow> {
     let mut samples: BTreeMap<u32, (u64, Option<&str>)> = BTreeMap::new();
     for sample in &profile.samples {
@@ -267,7 +267,7 @@ impl Profiles {
         self.windows.len()
     }
 
-    /// By the windows' own time.
+    /// Returns the range of the windows' own times, not of their receipt.
     pub(super) fn covers(&self) -> CoveredRange {
         let (mut from_ns, mut to_ns) = (u64::MAX, 0);
         for window in &self.windows {
@@ -277,13 +277,13 @@ impl Profiles {
         CoveredRange { from_ms, to_ms: to_ns / 1_000_000, evicted: self.evicted }
     }
 
-    /// The windows that match a query: cheap, so that they can be decoded without the view's lock.
+    /// Returns shared references to the matching windows, so that they can be decoded without the view's lock.
     pub(super) fn matching(&self, query: &ProfileQuery) -> Vec<Arc<Window>> {
         self.windows.iter().filter(|w| w.is_within(query)).cloned().collect()
     }
 }
 
-/// The processes that were sampled, by group.
+/// Returns the sampled processes by group.
 pub(super) fn processes(
     windows: &[Arc<Window>],
     covers: CoveredRange,
@@ -297,7 +297,7 @@ pub(super) fn processes(
     }
     let mut sums: BTreeMap<&ProfileLabels, Sum> = BTreeMap::new();
     for window in windows {
-        let sum = sums.entry(&window.who).or_default();
+        let sum = sums.entry(&window.labels).or_default();
         sum.samples = sum.samples.saturating_add(window.samples);
         sum.ns = sum.ns.saturating_add(window.samples.saturating_mul(window.period_ns));
         for process in &window.processes {
@@ -308,12 +308,12 @@ pub(super) fn processes(
             }
         }
     }
-    let group = |(who, sum): (&ProfileLabels, Sum)| {
-        let pod = Instance::Pod { namespace: who.namespace.to_string(), pod: who.pod.to_string() };
+    let group = |(labels, sum): (&ProfileLabels, Sum)| {
+        let pod = Instance::Pod { namespace: labels.namespace.to_string(), pod: labels.pod.to_string() };
         let service = |pid| {
             services
                 .get(&pod)
-                .or(services.get(&Instance::Process { pid }).filter(|_| who.container.is_empty()))
+                .or(services.get(&Instance::Process { pid }).filter(|_| labels.container.is_empty()))
                 .cloned()
                 .unwrap_or_default()
         };
@@ -323,11 +323,11 @@ pub(super) fn processes(
         let cut = processes.len().saturating_sub(PROCESSES_MAX);
         processes.truncate(PROCESSES_MAX);
         Group {
-            service: who.service.clone(),
+            service: labels.service.clone(),
             comm: processes.first().map(|p| p.comm.clone()).unwrap_or_default(),
-            container: who.container.clone(),
-            namespace: who.namespace.clone(),
-            pod: who.pod.clone(),
+            container: labels.container.clone(),
+            namespace: labels.namespace.clone(),
+            pod: labels.pod.clone(),
             samples: sum.samples,
             cpu_ms: sum.ns as f64 / 1e6,
             processes,
@@ -348,14 +348,14 @@ pub(super) fn processes(
     }
 }
 
-/// Each window's processor time, spread evenly over the time that it covers.
+/// Spreads each window's CPU time evenly over the time that it covers.
 fn timeline(windows: &[Arc<Window>]) -> Timeline {
     let Some(first_ns) = windows.iter().map(|w| w.from_ns).min() else { return Timeline::default() };
     let last_ns = windows.iter().map(|w| w.to_ns).max().unwrap_or(first_ns);
     let t0_ms = first_ns / 1_000_000;
-    let long_ms = (last_ns / 1_000_000).saturating_sub(t0_ms);
-    let step_ms = STEP_MS * long_ms.div_ceil(STEP_MS).div_ceil(POINTS_MAX).max(1);
-    let mut cores = vec![0.0; usize::try_from(long_ms.div_ceil(step_ms)).unwrap_or(0).min(POINTS_MAX as usize)];
+    let duration_ms = (last_ns / 1_000_000).saturating_sub(t0_ms);
+    let step_ms = STEP_MS * duration_ms.div_ceil(STEP_MS).div_ceil(POINTS_MAX).max(1);
+    let mut cores = vec![0.0; usize::try_from(duration_ms.div_ceil(step_ms)).unwrap_or(0).min(POINTS_MAX as usize)];
     for window in windows {
         let begin = (window.from_ns - first_ns) as f64 / 1e6;
         let end = (window.to_ns.saturating_sub(first_ns) as f64 / 1e6).max(begin + 1.0);
@@ -374,7 +374,7 @@ fn timeline(windows: &[Arc<Window>]) -> Timeline {
     Timeline { t0_ms, step_ms, cores: cores.into_iter().map(|c: f64| (c * 1000.0).round() / 1000.0).collect() }
 }
 
-/// Processors that the processes of a query used, on average over all `windows`. `None`: they have no sample.
+/// Returns the average CPU cores that the matching processes used over `windows`, or `None` if they have no samples.
 pub(super) fn cores(windows: &[Arc<Window>], query: &ProfileQuery) -> Option<f64> {
     let elapsed = windows.iter().map(|w| w.to_ns).max()? - windows.iter().map(|w| w.from_ns).min()?;
     let used = windows.iter().flat_map(|w| {
@@ -383,7 +383,7 @@ pub(super) fn cores(windows: &[Arc<Window>], query: &ProfileQuery) -> Option<f64
     used.reduce(|a, b| a + b).map(|ns| ns / elapsed.max(1) as f64)
 }
 
-/// The stacks of many windows. Counts are in the period of the first; a window at another rate is converted.
+/// The merged stacks of many windows. Counts are converted to the sampling period of the first window.
 #[derive(Default)]
 pub struct MergedProfile {
     pub(super) covers: CoveredRange,
@@ -394,7 +394,7 @@ pub struct MergedProfile {
 
 impl MergedProfile {
     pub(super) fn add(&mut self, window: &Window, query: &ProfileQuery) {
-        // It was decoded successfully before.
+        // This cannot fail, because the window was decoded before.
         let Ok(inflated) = inflate(&window.gzip) else { return };
         let Ok(mut profile) = pprof::read(&inflated) else { return };
         let header = &mut self.header;

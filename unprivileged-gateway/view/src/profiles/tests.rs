@@ -19,9 +19,9 @@ fn locations() -> Vec<Location> {
     ]
 }
 
-/// Stacks by pid, count, end and locations from the leaf on, as a record of 15 s.
+/// Builds a profile of 15 s from stacks of pid, count, unwind result and locations (leaf first).
 fn record(at_s: u64, stacks: &[(u32, u64, UnwindEnd, &[u32])]) -> Vec<u8> {
-    let shape = ProfileHeader {
+    let header = ProfileHeader {
         off_cpu: false,
         time_ns: at_s * SECOND_NS,
         duration_ns: 15 * SECOND_NS,
@@ -36,9 +36,9 @@ fn record(at_s: u64, stacks: &[(u32, u64, UnwindEnd, &[u32])]) -> Vec<u8> {
         end: *end as u32,
         locations,
     });
-    let piece = build(&shape, tables, stacks, Limits::default()).unwrap().remove(0);
+    let built = build(&header, tables, stacks, Limits::default()).unwrap().remove(0);
     let mut out = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    out.write_all(&piece.pprof).unwrap();
+    out.write_all(&built.pprof).unwrap();
     out.finish().unwrap()
 }
 
@@ -50,7 +50,7 @@ fn intake_meta(at_s: u64, service: &str) -> IntakeMetadata {
     }
 }
 
-/// Two services over one minute.
+/// Returns a view with two services over one minute.
 fn minute() -> View {
     let view = View::new(64 << 20, Duration::from_secs(900));
     for n in 0..4u64 {
@@ -89,20 +89,20 @@ fn processes_are_grouped_by_service_with_the_time_they_used() {
     assert_eq!(view.processes(&none).total_samples, 0);
 }
 
-/// Name, kind, own and total of each node, with the name of its parent.
-fn nodes(answer: &ProfileAnswer) -> Vec<(&str, &str, u64, u64, u64)> {
-    let name = |i: u64| answer.names[answer.nodes[i as usize][1] as usize].as_str();
+/// Returns the parent's name, name, kind, self count and total of each node.
+fn nodes(response: &ProfileAnswer) -> Vec<(&str, &str, u64, u64, u64)> {
+    let name = |i: u64| response.names[response.nodes[i as usize][1] as usize].as_str();
     let of = |(i, n): (usize, &[u64; 6])| (name(n[0]), name(i as u64), n[3], n[4], n[5]);
-    answer.nodes.iter().enumerate().map(of).collect()
+    response.nodes.iter().enumerate().map(of).collect()
 }
 
 #[test]
 fn stacks_with_the_same_beginning_become_one_branch() {
     let view = minute();
     let app = ProfileQuery { service: "ebpf/app".into(), ..ProfileQuery::default() };
-    let answer = view.profile(&app).flame_graph();
-    assert_eq!((answer.samples, answer.cut), (440, 0));
-    assert_eq!(answer.ends, [("complete", 400), ("gap", 40)].into());
+    let response = view.profile(&app).flame_graph();
+    assert_eq!((response.samples, response.cut), (440, 0));
+    assert_eq!(response.ends, [("complete", 400), ("gap", 40)].into());
     let expected = [
         ("", "", 0, 0, 440),
         ("", "main", 0, 0, 400),
@@ -112,15 +112,15 @@ fn stacks_with_the_same_beginning_become_one_branch() {
         ("work", "schedule", 1, 40, 40),
         ("main", "handler", 2, 12, 12),
     ];
-    assert_eq!(nodes(&answer), expected);
-    let handler = answer.nodes.last().unwrap();
-    assert_eq!(answer.files[handler[2] as usize], "/srv/app.py");
+    assert_eq!(nodes(&response), expected);
+    let handler = response.nodes.last().unwrap();
+    assert_eq!(response.files[handler[2] as usize], "/srv/app.py");
     let helper = view.profile(&ProfileQuery { pid: Some(8), ..ProfileQuery::default() }).flame_graph();
     assert_eq!((helper.samples, helper.ends), (40, [("gap", 40)].into()));
     assert_eq!(
         view.profile(&ProfileQuery { service: "unknown".into(), ..app }).flame_graph().nodes.len(),
         1,
-        "a root alone"
+        "the graph should have only a root"
     );
 }
 
@@ -136,14 +136,17 @@ fn a_tree_that_is_too_large_loses_its_smallest_nodes_and_no_parent() {
     );
     let inflated = inflate(&raw).unwrap();
     let profile = pprof::read(&inflated).unwrap();
-    for most in 1..8 {
+    for max_nodes in 1..8 {
         let mut tree = Tree::default();
         let steps = tree.steps(&profile, false);
         profile.samples.iter().for_each(|s| tree.add(&steps, s));
-        let drawn = tree.prune(most);
-        assert_eq!((drawn.samples, drawn.nodes.len(), drawn.cut), (61, most.min(6), 6usize.saturating_sub(most)));
+        let drawn = tree.prune(max_nodes);
+        assert_eq!(
+            (drawn.samples, drawn.nodes.len(), drawn.cut),
+            (61, max_nodes.min(6), 6usize.saturating_sub(max_nodes))
+        );
         for (i, node) in drawn.nodes.iter().enumerate().skip(1) {
-            assert!((node[0] as usize) < i, "its parent is there, and earlier");
+            assert!((node[0] as usize) < i, "a parent should precede its child");
             assert!(drawn.nodes[node[0] as usize][5] >= node[5]);
         }
     }
@@ -157,21 +160,21 @@ fn old_windows_are_evicted_and_the_size_limit_holds() {
     assert_eq!(
         (rest.total_samples, rest.covers.from_ms),
         (3 * 111, (T0_S + 15) * 1000),
-        "received 15 s after it began"
+        "a window is received 15 s after it begins"
     );
     let small = View::new(8 << 10, Duration::from_secs(900));
     for n in 0..100u64 {
         let stacks: [(u32, u64, UnwindEnd, &[u32]); 1] = [(7, 5, UnwindEnd::Complete, &[1, 0])];
         small.profiles(n + 1, &intake_meta(T0_S + n, "s"), &record(T0_S + n, &stacks)).unwrap();
     }
-    let (stats, answer) = (small.stats(), small.processes(&ProfileQuery::default()));
-    assert!(stats.bytes <= 8 << 10 && answer.covers.evicted > 0);
-    assert_eq!(answer.total_samples + answer.covers.evicted, 500);
-    assert_eq!(small.profiles(100, &intake_meta(T0_S, "s"), b"again").unwrap(), 0, "shown already");
+    let (stats, response) = (small.stats(), small.processes(&ProfileQuery::default()));
+    assert!(stats.bytes <= 8 << 10 && response.covers.evicted > 0);
+    assert_eq!(response.total_samples + response.covers.evicted, 500);
+    assert_eq!(small.profiles(100, &intake_meta(T0_S, "s"), b"again").unwrap(), 0, "the frame was already added");
 }
 
 #[test]
-fn an_invalid_profile_is_left_out_and_reported() {
+fn an_invalid_profile_is_skipped_and_reported() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     assert!(view.profiles(1, &IntakeMetadata::default(), b"no gzip").is_err());
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

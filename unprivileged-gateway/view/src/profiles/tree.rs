@@ -1,18 +1,16 @@
 //! Merges stacks into a call tree.
 //!
-//! A tree that is too large loses its smallest nodes, which never orphans a child. While it is built it holds at most [`GROWN_MAX`]
-//! nodes; beyond that a stack ends at its last known frame.
+//! A tree that is too large loses its smallest nodes, which never orphans a child. While it is built it holds at most
+//! [`BUILD_NODES_MAX`] nodes; beyond that a stack ends at its last known frame.
 
 use model::pprof::{Frame, Kind, Profile, Sample, UNKNOWN};
 use std::collections::HashMap;
 
-/// Nodes of one answer.
+/// The maximum number of nodes in a response.
 pub const NODES_MAX: usize = 50_000;
-/// Nodes while the tree grows.
-const GROWN_MAX: usize = 500_000;
+const BUILD_NODES_MAX: usize = 500_000;
 /// The maximum size of all names while the tree grows; further ones become unknown.
 const TEXT_BYTES_MAX: usize = 16 << 20;
-/// Name of the root.
 const ROOT: &str = "";
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -21,7 +19,7 @@ struct Key {
     step: Step,
 }
 
-/// A frame, with its texts as numbers.
+/// A frame whose strings are indices into the tree's string table.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Step {
     pub(super) name: u32,
@@ -37,7 +35,7 @@ struct Node {
     total: u64,
 }
 
-/// Each text once, numbered as it comes.
+/// A string table that numbers strings in insertion order.
 #[derive(Default)]
 struct Texts {
     by_text: HashMap<String, u32>,
@@ -50,7 +48,7 @@ impl Texts {
         if let Some(&number) = self.by_text.get(text) {
             return number;
         }
-        if (self.list.len() >= GROWN_MAX || self.bytes >= TEXT_BYTES_MAX) && text != UNKNOWN {
+        if (self.list.len() >= BUILD_NODES_MAX || self.bytes >= TEXT_BYTES_MAX) && text != UNKNOWN {
             return self.number(UNKNOWN);
         }
         let number = self.list.len() as u32;
@@ -61,14 +59,14 @@ impl Texts {
     }
 }
 
-/// The tree while it grows.
+/// A call tree under construction.
 pub(super) struct Tree {
     texts: Texts,
-    /// The root first; parents before children.
+    /// The root comes first, and parents precede their children.
     nodes: Vec<Node>,
-    places: HashMap<Key, u32>,
-    /// Steps that were left out at the node limit.
-    refused: usize,
+    node_indices: HashMap<Key, u32>,
+    /// The number of stacks that were truncated at the node limit.
+    truncated: usize,
 }
 
 /// The tree as it is shown.
@@ -85,15 +83,15 @@ impl Default for Tree {
         let mut texts = Texts::default();
         let empty = texts.number(ROOT);
         let key = Key { parent: 0, step: Step { name: empty, file: empty, line: 0, kind: Kind::User } };
-        Tree { texts, nodes: vec![Node { key, own: 0, total: 0 }], places: HashMap::new(), refused: 0 }
+        Tree { texts, nodes: vec![Node { key, own: 0, total: 0 }], node_indices: HashMap::new(), truncated: 0 }
     }
 }
 
 impl Tree {
-    /// The frames of a profile in the tree's own numbers: each name is looked up once a profile, not once a stack.
+    /// Interns the frames of a profile, so that each name is looked up once per profile instead of once per stack.
     pub(super) fn steps(&mut self, profile: &Profile<'_>, with_lines: bool) -> Vec<Step> {
         let step = |frame: &Frame<'_>| {
-            // Addresses without a name add up by library.
+            // Addresses without a symbol are summed by library.
             let library =
                 frame.name.rsplit_once("+0x").filter(|_| !with_lines).map(|(library, _)| format!("[{library}]"));
             let (name, file) =
@@ -108,16 +106,16 @@ impl Tree {
         self.add_samples(at, sample.count);
         for &step in sample.frames.iter().rev().filter_map(|f| steps.get(*f as usize)) {
             let key = Key { parent: at, step };
-            let next = match self.places.get(&key) {
+            let next = match self.node_indices.get(&key) {
                 Some(&next) => next,
-                None if self.nodes.len() >= GROWN_MAX => {
-                    self.refused += 1;
+                None if self.nodes.len() >= BUILD_NODES_MAX => {
+                    self.truncated += 1;
                     break;
                 }
                 None => {
                     let next = self.nodes.len() as u32;
                     self.nodes.push(Node { key, own: 0, total: 0 });
-                    self.places.insert(key, next);
+                    self.node_indices.insert(key, next);
                     next
                 }
             };
@@ -139,7 +137,7 @@ impl Tree {
         &self.texts.list
     }
 
-    /// Each stack with its count, leaf first.
+    /// Returns each stack, leaf first, with its count.
     pub(super) fn stacks(&self) -> impl Iterator<Item = (Vec<Step>, u64)> {
         let parent = |node: &&Node| (node.key.parent != 0).then(|| &self.nodes[node.key.parent as usize]);
         let leaves = self.nodes.iter().skip(1).filter(|node| node.own > 0);
@@ -147,21 +145,21 @@ impl Tree {
             .map(move |leaf| (std::iter::successors(Some(leaf), parent).map(|node| node.key.step).collect(), leaf.own))
     }
 
-    /// The largest `most` nodes, in the order of their creation.
-    pub(super) fn prune(self, most: usize) -> FlameGraph {
-        let mut thickest: Vec<u32> = (0..self.nodes.len() as u32).collect();
-        // Equal ones by age: a parent is older than its child.
-        thickest.sort_by_key(|i| (std::cmp::Reverse(self.nodes[*i as usize].total), *i));
-        let cut = thickest.len().saturating_sub(most);
-        thickest.truncate(most);
-        thickest.sort_unstable();
-        let mut place = vec![0u64; self.nodes.len()];
-        let (mut names, mut files) = (Shown::new(&self.texts), Shown::new(&self.texts));
-        let mut nodes = Vec::with_capacity(thickest.len());
-        for i in thickest {
+    /// Keeps the largest `max_nodes` nodes, in the order of their creation.
+    pub(super) fn prune(self, max_nodes: usize) -> FlameGraph {
+        let mut largest: Vec<u32> = (0..self.nodes.len() as u32).collect();
+        // Ties are broken by age, because a parent is older than its child.
+        largest.sort_by_key(|i| (std::cmp::Reverse(self.nodes[*i as usize].total), *i));
+        let cut = largest.len().saturating_sub(max_nodes);
+        largest.truncate(max_nodes);
+        largest.sort_unstable();
+        let mut new_index = vec![0u64; self.nodes.len()];
+        let (mut names, mut files) = (UsedTexts::new(&self.texts), UsedTexts::new(&self.texts));
+        let mut nodes = Vec::with_capacity(largest.len());
+        for i in largest {
             let Node { key, own, total } = self.nodes[i as usize];
-            place[i as usize] = nodes.len() as u64;
-            let parent = place[key.parent as usize];
+            new_index[i as usize] = nodes.len() as u64;
+            let parent = new_index[key.parent as usize];
             nodes.push([
                 parent,
                 names.number(key.step.name),
@@ -172,7 +170,7 @@ impl Tree {
             ]);
         }
         let samples = self.nodes.first().map_or(0, |root| root.total);
-        FlameGraph { samples, names: names.list, files: files.list, nodes, cut: cut + self.refused }
+        FlameGraph { samples, names: names.list, files: files.list, nodes, cut: cut + self.truncated }
     }
 }
 
@@ -189,16 +187,16 @@ fn number(kind: Kind) -> u8 {
     }
 }
 
-/// The texts that are still needed after the cut.
-struct Shown<'a> {
+/// The strings that are still referenced after pruning.
+struct UsedTexts<'a> {
     from: &'a Texts,
     numbers: HashMap<u32, u64>,
     list: Vec<String>,
 }
 
-impl<'a> Shown<'a> {
-    fn new(from: &'a Texts) -> Shown<'a> {
-        Shown { from, numbers: HashMap::new(), list: Vec::new() }
+impl<'a> UsedTexts<'a> {
+    fn new(from: &'a Texts) -> UsedTexts<'a> {
+        UsedTexts { from, numbers: HashMap::new(), list: Vec::new() }
     }
 
     fn number(&mut self, old: u32) -> u64 {

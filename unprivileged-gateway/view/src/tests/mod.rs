@@ -44,7 +44,7 @@ fn view() -> View {
     View::new(64 << 20, Duration::from_secs(900))
 }
 
-/// Three services, three levels, one trace.
+/// Returns a view with two services, three levels and one trace.
 fn shop() -> View {
     let view = view();
     let mut failed = record(T0 + SECOND, 17, "payment FAILED: Timeout");
@@ -63,14 +63,14 @@ fn query(view: &View, filter: LogFilter) -> LogsAnswer {
     view.search(&LogQuery { filter, limit: 100, before: None })
 }
 
-fn texts(answer: &LogsAnswer) -> Vec<&str> {
-    answer.lines.iter().map(|line| line.line.as_str()).collect()
+fn texts(response: &LogsAnswer) -> Vec<&str> {
+    response.lines.iter().map(|line| line.line.as_str()).collect()
 }
 
 #[test]
 fn lines_carry_the_labels_and_metadata_that_loki_would_get() {
-    let answer = query(&shop(), LogFilter { q: "payment failed".to_owned(), ..LogFilter::default() });
-    let line = &answer.lines[0];
+    let response = query(&shop(), LogFilter { q: "payment failed".to_owned(), ..LogFilter::default() });
+    let line = &response.lines[0];
     let pairs = |map: &std::collections::BTreeMap<String, String>| -> Vec<String> {
         map.iter().map(|(name, value)| format!("{name}={value}")).collect()
     };
@@ -98,12 +98,12 @@ fn severity_is_repeated_only_where_the_level_does_not_imply_it() {
     let texted = |number, text: &str| LogRecord { severity_text: text.to_owned(), ..record(T0, number, "x") };
     let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Notice"), texted(0, "")];
     view.logs(1, &intake_meta(T0), &request(&[], records)).unwrap();
-    let answer = query(&view, LogFilter::default());
+    let response = query(&view, LogFilter::default());
     let reported = |line: &ShownLine| {
         let get = |name: &str| line.metadata.get(name).cloned().unwrap_or_default();
         (line.level.clone(), get("severity_text"), get("severity_number"))
     };
-    let reported: Vec<_> = answer.lines.iter().rev().map(reported).collect();
+    let reported: Vec<_> = response.lines.iter().rev().map(reported).collect();
     let expected =
         [("info", "", ""), ("info", "", "10"), ("error", "SEVERE", ""), ("unknown", "Notice", ""), ("unknown", "", "")];
     assert_eq!(reported, expected.map(|(a, b, c)| (a.to_owned(), b.to_owned(), c.to_owned())));
@@ -121,14 +121,14 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
 }
 
 #[test]
-fn colour_codes_are_left_out_of_the_text() {
+fn colour_codes_are_removed_from_the_text() {
     let view = view();
     view.logs(1, &intake_meta(T0), &request(&[], vec![record(T0, 9, "payment \x1b[1;31mfailed\x1b[0m")])).unwrap();
     assert_eq!(texts(&query(&view, LogFilter::default())), ["payment failed"]);
 }
 
 #[test]
-fn every_filter_narrows_and_all_hold_together() {
+fn every_filter_narrows_the_result_and_filters_combine() {
     let view = shop();
     let newest_first = query(&view, LogFilter::default());
     assert_eq!(
@@ -145,26 +145,30 @@ fn every_filter_narrows_and_all_hold_together() {
         ..LogFilter::default()
     };
     assert_eq!(query(&view, pair("k8s_pod_uid", "record")).matched, 1);
-    assert_eq!(query(&view, pair("k8s_pod_uid", "resource")).matched, 1, "the other line of that resource");
+    assert_eq!(
+        query(&view, pair("k8s_pod_uid", "resource")).matched,
+        1,
+        "the other line of that resource should match"
+    );
     assert_eq!(query(&view, pair("namespace", "shop")).matched, 2);
     assert_eq!(query(&view, pair("detected_level", "warn")).matched, 3);
     let by_id = LogFilter { q: "CDCD".to_owned(), ..LogFilter::default() };
     assert_eq!(texts(&query(&view, by_id)), ["payment FAILED: Timeout"]);
     let ms = |at: u64| Some(at / 1_000_000);
     let time = LogFilter { from_ms: ms(T0 + SECOND), to_ms: ms(T0 + 2 * SECOND), ..level };
-    let answer = query(&view, time);
-    assert_eq!((answer.total, answer.matched), (2, 1));
+    let response = query(&view, time);
+    assert_eq!((response.total, response.matched), (2, 1));
 }
 
 #[test]
-fn a_facet_counts_past_its_own_filter_and_the_histogram_counts_what_matched() {
+fn a_facet_ignores_its_own_filter_and_the_histogram_counts_matches() {
     let filter = LogFilter { services: vec!["payment".to_owned()], ..LogFilter::default() };
-    let answer = query(&shop(), filter);
-    assert_eq!(answer.facets.service, [("payment".to_owned(), 2), ("front".to_owned(), 3)].into());
-    assert_eq!(answer.facets.level, [("error".to_owned(), 1), ("info".to_owned(), 1)].into());
-    let counted: u64 = answer.histogram.levels.values().flatten().sum();
-    assert_eq!(counted, answer.matched);
-    assert_eq!(answer.histogram.levels["error"][1], 1);
+    let response = query(&shop(), filter);
+    assert_eq!(response.facets.service, [("payment".to_owned(), 2), ("front".to_owned(), 3)].into());
+    assert_eq!(response.facets.level, [("error".to_owned(), 1), ("info".to_owned(), 1)].into());
+    let counted: u64 = response.histogram.levels.values().flatten().sum();
+    assert_eq!(counted, response.matched);
+    assert_eq!(response.histogram.levels["error"][1], 1);
 }
 
 #[test]
@@ -175,11 +179,11 @@ fn pages_by_id_give_every_line_once_even_while_lines_arrive() {
     let mut seen = Vec::new();
     let mut before = None;
     loop {
-        let answer = view.search(&LogQuery { limit: 90, before, ..LogQuery::default() });
-        let Some(last) = answer.lines.last() else { break };
+        let response = view.search(&LogQuery { limit: 90, before, ..LogQuery::default() });
+        let Some(last) = response.lines.last() else { break };
         before = LineId::parse(&last.id);
         assert!(before.is_some() && seen.len() < 700);
-        seen.extend(answer.lines.iter().map(|line| line.line.parse::<u64>().unwrap()));
+        seen.extend(response.lines.iter().map(|line| line.line.parse::<u64>().unwrap()));
         view.logs(8 + seen.len() as u64, &intake_meta(T0), &request(&[], many(9000, 9010))).unwrap();
     }
     seen.reverse();
@@ -198,7 +202,7 @@ fn a_frame_shown_twice_counts_once() {
 }
 
 #[test]
-fn the_oldest_go_first_and_every_byte_is_given_back() {
+fn the_oldest_lines_are_evicted_first_and_all_memory_is_released() {
     let view = View::new(200_000, Duration::from_secs(900));
     for seq in 0..200 {
         let records = (0..10).map(|i| record(T0, 9, &format!("{seq} {i} {}", "x".repeat(100)))).collect();
@@ -208,14 +212,14 @@ fn the_oldest_go_first_and_every_byte_is_given_back() {
     let stats = view.stats();
     assert_eq!(stats.lines + stats.lines_evicted, 2000);
     assert!(stats.bytes > 150_000 && stats.lines_evicted > 0);
-    let answer = view.search(&LogQuery { limit: 1000, ..LogQuery::default() });
-    assert!(answer.lines[0].line.starts_with("199 9 "));
-    assert_eq!(answer.covers.evicted, stats.lines_evicted);
-    assert_eq!(answer.lines.len() as u64, stats.lines);
+    let response = view.search(&LogQuery { limit: 1000, ..LogQuery::default() });
+    assert!(response.lines[0].line.starts_with("199 9 "));
+    assert_eq!(response.covers.evicted, stats.lines_evicted);
+    assert_eq!(response.lines.len() as u64, stats.lines);
     view.expire(T0 + 3600 * SECOND);
     let empty = view.stats();
     assert_eq!((empty.bytes, empty.lines, empty.covers), (0, 0, None));
-    assert_eq!(empty.lines_evicted, stats.lines_evicted, "the window is no eviction");
+    assert_eq!(empty.lines_evicted, stats.lines_evicted, "expiry should not count as eviction");
 }
 
 #[test]
@@ -243,7 +247,7 @@ fn a_line_longer_than_the_whole_view_is_released_and_counted() {
 }
 
 #[test]
-fn bytes_that_are_no_request_change_nothing() {
+fn an_invalid_request_changes_nothing() {
     let view = shop();
     let before = view.stats();
     let error = view.logs(9, &intake_meta(T0), &[0xff; 40]).unwrap_err();
@@ -292,7 +296,7 @@ fn spans(spans: Vec<Span>) -> Vec<u8> {
     ExportTraceServiceRequest { resource_spans }.encode_to_vec()
 }
 
-/// Trace 1: 100 ms, its root last. Trace 2: 10 ms and failed. Trace 3: 500 ms.
+/// Returns three traces: 1 takes 100 ms and its root arrives last, 2 takes 10 ms and fails, and 3 takes 500 ms.
 fn traced() -> View {
     let view = view();
     view.traces(1, &intake_meta(T0), &spans(vec![span(1, 3, 2, 20, 30), span(2, 1, 0, 200, 210)])).unwrap();
@@ -303,8 +307,8 @@ fn traced() -> View {
     view
 }
 
-fn ids(answer: &TracesAnswer) -> Vec<&str> {
-    answer.traces.iter().map(|row| &row.trace_id[..2]).collect()
+fn ids(response: &TracesAnswer) -> Vec<&str> {
+    response.traces.iter().map(|row| &row.trace_id[..2]).collect()
 }
 
 #[test]
@@ -313,8 +317,8 @@ fn spans_in_any_order_make_one_trace_named_by_its_root() {
     let order: Vec<&str> = detail.spans.iter().map(|span| &*span.name).collect();
     assert_eq!(order, ["span 1", "span 2", "span 3"]);
     assert_eq!((&*detail.spans[0].service, &*detail.spans[1].parent_id), ("front", "0101010101010101"));
-    let answer = traced().list_traces(&TraceQuery { limit: 10, ..TraceQuery::default() });
-    let row = answer.traces.iter().find(|row| row.trace_id.starts_with("01")).unwrap();
+    let response = traced().list_traces(&TraceQuery { limit: 10, ..TraceQuery::default() });
+    let row = response.traces.iter().find(|row| row.trace_id.starts_with("01")).unwrap();
     assert_eq!((row.name.as_str(), &*row.service, row.spans, row.duration_ms), ("span 1", "front", 3, 100.0));
     assert!(traced().trace(&"09".repeat(16)).is_none() && traced().trace("x").is_none());
 }
@@ -325,8 +329,8 @@ fn traces_are_listed_newest_slowest_failed_and_by_service() {
     let query = TraceQuery { limit: 10, ..TraceQuery::default() };
     assert_eq!(ids(&view.list_traces(&query))[0], "02");
     let slowest = TraceQuery { order: TraceOrder::Slowest, limit: 2, ..TraceQuery::default() };
-    let answer = view.list_traces(&slowest);
-    assert_eq!((ids(&answer), answer.total, answer.matched), (vec!["03", "01"], 3, 3));
+    let response = view.list_traces(&slowest);
+    assert_eq!((ids(&response), response.total, response.matched), (vec!["03", "01"], 3, 3));
     let failed = TraceQuery { failed: true, ..query.clone() };
     assert_eq!(ids(&view.list_traces(&failed)), ["02"]);
     let back = TraceQuery { service: "back".to_owned(), min_ms: 50.0, ..query.clone() };
@@ -345,7 +349,7 @@ fn a_trace_counts_the_lines_that_carry_its_id() {
 }
 
 #[test]
-fn traces_give_every_byte_back_too() {
+fn evicted_traces_release_all_their_memory() {
     let view = View::new(100_000, Duration::from_secs(900));
     for i in 0..2000_u64 {
         let mut one = span(0, 1, 0, 0, 10);
@@ -360,7 +364,7 @@ fn traces_give_every_byte_back_too() {
 }
 
 #[test]
-fn an_endless_trace_is_cut_and_spans_without_an_id_are_left_out() {
+fn an_endless_trace_is_truncated_and_spans_without_an_id_are_skipped() {
     let view = view();
     let many = (0..SPANS_MAX + 7).map(|_| span(1, 1, 0, 0, 1)).collect();
     view.traces(1, &intake_meta(T0), &spans(many)).unwrap();
@@ -403,7 +407,7 @@ fn typed(key: &str, value: Any) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
 }
 
-/// One of every type.
+/// Returns one value of every type.
 fn values() -> Vec<Any> {
     use opentelemetry_proto::tonic::common::v1::{ArrayValue, KeyValueList};
     let number = |value| AnyValue { value: Some(Any::DoubleValue(value)) };
@@ -423,7 +427,7 @@ fn values() -> Vec<Any> {
     ]
 }
 
-/// Lines with every level and way of writing it, every type of value, names to clean, repeated names.
+/// Returns a request with every level and spelling of it, every value type, and invalid and repeated names.
 fn varied() -> Vec<u8> {
     let values = values();
     let texts = ["", "INFO", "Information", "warning", "Notice", "CRITICAL", "größe"];
@@ -473,9 +477,9 @@ fn the_view_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
     }
     let view = view();
     view.logs(1, &intake_meta, &raw).unwrap();
-    let answer = view.search(&LogQuery { limit: LINES_MAX, ..LogQuery::default() });
-    assert_eq!((answer.lines.len(), answer.lines.is_empty()), (sent.len(), false));
-    for (line, (labels, text, metadata)) in answer.lines.iter().rev().zip(sent) {
+    let response = view.search(&LogQuery { limit: LINES_MAX, ..LogQuery::default() });
+    assert_eq!((response.lines.len(), response.lines.is_empty()), (sent.len(), false));
+    for (line, (labels, text, metadata)) in response.lines.iter().rev().zip(sent) {
         let shown: Vec<String> = line.labels.iter().map(|(name, value)| format!("{name}=\"{value}\"")).collect();
         assert_eq!(format!("{{{}}}", shown.join(", ")), labels);
         assert_eq!((&line.line, &line.metadata), (&text, &metadata), "severity {}", line.level);
