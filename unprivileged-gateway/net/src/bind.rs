@@ -11,29 +11,30 @@ use std::net::SocketAddr;
 use std::path::Path;
 use tokio::net::{TcpListener, TcpSocket};
 
-/// Connections that may wait in the kernel for their accept.
+/// The length of the kernel's accept queue.
 const BACKLOG: u32 = 1024;
-/// State "listening" in `/proc/net/tcp`.
+/// The `LISTEN` state in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
 
-/// A listener that could not be opened; nothing else was started. `main` exits 69.
+/// A listener could not be opened. The gateway exits with code 69.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another process, or another part of this one, listens there.
-    #[error("cannot listen on {address} ({key}): the port is taken by {holder}; stop it or change {key}")]
+    /// Another process, or another listener of this one, uses the port.
+    #[error("cannot listen on {address} ({key}): the port is in use by {holder}; stop it or change {key}")]
     Taken { key: &'static str, address: SocketAddr, holder: Holder },
-    /// The address is not ours, or the port needs a privilege, or the system refuses for another reason.
-    #[error("cannot listen on {address} ({key}): {source}; check that this machine has that address and change {key}")]
+    /// Binding failed for another reason, such as a non-local address or a privileged port.
+    #[error("cannot listen on {address} ({key}): {source}; use an address of this machine in {key}")]
     Failed { key: &'static str, address: SocketAddr, source: io::Error },
     #[error("{0}")]
     Tls(#[from] crate::tls::TlsError),
-    /// An open listener off loopback without `auth: none`.
+    /// A listener on a non-loopback address has neither credentials nor `auth: none`.
     #[error(
-        "{key} listens on {address}, which others can reach, without auth: set {section}.auth, or write `auth: none`"
+        "{key} listens on the non-loopback address {address} without authentication; set {section}.auth, or allow \
+         this with `auth: none`"
     )]
     Unprotected { section: &'static str, key: &'static str, address: SocketAddr },
-    /// Client certificates are requested, but no authority is configured.
-    #[error("{section}.auth is mtls, which needs {section}.tls with client_ca_file: name the file")]
+    /// Client certificates are required, but no CA is configured.
+    #[error("{section}.auth is mtls, which requires a CA; set {section}.tls.client_ca_file")]
     NoClientCa { section: &'static str },
 }
 
@@ -49,7 +50,7 @@ impl fmt::Display for Holder {
         match self {
             Holder::Process { pid, name } => write!(f, "process {pid} ({name})"),
             Holder::Unknown { port } => {
-                write!(f, "a process of another user (as root, `ss -ltnp 'sport = :{port}'` names it)")
+                write!(f, "a process of another user (run `ss -ltnp 'sport = :{port}'` as root to identify it)")
             }
         }
     }
@@ -65,13 +66,13 @@ pub fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, Bin
 
 fn open(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // A restart must not wait for old connections to be forgotten by the kernel.
+    // A restart must not wait for old connections to leave TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// The process that listens on a TCP port of this machine, as far as we may know.
+/// Returns the process that listens on a local TCP port, if this user may see it.
 pub fn holder(port: u16) -> Holder {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| std::fs::read_to_string(path).unwrap_or_default());
     let inodes: Vec<String> = tables.iter().flat_map(|table| listening_inodes(table, port)).collect();
@@ -82,7 +83,7 @@ pub fn holder(port: u16) -> Holder {
     }
 }
 
-/// Inodes of sockets that listen on `port`, out of the text of `/proc/net/tcp`.
+/// Returns the inodes of the sockets that listen on `port`, from the contents of `/proc/net/tcp`.
 fn listening_inodes(table: &str, port: u16) -> Vec<String> {
     let wanted = format!(":{port:04X}");
     table
@@ -114,10 +115,10 @@ fn process_with_socket(inodes: &[String]) -> Option<(u32, String)> {
     None
 }
 
-/// Raises the soft limit of open files to the hard one, as every server should. Returns what is allowed now.
+/// Raises the soft limit of open files to the hard limit, and returns the resulting limit.
 pub fn raise_limit() -> u64 {
-    const USUAL_LIMIT: u64 = 1024;
-    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return USUAL_LIMIT };
+    const DEFAULT_LIMIT: u64 = 1024;
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return DEFAULT_LIMIT };
     match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
         Ok(()) => hard,
         Err(_) => soft,
@@ -130,20 +131,20 @@ mod tests {
 
     #[test]
     fn a_listening_socket_is_found_among_others() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
-            0: 0100007F:10DD 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1 0 100 0 0 10 0\n\
-            1: 0100007F:10DD 0100007F:9000 01 00000000:00000000 00:00000000 00000000  1000        0 4712 1 0 100 0 0 10 0\n\
-            2: 0100007F:10DE 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4713 1 0 100 0 0 10 0\n\
+        let table = r"  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+            0: 0100007F:10DD 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1 0 100 0 0 10 0
+            1: 0100007F:10DD 0100007F:9000 01 00000000:00000000 00:00000000 00000000  1000        0 4712 1 0 100 0 0 10 0
+            2: 0100007F:10DE 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4713 1 0 100 0 0 10 0
             3: torn";
         assert_eq!(listening_inodes(table, 4317), ["4711"]);
         assert!(listening_inodes("", 4317).is_empty());
     }
 
     #[tokio::test]
-    async fn a_taken_port_is_refused_with_the_name_of_its_holder() -> Result<(), Box<dyn std::error::Error>> {
+    async fn the_error_for_a_port_in_use_names_its_process() -> Result<(), Box<dyn std::error::Error>> {
         let first = listen("receive.otlp.grpc", "127.0.0.1:0".parse()?)?;
         let address = first.local_addr()?;
-        let Err(error) = listen("receive.otlp.grpc", address) else { return Err("bound twice".into()) };
+        let Err(error) = listen("receive.otlp.grpc", address) else { return Err("the second bind should fail".into()) };
         let text = error.to_string();
         assert!(text.contains(&address.to_string()), "{text}");
         assert!(text.contains(&format!("process {}", std::process::id())), "{text}");
@@ -152,8 +153,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_is_not_ours_is_named() -> Result<(), Box<dyn std::error::Error>> {
-        let Err(error) = listen("receive.otlp.http", "192.0.2.1:4318".parse()?) else { return Err("bound".into()) };
+    async fn the_error_for_a_non_local_address_names_it() -> Result<(), Box<dyn std::error::Error>> {
+        let Err(error) = listen("receive.otlp.http", "192.0.2.1:4318".parse()?) else {
+            return Err("the bind should fail".into());
+        };
         assert!(matches!(error, BindError::Failed { .. }));
         assert!(error.to_string().contains("192.0.2.1:4318"));
         Ok(())

@@ -1,6 +1,6 @@
 //! Networking shared by the gateway's listeners and clients.
 //!
-//! [`tls`] and [`bind`] serve listeners; [`http`] and [`oauth2`] serve clients, whose connections [`connect`] makes
+//! [`tls`] and [`bind`] serve listeners; [`http`] and [`oauth2`] serve clients, whose connections [`connect`] opens
 //! with [`dns`], [`proxy`] and [`client_tls`].
 
 pub mod bind;

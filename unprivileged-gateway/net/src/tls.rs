@@ -1,8 +1,8 @@
-//! TLS for listeners, with certificates that may be renewed while we run.
+//! TLS for listeners, with certificates that can be renewed at run time.
 //!
-//! New files are used only if they are valid; otherwise the old ones stay and the error is logged. The whole server configuration is
-//! swapped as one value, so certificate, key and client authorities always belong together. Limitation: open connections keep what they
-//! were accepted with, until their age ends them.
+//! New files are used only if they are valid; otherwise the old ones stay and the error is logged. The whole server
+//! configuration is swapped at once, so certificate, key and client CAs always belong together. Limitation: open
+//! connections keep their configuration until they reach their maximum age.
 
 use crate::certificate::{self, Pem, Trust};
 use arc_swap::ArcSwap;
@@ -21,20 +21,20 @@ use tokio_rustls::server::TlsStream;
 
 /// How often the files are checked for changes.
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// Names of the protocols, as a TLS client requests them.
+/// The ALPN identifiers of the HTTP versions.
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
 pub const ALPN_HTTP2: &[u8] = b"h2";
 
-/// A certificate that cannot be served. At start nothing listens; at a renewal the old one stays in use.
+/// A certificate or key cannot be used. This is fatal at startup; on a renewal the old one stays in use.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("cannot read {path}: {source}; check that it exists and that this user may read it")]
     Read { path: PathBuf, source: io::Error },
-    #[error("{origin} holds no {what} in PEM form: {why}")]
+    #[error("{origin} contains no {what} in PEM format: {why}")]
     Pem { origin: String, what: &'static str, why: String },
     #[error("{cert} and {key} cannot be used together: {why}")]
     Pair { cert: PathBuf, key: PathBuf, why: String },
-    #[error("{path} cannot be used as client authorities: {why}")]
+    #[error("{path} cannot be used as client_ca_file: {why}")]
     ClientCa { path: PathBuf, why: String },
 }
 
@@ -44,7 +44,7 @@ impl TlsError {
     }
 }
 
-/// One listener's TLS: hands every new connection the newest configuration that loaded.
+/// The TLS state of one listener. Each new connection gets the newest valid configuration.
 pub struct Server {
     files: ServerTls,
     alpn: Vec<Vec<u8>>,
@@ -52,7 +52,7 @@ pub struct Server {
     seen: Mutex<Vec<Option<FileVersion>>>,
 }
 
-/// What distinguishes a changed file from an unchanged one. Following links, so that Kubernetes' swapped folders count as a change.
+/// The metadata that reveals a changed file. Symlinks are followed, so that Kubernetes volume updates are detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileVersion {
     modified: Option<SystemTime>,
@@ -61,7 +61,7 @@ pub struct FileVersion {
 }
 
 impl FileVersion {
-    /// Of the file as it is now; none if it cannot be looked at.
+    /// Returns the current version of a file, or `None` if its metadata cannot be read.
     pub fn of(path: &Path) -> Option<FileVersion> {
         use std::os::unix::fs::MetadataExt;
         let data = std::fs::metadata(path).ok()?;
@@ -81,7 +81,7 @@ pub enum ReloadOutcome {
 impl Server {
     pub fn load(files: &ServerTls, alpn: &[&[u8]]) -> Result<Arc<Server>, TlsError> {
         let alpn: Vec<Vec<u8>> = alpn.iter().map(|name| name.to_vec()).collect();
-        let seen = stamps(files);
+        let seen = file_versions(files);
         let config = read(files, &alpn)?;
         Ok(Arc::new(Server {
             files: files.clone(),
@@ -91,12 +91,12 @@ impl Server {
         }))
     }
 
-    /// The configuration for the next connection.
+    /// Returns the configuration for the next connection.
     pub fn current(&self) -> Arc<ServerConfig> {
         self.current.load_full()
     }
 
-    /// The handshake. Give it a deadline.
+    /// Runs the handshake. The caller must apply a timeout.
     pub fn accept<S>(&self, socket: S) -> impl Future<Output = io::Result<TlsStream<S>>> + Send + use<S>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send,
@@ -104,11 +104,11 @@ impl Server {
         TlsAcceptor::from(self.current()).accept(socket)
     }
 
-    /// Checks the files once; reads them if they changed.
+    /// Reloads the files if they have changed.
     pub fn check(&self) -> ReloadOutcome {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        // Stamped before reading: a change in between is seen the next time.
-        let now = stamps(&self.files);
+        // The versions are taken before reading, so that a change in between is seen the next time.
+        let now = file_versions(&self.files);
         if *seen == now {
             return ReloadOutcome::Unchanged;
         }
@@ -131,14 +131,14 @@ impl Server {
                 ReloadOutcome::Unchanged => {}
                 ReloadOutcome::Renewed => tracing::info!(%cert, "certificate renewed"),
                 ReloadOutcome::Kept(error) => {
-                    tracing::error!(%error, "certificate not renewed: the old one stays in use")
+                    tracing::error!(%error, "failed to reload the certificate; keeping the previous one")
                 }
             }
         }
     }
 }
 
-fn stamps(files: &ServerTls) -> Vec<Option<FileVersion>> {
+fn file_versions(files: &ServerTls) -> Vec<Option<FileVersion>> {
     let paths = [Some(&files.cert_file), Some(&files.key_file), files.client_ca_file.as_ref()];
     paths.into_iter().flatten().map(|path| FileVersion::of(path)).collect()
 }

@@ -6,7 +6,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::PathBuf;
 
-/// A file that is larger than this is taken for a wrong path.
+/// A larger file is assumed to be the wrong file.
 const PEM_BYTES_MAX: u64 = 1 << 20;
 
 /// Certificates or a key, in a file or as the text of a Secret, ConfigMap or kubeconfig.
@@ -20,25 +20,25 @@ impl Pem {
     /// Returns at least one certificate.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes()?).collect();
-        let chain = chain.map_err(|error| self.lacks("certificate", error))?;
-        if chain.is_empty() { Err(self.lacks("certificate", "no BEGIN CERTIFICATE line in it")) } else { Ok(chain) }
+        let chain = chain.map_err(|error| self.missing("certificate", error))?;
+        if chain.is_empty() { Err(self.missing("certificate", "it has no BEGIN CERTIFICATE line")) } else { Ok(chain) }
     }
 
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let bytes = self.bytes()?;
         PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| {
             match String::from_utf8_lossy(&bytes).contains("ENCRYPTED") {
-                true => self.lacks("private key", "the key is encrypted; decrypt it with `openssl pkey`"),
-                false => self.lacks("private key", error),
+                true => self.missing("private key", "the key is encrypted; decrypt it with `openssl pkey`"),
+                false => self.missing("private key", error),
             }
         })
     }
 
-    /// Returns the path, or words that stand for the text, which may be secret.
+    /// Returns the path, or a placeholder for inline text, which may be secret.
     pub(crate) fn origin(&self) -> String {
         match self {
             Pem::File(path) => path.display().to_string(),
-            Pem::Text(_) => "the given text".into(),
+            Pem::Text(_) => "the inline value".into(),
         }
     }
 
@@ -57,7 +57,7 @@ impl Pem {
         }
     }
 
-    fn lacks(&self, what: &'static str, why: impl ToString) -> TlsError {
+    fn missing(&self, what: &'static str, why: impl ToString) -> TlsError {
         TlsError::Pem { origin: self.origin(), what, why: why.to_string() }
     }
 }

@@ -38,7 +38,7 @@ macro_rules! signature_methods {
 /// Verifies a server. The handshake must be signed with the certificate's key in any case.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
-    /// Without it any certificate is accepted.
+    /// If this is `None`, any certificate is accepted.
     pub(crate) trust: Option<Arc<Trust>>,
     /// The name to expect instead of the host's.
     pub(crate) name: Option<String>,

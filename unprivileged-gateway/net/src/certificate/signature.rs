@@ -1,4 +1,4 @@
-//! Makes and verifies the handshake signatures of rustls for certificates that ring and webpki do not support.
+//! Creates and verifies the handshake signatures of rustls for certificates that ring and webpki do not support.
 //!
 //! These are certificates of version 1 and keys on the curve P-521. All others never reach OpenSSL here.
 
@@ -15,7 +15,7 @@ use rustls::sign::{CertifiedKey, Signer, SigningKey};
 use rustls::{DigitallySignedStruct, SignatureAlgorithm, SignatureScheme};
 use std::sync::Arc;
 
-pub(crate) const KEY_MISMATCH: &str = "the key does not match the certificate; is the key the one of that certificate?";
+pub(crate) const KEY_MISMATCH: &str = "the key does not match the certificate; use the key that it was issued for";
 const P521: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 const RSA_BITS_MIN: u32 = 2048;
 
@@ -24,20 +24,21 @@ pub(crate) fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, String> {
-    if let Ok(usual) = CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider()) {
-        return Ok(usual);
+    if let Ok(certified) = CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider()) {
+        return Ok(certified);
     }
     let public = chain.first().and_then(|leaf| X509::from_der(leaf).ok()?.public_key().ok());
     let public = public.ok_or("the certificate is not valid X.509")?;
-    let private = PKey::private_key_from_der(key.secret_der()).map_err(|_| "the private key is damaged")?;
+    let private = PKey::private_key_from_der(key.secret_der()).map_err(|_| "the private key is invalid")?;
     if !public.public_eq(&private) {
         return Err(KEY_MISMATCH.into());
     }
     let signer = match curve(&private) {
         Some(Nid::SECP521R1) => Arc::new(P521Key(private)),
-        _ => provider().key_provider.load_private_key(key).map_err(|_| {
-            "this kind of key is not supported here; use RSA of 2,048 to 4,096 bits, P-256, P-384, P-521 or Ed25519"
-        })?,
+        _ => provider()
+            .key_provider
+            .load_private_key(key)
+            .map_err(|_| "unsupported key type; use RSA of 2,048 to 4,096 bits, P-256, P-384, P-521 or Ed25519")?,
     };
     Ok(CertifiedKey::new(chain, signer))
 }

@@ -1,4 +1,4 @@
-//! Issues certificates for tests, including the odd ones that rcgen cannot make.
+//! Issues certificates for tests, including unusual ones that rcgen cannot create.
 
 use super::Pem;
 use openssl::asn1::Asn1Time;
@@ -22,7 +22,7 @@ pub(crate) enum Key {
 #[derive(Clone)]
 pub(crate) struct Request {
     pub(crate) subject: &'static str,
-    /// A certificate that has no names and is no CA is of version 1.
+    /// A certificate that has no names and is not a CA is of version 1.
     pub(crate) names: &'static [&'static str],
     pub(crate) is_ca: bool,
     pub(crate) is_for_clients_only: bool,
@@ -75,19 +75,19 @@ impl Request {
         subject.append_entry_by_nid(Nid::COMMONNAME, self.subject).unwrap();
         let subject = subject.build();
         let day = |days: i64| Asn1Time::from_unix(UnixTime::now().as_secs() as i64 + days * 86_400).unwrap();
-        let mut made = X509::builder().unwrap();
-        made.set_version(if self.names.is_empty() && !self.is_ca { 0 } else { 2 }).unwrap();
-        made.set_serial_number(&BigNum::from_u32(1).unwrap().to_asn1_integer().unwrap()).unwrap();
-        made.set_subject_name(&subject).unwrap();
-        made.set_issuer_name(ca.map_or(&subject, |ca| ca.certificate.subject_name())).unwrap();
-        made.set_not_before(&day(self.days.0)).unwrap();
-        made.set_not_after(&day(self.days.1)).unwrap();
-        made.set_pubkey(&key).unwrap();
+        let mut builder = X509::builder().unwrap();
+        builder.set_version(if self.names.is_empty() && !self.is_ca { 0 } else { 2 }).unwrap();
+        builder.set_serial_number(&BigNum::from_u32(1).unwrap().to_asn1_integer().unwrap()).unwrap();
+        builder.set_subject_name(&subject).unwrap();
+        builder.set_issuer_name(ca.map_or(&subject, |ca| ca.certificate.subject_name())).unwrap();
+        builder.set_not_before(&day(self.days.0)).unwrap();
+        builder.set_not_after(&day(self.days.1)).unwrap();
+        builder.set_pubkey(&key).unwrap();
         if self.is_ca {
-            made.append_extension(BasicConstraints::new().critical().ca().build().unwrap()).unwrap();
+            builder.append_extension(BasicConstraints::new().critical().ca().build().unwrap()).unwrap();
         }
         if self.is_for_clients_only {
-            made.append_extension(ExtendedKeyUsage::new().client_auth().build().unwrap()).unwrap();
+            builder.append_extension(ExtendedKeyUsage::new().client_auth().build().unwrap()).unwrap();
         }
         if !self.names.is_empty() {
             let mut names = SubjectAlternativeName::new();
@@ -98,10 +98,10 @@ impl Request {
                     names.dns(name)
                 };
             }
-            made.append_extension(names.build(&made.x509v3_context(None, None)).unwrap()).unwrap();
+            builder.append_extension(names.build(&builder.x509v3_context(None, None)).unwrap()).unwrap();
         }
-        made.sign(ca.map_or(&key, |ca| &ca.key), self.hash).unwrap();
-        Issued { certificate: made.build(), key }
+        builder.sign(ca.map_or(&key, |ca| &ca.key), self.hash).unwrap();
+        Issued { certificate: builder.build(), key }
     }
 }
 

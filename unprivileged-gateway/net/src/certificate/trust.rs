@@ -1,9 +1,9 @@
-//! Decides whether a peer's certificate is trusted, and says in words why it is not.
+//! Decides whether a peer's certificate is trusted, and explains why if it is not.
 //!
 //! A certificate is trusted if it is one of the configured certificates or has a chain to one, is valid now, and, for a
-//! server, names the host among its subject alternative names. webpki verifies the usual chains. OpenSSL gets those
-//! that webpki rejects, since it knows more algorithms and older formats. Neither suffices alone: OpenSSL rejects a CA
-//! that has the same subject as the server. Revocation is not checked.
+//! server, names the host among its subject alternative names. webpki verifies most chains. OpenSSL verifies those
+//! that webpki rejects, since it supports more algorithms and older formats. Neither suffices alone: OpenSSL rejects a
+//! CA that has the same subject as the server. Revocation is not checked.
 
 use super::{provider, unix_seconds};
 use openssl::error::ErrorStack;
@@ -21,7 +21,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-/// OpenSSL's level 1 demands keys of at least 1,024 bits and rejects signatures with MD5 or SHA-1, as Go does.
+/// OpenSSL's level 1 requires keys of at least 1,024 bits and rejects signatures with MD5 or SHA-1, as Go does.
 const SECURITY_LEVEL: i32 = 1;
 /// The maximum number of a certificate's names that an error lists.
 const NAMES_SHOWN_MAX: usize = 5;
@@ -33,7 +33,7 @@ pub(crate) struct Trust {
     origin: String,
     roots: Arc<RootCertStore>,
     clients: Arc<dyn ClientCertVerifier>,
-    /// Parsing the system's CAs takes OpenSSL tens of milliseconds, so it happens at most once, and only if needed.
+    /// Parsing the system's CAs takes OpenSSL tens of milliseconds, so it is done once, on demand.
     parsed: OnceLock<Vec<X509>>,
 }
 
@@ -48,7 +48,7 @@ impl Trust {
         roots.add_parsable_certificates(anchors.iter().cloned());
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
-        let clients = clients.map_err(|_| "it holds no valid X.509 certificate")?;
+        let clients = clients.map_err(|_| "it contains no valid X.509 certificate")?;
         Ok(Trust { anchors, origin, roots, clients, parsed: OnceLock::new() })
     }
 
@@ -64,17 +64,17 @@ impl Trust {
         host: &str,
     ) -> Result<(), String> {
         let algorithms = provider().signature_verification_algorithms.all;
-        let with_usual_chain = ParsedCertificate::try_from(leaf).ok().filter(|leaf| {
+        let verified_by_webpki = ParsedCertificate::try_from(leaf).ok().filter(|leaf| {
             verify_server_cert_signed_by_trust_anchor(leaf, &self.roots, intermediates, UnixTime::now(), algorithms)
                 .is_ok()
         });
-        if let (Some(leaf), Ok(name)) = (&with_usual_chain, ServerName::try_from(host))
+        if let (Some(leaf), Ok(name)) = (&verified_by_webpki, ServerName::try_from(host))
             && verify_server_name(leaf, &name).is_ok()
         {
             return Ok(());
         }
         let parsed = X509::from_der(leaf).map_err(|_| "the server's certificate is not valid X.509".to_owned())?;
-        let chain = match with_usual_chain {
+        let chain = match verified_by_webpki {
             Some(_) => Ok(()),
             None => self.verify_chain(leaf, &parsed, intermediates, X509PurposeId::SSL_SERVER),
         };
@@ -144,21 +144,23 @@ impl Trust {
         let (origin, issuer) = (&self.origin, quoted(culprit.issuer_name()));
         let why = match error.as_raw() {
             code::SELF_SIGNED => {
-                return format!("is self-signed and is not in {origin}; name a copy of it as `tls.ca_file`");
+                return format!("is self-signed and is not in {origin}; set `tls.ca_file` to a copy of it");
             }
             code::NO_ISSUER | code::NO_LOCAL_ISSUER | code::SELF_SIGNED_IN_CHAIN | code::UNVERIFIED_LEAF => {
                 return format!(
-                    "is signed by the CA{issuer}, which is not in {origin}; name that CA's certificate as \
-                     `tls.ca_file`, and check that the server sends its intermediate certificates"
+                    "is signed by the CA{issuer}, which is not in {origin}; set `tls.ca_file` to that CA's \
+                     certificate, and check that the server sends its intermediate certificates"
                 );
             }
             code::BAD_SIGNATURE => {
                 format!("was not signed by the CA{issuer} in {origin}; if that CA has a new key, update `tls.ca_file`")
             }
-            code::WEAK_HASH => "is signed with SHA-1 or MD5; issue it again with SHA-256".into(),
-            code::WEAK_KEY | code::WEAK_CA_KEY => "has a key of less than 1,024 bits; issue it with a new key".into(),
+            code::WEAK_HASH => "is signed with SHA-1 or MD5; reissue it with SHA-256".into(),
+            code::WEAK_KEY | code::WEAK_CA_KEY => {
+                "has a key of less than 1,024 bits; reissue it with a longer key".into()
+            }
             code::WRONG_PURPOSE => "is not meant for this use; check its extended key usage".into(),
-            code::NOT_A_CA => "is not a CA; issue it again with `basicConstraints=CA:TRUE`".into(),
+            code::NOT_A_CA => "is not a CA; reissue it with `basicConstraints=CA:TRUE`".into(),
             _ => verify_dates(culprit).err().unwrap_or_else(|| format!("is not valid: {}", error.error_string())),
         };
         if culprit == leaf { why } else { format!("has a CA{} that {why}", quoted(culprit.subject_name())) }
@@ -171,7 +173,7 @@ impl fmt::Debug for Trust {
     }
 }
 
-/// The `X509_V_ERR` codes of OpenSSL that get words of their own.
+/// The `X509_V_ERR` codes of OpenSSL that have their own message.
 mod code {
     pub(super) const NO_ISSUER: i32 = 2;
     pub(super) const BAD_SIGNATURE: i32 = 7;
@@ -190,14 +192,14 @@ fn verify_dates(certificate: &X509Ref) -> Result<(), String> {
     let now = UnixTime::now().as_secs() as i64;
     let (begin, end) = (certificate.not_before(), certificate.not_after());
     match unix_seconds(begin).zip(unix_seconds(end)) {
-        None => Err("has dates that cannot be read; issue it again".into()),
+        None => Err("has invalid validity dates; reissue it".into()),
         Some((from, _)) if now < from => Err(format!("is not valid before {begin}; check the clocks of both machines")),
         Some((_, until)) if now > until => Err(format!("expired on {end}; renew it")),
         Some(_) => Ok(()),
     }
 }
 
-/// The subject's common name does not count, as in Go.
+/// The subject's common name is ignored, as in Go.
 fn verify_name(certificate: &X509Ref, host: &str) -> Result<(), String> {
     let alternatives = certificate.subject_alt_names();
     let all = || alternatives.iter().flatten();
@@ -214,7 +216,7 @@ fn verify_name(certificate: &X509Ref, host: &str) -> Result<(), String> {
         names.into_iter().map(printable).chain(addresses.iter().map(IpAddr::to_string)).collect();
     if shown.is_empty() {
         return Err(format!(
-            "has no subject alternative name; issue it again with `subjectAltName` for {host}, or set `tls.insecure`"
+            "has no subject alternative name; reissue it with `subjectAltName` for {host}, or set `tls.insecure`"
         ));
     }
     if shown.len() > NAMES_SHOWN_MAX {
@@ -228,7 +230,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// A wildcard stands for exactly one label, the first.
+/// A wildcard matches exactly one label, the first.
 fn matches_host(name: &str, host: &str) -> bool {
     match (name.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((label, rest))) => !label.is_empty() && domain.eq_ignore_ascii_case(rest),
@@ -243,7 +245,7 @@ fn quoted(name: &X509NameRef) -> String {
     text.map_or(String::new(), |text| format!(" \"{}\"", printable(&text)))
 }
 
-/// The peer chooses these texts, so they are shortened and lose their control characters.
+/// The peer controls these texts, so they are truncated and their control characters are replaced.
 fn printable(text: &str) -> String {
     text.chars().take(253).map(|c| if model::visible::is_hidden(c) || c.is_control() { ' ' } else { c }).collect()
 }

@@ -9,7 +9,7 @@ use openssl::x509::X509;
 
 /// The suites of TLS 1.2. All have forward secrecy, and those with CBC come last.
 const SUITES: &str = "ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES+SHA1:@SECLEVEL=1";
-/// The suites with `min_version` below `TLS12`. OpenSSL speaks those versions only at level 0.
+/// The suites with `min_version` below `TLS12`. OpenSSL allows those versions only at level 0.
 const LEGACY_SUITES: &str = "ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES:DHE+AES:kRSA+AES:!aNULL:!PSK:@SECLEVEL=0";
 /// `SSL_OP_LEGACY_SERVER_CONNECT` admits servers without RFC 5746, which is safe because we never renegotiate.
 const LEGACY_SERVER_CONNECT: SslOptions = SslOptions::from_bits_retain(1 << 2);
@@ -36,9 +36,9 @@ pub(super) fn build(settings: &TlsSettings) -> Result<SslContext, ClientTlsError
         let unusable = |error: ErrorStack| {
             settings.unusable_identity(match error.errors().first().and_then(|error| error.reason()) {
                 Some(reason) if reason.contains("too weak") || reason.contains("too small") => {
-                    "it is signed with SHA-1 or MD5, or its key is too short; issue it again, or set `min_version: TLS10`"
+                    "it is signed with SHA-1 or MD5, or its key is too short; reissue it, or set `min_version: TLS10`"
                 }
-                _ => "one of them is damaged",
+                _ => "one of them is invalid",
             })
         };
         let key = PKey::private_key_from_der(key.secret_der()).map_err(unusable)?;
@@ -73,7 +73,6 @@ fn with_versions(min: usize, max: usize) -> Result<SslContextBuilder, ErrorStack
 /// Returns a position in [`VERSIONS`].
 fn version(name: &Option<String>, default: usize) -> Result<usize, ClientTlsError> {
     let Some(name) = name.as_deref().filter(|name| !name.is_empty()) else { return Ok(default) };
-    let unknown =
-        || ClientTlsError::Other(format!("{name:?} is not a TLS version; write TLS10, TLS11, TLS12 or TLS13"));
+    let unknown = || ClientTlsError::Other(format!("{name:?} is not a TLS version; use TLS10, TLS11, TLS12 or TLS13"));
     VERSIONS.iter().position(|(known, _)| *known == name).ok_or_else(unknown)
 }

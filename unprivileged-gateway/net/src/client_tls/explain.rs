@@ -13,12 +13,12 @@ const UNEXPECTED_EOF: i32 = 294;
 const ALERT: i32 = 1000;
 
 pub(super) const BROKEN: &str = "the TLS handshake failed";
-pub(super) const CLOSED: &str = "the server closed the connection during the TLS handshake; check that this port speaks TLS, \
-                      and whether it needs `tls.server_name` or a client certificate";
-const NO_COMMON_VERSION: &str = "the server speaks none of the allowed TLS versions; for a server that only speaks \
+pub(super) const CLOSED: &str = "the server closed the connection during the TLS handshake; check that this port uses \
+    TLS, and whether it needs `tls.server_name` or a client certificate";
+const NO_COMMON_VERSION: &str = "the server supports none of the allowed TLS versions; for a server that only supports \
                                  TLS 1.0 or 1.1, set `tls.min_version: TLS10`";
 
-/// Explains a TLS error on an established connection, and returns nothing for any other error. With TLS 1.3 a server
+/// Explains a TLS error on an established connection, and returns `None` for any other error. With TLS 1.3 a server
 /// rejects a client certificate only after the client has finished the handshake.
 pub fn explain(error: &io::Error) -> Option<String> {
     error.get_ref()?.downcast_ref::<ssl::Error>()?.ssl_error().map(of_stack)
@@ -34,12 +34,12 @@ pub(super) fn of_handshake(error: &ssl::Error) -> String {
 
 pub(super) fn of_stack(stack: &ErrorStack) -> String {
     let known = stack.errors().iter().find_map(|error| match error.reason_code() {
-        WRONG_VERSION_NUMBER | PACKET_LENGTH_TOO_LONG => Some("this port does not speak TLS, so try `http://`"),
+        WRONG_VERSION_NUMBER | PACKET_LENGTH_TOO_LONG => Some("this port does not speak TLS; try `http://`"),
         UNSUPPORTED_PROTOCOL => Some(NO_COMMON_VERSION),
         UNEXPECTED_EOF => Some(CLOSED),
         code => of_alert(code - ALERT),
     });
-    let reason = || stack.errors().first().and_then(|error| error.reason()).unwrap_or("no reason is given");
+    let reason = || stack.errors().first().and_then(|error| error.reason()).unwrap_or("unknown reason");
     known.map_or_else(|| format!("TLS failed: {}", reason()), str::to_owned)
 }
 
@@ -59,7 +59,7 @@ fn of_alert(number: i32) -> Option<&'static str> {
         80 => "the server reported an internal TLS error; it may have no certificate for this `tls.server_name`",
         112 => "the server has no certificate for this name; set `tls.server_name`",
         116 => "the server requires a client certificate; set `tls.cert_file` and `tls.key_file`",
-        120 => "the server does not speak the offered HTTP version; check whether this port is for gRPC or for HTTP",
+        120 => "the server does not support the offered HTTP version; check whether this port is for gRPC or for HTTP",
         _ => return None,
     })
 }

@@ -42,18 +42,18 @@ pub enum Alpn {
 #[error("{text}")]
 pub struct HandshakeError {
     pub text: String,
-    /// Whether it was we who rejected the server's certificate.
+    /// Whether this client rejected the server's certificate.
     pub is_certificate: bool,
 }
 
 impl HandshakeError {
-    /// Whether the connection has ended without a word of TLS, as it does while a server behind a balancer restarts.
+    /// Whether the connection ended without a TLS alert, as it does while a server behind a load balancer restarts.
     pub fn is_cut_off(&self) -> bool {
         self.text == explain::CLOSED || self.text.starts_with(explain::BROKEN)
     }
 }
 
-/// Makes TLS connections with one set of settings. Clones share their state.
+/// Opens TLS connections with one set of settings. Clones share their state.
 #[derive(Clone)]
 pub struct TlsClient(Arc<Shared>);
 
@@ -85,7 +85,7 @@ impl TlsClient {
         Ok(TlsClient(Arc::new(Shared { settings, state: Mutex::new(state) })))
     }
 
-    /// Returns a number that rises whenever changed files have been read. Older connections should not be reused.
+    /// Returns a number that increases whenever changed files have been read. Older connections should not be reused.
     pub fn generation(&self) -> u64 {
         self.current().generation
     }
@@ -123,7 +123,7 @@ impl TlsClient {
                 match Loaded::read(settings, state.loaded.generation + 1) {
                     Ok(loaded) => state.loaded = loaded,
                     Err(error) => {
-                        tracing::error!(%error, "changed TLS files cannot be used; keeping the previous ones")
+                        tracing::error!(%error, "failed to reload the TLS files; keeping the previous ones")
                     }
                 }
             }

@@ -55,7 +55,7 @@ impl From<&config::ClientTls> for TlsSettings {
 }
 
 impl TlsSettings {
-    /// Returns nothing if any certificate is accepted.
+    /// Returns `None` if any certificate is accepted.
     pub(super) fn trust(&self) -> Result<Option<Arc<Trust>>, ClientTlsError> {
         if self.insecure {
             return Ok(None);
@@ -101,7 +101,7 @@ fn system_trust() -> Result<Arc<Trust>, ClientTlsError> {
     Ok(trust)
 }
 
-/// Adds the key of the configuration that names an unusable file.
+/// Adds the configuration key of an unusable file to its error.
 fn of(what: &'static str) -> impl Fn(TlsError) -> ClientTlsError {
     move |source| ClientTlsError::File { what, source: source.into() }
 }

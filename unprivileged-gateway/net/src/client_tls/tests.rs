@@ -22,7 +22,7 @@ fn serving(own: &Issued) -> SslContextBuilder {
     context
 }
 
-/// What the server has learned about the client.
+/// The client's properties that the server saw in the handshake.
 #[derive(Debug, PartialEq)]
 struct Seen {
     name: Option<String>,
@@ -61,11 +61,11 @@ async fn certificates_that_go_accepts_are_accepted() {
     let p521_ca = Request { key: Key::P521, ..Request::ca("ca") }.self_signed();
     let namesake = Request::ca("backend").self_signed();
     let middle = Request { key: Key::P521, ..Request::ca("middle") }.signed_by(&ca);
-    let (own, usual) = (Request { is_ca: true, ..server() }.self_signed(), server().signed_by(&ca));
+    let (own, ordinary) = (Request { is_ca: true, ..server() }.self_signed(), server().signed_by(&ca));
     let cases = [
-        ("usual", trusting(&ca), usual.clone()),
+        ("usual", trusting(&ca), ordinary.clone()),
         ("self-signed", trusting(&own), own),
-        ("pinned leaf", trusting(&usual), usual),
+        ("pinned leaf", trusting(&ordinary), ordinary),
         ("intermediate CA alone", trusting(&middle), server().signed_by(&middle)),
         ("CA with the server's subject", trusting(&namesake), server().signed_by(&namesake)),
         ("P-521 server", trusting(&ca), Request { key: Key::P521, ..server() }.signed_by(&ca)),
@@ -192,23 +192,23 @@ async fn a_port_without_tls_is_explained() {
     }
 }
 
-fn write(folder: &Path, name: &str, text: &str) -> std::path::PathBuf {
+fn write(dir: &Path, name: &str, text: &str) -> std::path::PathBuf {
     // A new file has a new inode, which shows the change on file systems with coarse times.
-    std::fs::write(folder.join("new"), text).unwrap();
-    std::fs::rename(folder.join("new"), folder.join(name)).unwrap();
-    folder.join(name)
+    std::fs::write(dir.join("new"), text).unwrap();
+    std::fs::rename(dir.join("new"), dir.join(name)).unwrap();
+    dir.join(name)
 }
 
 #[tokio::test(start_paused = true)]
 async fn changed_files_are_used_if_they_are_valid() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (old, new) = (Request::server().self_signed(), Request::server().self_signed());
-    let ca = Some(Pem::File(write(folder.path(), "ca", &old.certificate_text())));
+    let ca = Some(Pem::File(write(dir.path(), "ca", &old.certificate_text())));
     let client = TlsClient::new(TlsSettings { ca, ..TlsSettings::default() }).unwrap();
     for (text, generation, trusted, untrusted) in
         [("half".into(), 0, &old, &new), (new.certificate_text(), 1, &new, &old)]
     {
-        write(folder.path(), "ca", &text);
+        write(dir.path(), "ca", &text);
         tokio::time::advance(CHECK_EVERY).await;
         assert_eq!(client.generation(), generation);
         assert!(exchange(&client, "127.0.0.1", serving(trusted)).await.0.is_ok());
@@ -218,15 +218,15 @@ async fn changed_files_are_used_if_they_are_valid() {
 
 #[test]
 fn settings_that_cannot_be_used_are_named() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (own, other) = (Request::server().self_signed(), Request::server().self_signed());
-    let file = |name, text| Some(Pem::File(write(folder.path(), name, text)));
+    let file = |name, text| Some(Pem::File(write(dir.path(), name, text)));
     let good = TlsSettings { cert: own.certificate_pem(), key: own.key_pem(), ..trusting(&own) };
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
-    let missing = Some(Pem::File(folder.path().join("missing.pem")));
+    let missing = Some(Pem::File(dir.path().join("missing.pem")));
     for (settings, start, part) in [
         (TlsSettings { ca: missing, ..good.clone() }, "tls.ca_file: cannot read", "missing.pem"),
-        (TlsSettings { cert: file("empty", ""), ..good.clone() }, "tls.cert_file: ", "empty holds no certificate"),
+        (TlsSettings { cert: file("empty", ""), ..good.clone() }, "tls.cert_file: ", "empty contains no certificate"),
         (TlsSettings { key: file("key", encrypted), ..good.clone() }, "tls.key_file: ", "the key is encrypted"),
         (TlsSettings { key: other.key_pem(), ..good.clone() }, "tls: the client certificate", "does not match"),
         (TlsSettings { min_version: Some("1.2".into()), ..good.clone() }, "tls: ", "not a TLS version"),
@@ -239,11 +239,11 @@ fn settings_that_cannot_be_used_are_named() {
 
 /// Returns whether a listener with these certificates accepts the client of QUIC connections, and that of TCP ones.
 async fn listener_accepts(own: &Issued, client: &Issued, client_ca: &Issued) -> [bool; 2] {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let files = ServerTls {
-        cert_file: write(folder.path(), "cert", &own.certificate_text()),
-        key_file: write(folder.path(), "key", &own.key_text()),
-        client_ca_file: Some(write(folder.path(), "ca", &client_ca.certificate_text())),
+        cert_file: write(dir.path(), "cert", &own.certificate_text()),
+        key_file: write(dir.path(), "key", &own.key_text()),
+        client_ca_file: Some(write(dir.path(), "ca", &client_ca.certificate_text())),
     };
     let listener = crate::tls::Server::load(&files, &[b"h2"]).unwrap();
     let settings = TlsSettings { cert: client.certificate_pem(), key: client.key_pem(), ..trusting(own) };

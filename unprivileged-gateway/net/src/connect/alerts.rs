@@ -1,7 +1,7 @@
-//! Notices a server that rejects the handshake after we have finished it.
+//! Detects a server that rejects the handshake after the client has finished it.
 //!
-//! With TLS 1.3 the verdict on a client certificate arrives in place of the first response. The HTTP libraries report
-//! that as a broken exchange and lose the cause, so it is recorded below them.
+//! With TLS 1.3 the rejection of a client certificate arrives in place of the first response. The HTTP libraries report
+//! it as a broken connection and lose the cause, so it is recorded below them.
 
 use super::ByteStream;
 use crate::client_tls::explain;
@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The TLS alert that a connection has received before any data, in words.
+/// The description of a TLS alert that a connection received before any data.
 #[derive(Clone, Default)]
 pub struct Alert(Arc<OnceLock<String>>);
 
@@ -27,7 +27,7 @@ impl Alert {
 
 pub(super) struct Watched<S> {
     stream: S,
-    /// It is removed when data has arrived, which shows that the server has accepted us.
+    /// This is cleared by the first read, because data shows that the server accepted the handshake.
     alert: Option<Alert>,
 }
 

@@ -1,5 +1,5 @@
-//! The one way in which the gateway opens a TCP connection to a server: choose the proxy, resolve, connect, request a
-//! tunnel, and verify.
+//! Opens all of the gateway's outgoing TCP connections: it chooses the proxy, resolves the name, connects, requests a
+//! tunnel, and verifies the certificate.
 //!
 //! A [`Connector`] holds the settings, and a [`Dialer`] applies them to one server. Callers decide the order of the
 //! addresses and set the deadline. Errors do not name the proxy; [`Proxy::describe`] adds it.
@@ -19,14 +19,14 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A connection whose server may have moved without our noticing is not used for longer than this.
+/// The maximum age of a connection whose server could change its address unnoticed.
 pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(50);
 
 /// A socket, with or without TLS around it.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// How connections are made. The default uses no proxy and trusts the system's CAs.
+/// The settings for outgoing connections. The default uses no proxy and trusts the system's CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectSettings {
     pub tls: TlsSettings,
@@ -55,12 +55,12 @@ impl ConnectSettings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub https: bool,
-    /// `host:port`.
+    /// The address as `host:port`.
     pub address: Arc<str>,
 }
 
 impl Origin {
-    /// Returns nothing unless the URL has a host and the scheme `http` or `https`.
+    /// Returns `None` unless the URL has a host and the scheme `http` or `https`.
     pub fn of(url: &url::Url) -> Option<Origin> {
         let address = format!("{}:{}", url.host_str()?, url.port_or_known_default()?).into();
         matches!(url.scheme(), "http" | "https").then(|| Origin { https: url.scheme() == "https", address })
@@ -89,7 +89,7 @@ fn split(address: &str) -> Result<(&str, u16), String> {
     parts.filter(|(host, _)| !host.is_empty()).ok_or_else(|| format!("{address:?} is not HOST:PORT"))
 }
 
-/// A step of making a connection.
+/// A step of opening a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Resolve,
@@ -102,19 +102,19 @@ impl Step {
     /// Describes a timeout during this step.
     pub fn unfinished(self) -> &'static str {
         match self {
-            Step::Resolve => "its name was not resolved",
-            Step::Connect => "no connection was made",
+            Step::Resolve => "the DNS lookup did not complete",
+            Step::Connect => "the connection was not established",
             Step::Tunnel => "the proxy did not open a tunnel",
-            Step::Handshake => "the TLS handshake did not end",
+            Step::Handshake => "the TLS handshake did not complete",
         }
     }
 }
 
-/// Why there is no connection.
+/// A failure to connect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ConnectError {
-    /// A handshake that the network has cut off counts as [`Step::Connect`], since it says nothing about the settings.
+    /// A handshake that the network interrupts counts as [`Step::Connect`], because the TLS settings are not at fault.
     pub step: Step,
     pub text: String,
 }
@@ -131,7 +131,7 @@ pub struct Connection {
     pub alert: Alert,
 }
 
-/// What a [`Dialer`] reports while it works, so that a caller knows it even after a timeout.
+/// The progress that a [`Dialer`] reports, so that the caller knows the current step after a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// This step has begun, with this address.
@@ -140,7 +140,7 @@ pub enum Progress {
     Skipped(SocketAddr),
 }
 
-/// Makes connections with one set of settings.
+/// Opens connections with one set of settings.
 pub struct Connector {
     names: DnsResolver,
     family: Option<IpFamily>,
@@ -180,7 +180,7 @@ impl Connector {
         self.tls.get().map(drop)
     }
 
-    /// Chooses the way to a server. It fails if the certificates or the proxy's URL cannot be used.
+    /// Chooses the route to a server. It fails if the certificates or the proxy's URL cannot be used.
     pub fn dialer<'a>(&'a self, origin: &'a Origin, alpn: Alpn) -> Result<Dialer<'a>, ConnectError> {
         let proxy = self.proxies.choose(origin, alpn == Alpn::Http2).map_err(at(Step::Connect))?;
         let tls = origin.https.then(|| self.tls.get()).transpose().map_err(at(Step::Handshake))?;
@@ -188,7 +188,7 @@ impl Connector {
     }
 }
 
-/// The way to one server.
+/// The route to one server.
 pub struct Dialer<'a> {
     connector: &'a Connector,
     origin: &'a Origin,
@@ -209,7 +209,7 @@ impl Dialer<'_> {
         self.proxy.filter(|proxy| is_plain && proxy.speaks_http()).map(|proxy| &**proxy)
     }
 
-    /// Returns a number that rises when the certificates have changed. Older connections should not be reused.
+    /// Returns a number that increases when the certificates have changed. Older connections should not be reused.
     pub fn generation(&self) -> u64 {
         self.tls.map_or(0, TlsClient::generation)
     }
@@ -227,10 +227,9 @@ impl Dialer<'_> {
         Ok(addresses)
     }
 
-    /// Whether a connection to `peer` that is `age` old still leads where the name does. It does so while the name
-    /// cannot be resolved.
+    /// Whether the name still resolves to `peer`, for a connection of this `age`. A failed lookup counts as yes.
     pub async fn leads_to(&self, peer: SocketAddr, age: Duration) -> bool {
-        // The proxy has resolved the name of a tunnel's end, so a move cannot be seen from here.
+        // The proxy resolves the name for a tunnel, so a change of address is not visible here.
         let is_hidden = self.proxy.is_some() && self.forwarding_proxy().is_none() && !self.origin.is_ip();
         !(is_hidden && age >= CONNECTION_AGE_MAX)
             && self.resolve(Freshness::Recent).await.map_or(true, |addresses| addresses.contains(&peer))
@@ -252,7 +251,8 @@ impl Dialer<'_> {
             }
             if self.forwarding_proxy().is_none() {
                 report(Progress::Began(Step::Tunnel, peer));
-                let failed = |error| format!("no tunnel to {}: {}", self.origin.address, in_words(&error));
+                let failed =
+                    |error| format!("cannot open a tunnel to {}: {}", self.origin.address, describe_io_error(&error));
                 proxy.tunnel(&mut *connection.stream, self.origin).await.map_err(failed).map_err(at(Step::Tunnel))?;
             }
         }
@@ -266,13 +266,13 @@ async fn secure(plain: Connection, tls: &TlsClient, address: &str, alpn: Alpn) -
     let (host, _) = split(address).map_err(at(Step::Resolve))?;
     let stream = tls.connect(plain.stream, host, alpn).await.map_err(|error| ConnectError {
         step: if error.is_cut_off() { Step::Connect } else { Step::Handshake },
-        text: format!("no TLS with {address}: {error}"),
+        text: format!("TLS handshake with {address} failed: {error}"),
     })?;
     Ok(Connection { stream: Box::new(plain.alert.watch(stream)), ..plain })
 }
 
-/// Returns "Connection refused" without the number of the error.
-fn in_words(error: &io::Error) -> String {
+/// Formats an I/O error without its OS error number.
+fn describe_io_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the connection was closed".to_owned(),
         _ => error.to_string().split(" (os error").next().unwrap_or_default().to_owned(),

@@ -1,8 +1,8 @@
-//! Connects to the first address that answers, as RFC 8305 (Happy Eyeballs) describes it.
+//! Connects to the first address that accepts, as in RFC 8305 (Happy Eyeballs).
 //!
-//! An attempt goes on while the next begins, so a silent address costs [`ATTEMPT_DELAY`], and a slow one can still win.
+//! Attempts overlap, so an unresponsive address costs only [`ATTEMPT_DELAY`], and a slow one can still win.
 
-use super::{Progress, Step, in_words};
+use super::{Progress, Step, describe_io_error};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::VecDeque;
@@ -38,14 +38,14 @@ pub(super) async fn connect(
         };
         match finished {
             (index, Ok(socket)) => {
-                // Without it the last packet of a request may wait for an ACK. A socket that refuses it still works.
+                // Without TCP_NODELAY a request's last packet may wait for an ACK. A failure here is harmless.
                 let _ = socket.set_nodelay(true);
                 report(Progress::Began(Step::Connect, order[index]));
                 return Ok((socket, order[index]));
             }
             (index, Err(error)) => {
                 report(Progress::Skipped(order[index]));
-                failures.push(format!("{}: {}", order[index], in_words(&error)));
+                failures.push(format!("{}: {}", order[index], describe_io_error(&error)));
             }
         }
     }
@@ -53,13 +53,13 @@ pub(super) async fn connect(
     failures.sort_unstable();
     let more = match failures.len().saturating_sub(NAMED_MAX) {
         0 => String::new(),
-        more => format!(", nor to {more} more"),
+        more => format!(" (and {more} more)"),
     };
     failures.truncate(NAMED_MAX);
-    Err(format!("no connection to {}{more}", failures.join(", nor to ")))
+    Err(format!("cannot connect to {}{more}", failures.join("; ")))
 }
 
-/// Takes turns between IPv4 and IPv6, beginning with the first address, so that a broken family costs one delay.
+/// Alternates between IPv4 and IPv6, beginning with the first address, so that a broken family costs one delay.
 fn alternate_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let (first, mut other): (VecDeque<_>, VecDeque<_>) =
         addresses.iter().copied().partition(|address| address.is_ipv4() == addresses[0].is_ipv4());

@@ -1,9 +1,9 @@
-//! Resolves host names through the C library, so that they mean what they mean to every other program on the machine.
+//! Resolves host names through the C library, so that they resolve as in every other program on the machine.
 //!
 //! The C library blocks a thread for each lookup, and nothing can cancel it. So a name has at most one lookup at a
 //! time, on a thread that exists only while there is work. Names whose last lookup was slow share a smaller pool of
 //! threads, and a caller that has an earlier result waits only briefly for a new one. The library reports no TTL, so
-//! callers say how old a result may be.
+//! callers specify the maximum age of a result.
 
 mod srv;
 mod system;
@@ -33,15 +33,15 @@ const CURRENT_AGE_MAX: Duration = Duration::from_secs(1);
 const RECENT_AGE_MAX: Duration = Duration::from_secs(20);
 /// For this long after [`RECENT_AGE_MAX`], a result is renewed in the background without delaying its callers.
 const RENEWAL_GRACE: Duration = Duration::from_secs(5);
-/// How long addresses stay in use while no name server answers, and how long an unused name is remembered.
+/// How long addresses stay in use while no name server responds, and how long an unused name is remembered.
 const KEEP_MAX: Duration = Duration::from_secs(600);
 
 /// How old the addresses of a name may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// Good enough to go on with connections that work.
+    /// This is sufficient while connections work.
     Recent,
-    /// For use after a failure, which may mean that the name has moved.
+    /// This is used after a failure, which may mean that the name has new addresses.
     Current,
 }
 
@@ -62,8 +62,8 @@ struct Shared {
 }
 
 struct State {
-    entries: HashMap<Name, Entry>,
-    /// Indexed as [`THREADS_MAX`].
+    entries: HashMap<Name, CacheEntry>,
+    /// The pools are in the order of [`THREADS_MAX`].
     pools: [Pool; 2],
     pruned: Instant,
 }
@@ -87,8 +87,8 @@ struct Running {
 }
 
 #[derive(Default)]
-struct Entry {
-    /// When the last finished lookup was requested, and what callers get until the next one has finished.
+struct CacheEntry {
+    /// The request time of the last finished lookup, and the result that callers get until the next one finishes.
     last: Option<(Instant, Outcome)>,
     /// When the addresses in `last` were last confirmed.
     confirmed: Option<Instant>,
@@ -121,7 +121,7 @@ impl DnsResolver {
         Ok(running.finished().await?.iter().map(SocketAddr::ip).collect())
     }
 
-    /// Returns the addresses of a name for a connection. The last ones are used while no name server answers.
+    /// Returns the addresses of a name for a connection. The last ones are used while no name server responds.
     pub async fn resolve(&self, host: &str, family: Option<IpFamily>, freshness: Freshness) -> Outcome {
         let name = (host.to_owned(), family);
         let (running, has_earlier) = {
@@ -136,7 +136,7 @@ impl DnsResolver {
             match last {
                 Some((age, last)) if age < age_max => return last,
                 Some((age, Ok(last))) if is_slow || age < age_max + grace => {
-                    // If the lookup cannot start, the next caller tries again.
+                    // If the lookup cannot start, the next caller retries.
                     let _ = self.start(&mut state, name);
                     return Ok(last);
                 }
@@ -178,7 +178,9 @@ impl DnsResolver {
             let (shared, thread) = (self.0.clone(), std::thread::Builder::new().name("resolver".to_owned()));
             match thread.stack_size(STACK_BYTES).spawn(move || shared.work(index)) {
                 Ok(_) => pool.threads += 1,
-                Err(error) if pool.threads == 0 => return Err(failed(format!("no thread could be started: {error}"))),
+                Err(error) if pool.threads == 0 => {
+                    return Err(failed(format!("failed to spawn a resolver thread: {error}")));
+                }
                 // One of the running threads will take the job.
                 Err(_) => {}
             }
@@ -192,7 +194,7 @@ impl DnsResolver {
 impl Running {
     async fn finished(mut self) -> Outcome {
         let outcome = self.outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-        outcome.unwrap_or_else(|| Err("the lookup of a name panicked".to_owned()))
+        outcome.unwrap_or_else(|| Err("the DNS lookup panicked".to_owned()))
     }
 }
 

@@ -10,7 +10,7 @@ use hickory_resolver::system_conf::parse_resolv_conf;
 
 pub(super) async fn lookup(name: &str) -> Result<Vec<(String, u16)>, String> {
     let found = async {
-        let unusable = |why: String| format!("/etc/resolv.conf cannot be used: {why}");
+        let unusable = |why: String| format!("cannot use /etc/resolv.conf: {why}");
         let text = std::fs::read("/etc/resolv.conf").map_err(|e| unusable(e.to_string()))?;
         let (config, options) = parse_resolv_conf(text).map_err(|e| unusable(e.to_string()))?;
         search(name, &config, options).await
@@ -33,7 +33,7 @@ pub(super) async fn search(
                 Ok(found) if !found.is_empty() => return Ok(found),
                 Ok(_) => break,
                 Err(why) => {
-                    failure = Some(format!("the name server {} has failed: {why}", servers[0].ip));
+                    failure = Some(format!("the name server {} failed: {why}", servers[0].ip));
                     // The remaining candidates begin with the next server too, so that they do not wait again.
                     servers.rotate_left(1);
                 }
@@ -57,7 +57,7 @@ fn candidates(name: &str, config: &ResolverConfig, ndots: usize) -> Result<Vec<N
     Ok(names)
 }
 
-/// Returns no record if the server says that there is none.
+/// Returns an empty list if the server reports that there is no record.
 async fn query(server: &NameServerConfig, options: &ResolverOpts, name: &Name) -> Result<Vec<(String, u16)>, String> {
     let config = ResolverConfig::from_name_servers(vec![server.clone()]);
     let resolver = TokioResolver::builder_with_config(config, Default::default()).with_options(options.clone());

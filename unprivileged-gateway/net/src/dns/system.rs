@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 pub enum LookupError {
     /// The name does not exist, or has no address of the requested family.
     Unknown,
-    /// The name servers are silent or failing.
+    /// The name servers did not respond, or failed.
     NoAnswer,
     Failed(String),
 }
@@ -19,9 +19,9 @@ impl LookupError {
     pub(super) fn describe(&self, host: &str, family: Option<IpFamily>) -> String {
         let why = match (self, family) {
             (LookupError::Unknown, None) => "it is not known to DNS or /etc/hosts; check the name",
-            (LookupError::Unknown, Some(IpFamily::Ipv4)) => "it has no IPv4 address; check the name and the family",
-            (LookupError::Unknown, Some(IpFamily::Ipv6)) => "it has no IPv6 address; check the name and the family",
-            (LookupError::NoAnswer, _) => "no name server has answered; check /etc/resolv.conf and the network",
+            (LookupError::Unknown, Some(IpFamily::Ipv4)) => "it has no IPv4 address; check the name and the IP family",
+            (LookupError::Unknown, Some(IpFamily::Ipv6)) => "it has no IPv6 address; check the name and the IP family",
+            (LookupError::NoAnswer, _) => "no name server responded; check /etc/resolv.conf and the network",
             (LookupError::Failed(why), _) => why,
         };
         format!("{host} cannot be resolved: {why}")

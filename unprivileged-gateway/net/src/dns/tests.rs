@@ -9,7 +9,7 @@ fn host(number: u8) -> SocketAddr {
     ([127, 0, 0, number], 0).into()
 }
 
-/// Lets time pass at once. The clock runs again afterwards, or it would jump ahead while a thread works.
+/// Advances the clock and resumes it, because a paused clock would jump ahead while a thread works.
 pub(crate) async fn skip(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
@@ -18,8 +18,8 @@ pub(crate) async fn skip(time: Duration) {
 
 #[tokio::test]
 async fn a_result_is_renewed_by_its_age_and_outlasts_an_outage_but_not_a_deletion() {
-    let answer = Arc::new(Mutex::new(Ok(vec![host(1)])));
-    let shared = answer.clone();
+    let lookup_result = Arc::new(Mutex::new(Ok(vec![host(1)])));
+    let shared = lookup_result.clone();
     let resolver = DnsResolver::with(move |_, _| shared.lock().unwrap().clone());
     for (now, seconds, freshness, expected) in [
         (Ok(1), 0, Freshness::Recent, Ok(1)),
@@ -27,11 +27,11 @@ async fn a_result_is_renewed_by_its_age_and_outlasts_an_outage_but_not_a_deletio
         (Ok(2), 0, Freshness::Current, Ok(2)),
         (Ok(3), 30, Freshness::Recent, Ok(3)),
         (Err(LookupError::NoAnswer), 300, Freshness::Current, Ok(3)),
-        (Err(LookupError::NoAnswer), 301, Freshness::Current, Err("no name server has answered")),
+        (Err(LookupError::NoAnswer), 301, Freshness::Current, Err("no name server responded")),
         (Ok(4), 1, Freshness::Recent, Ok(4)),
         (Err(LookupError::Unknown), 1, Freshness::Current, Err("db cannot be resolved: it is not known")),
     ] {
-        *answer.lock().unwrap() = now.map(|number| vec![host(number)]);
+        *lookup_result.lock().unwrap() = now.map(|number| vec![host(number)]);
         skip(Duration::from_secs(seconds)).await;
         match (resolver.resolve("db", None, freshness).await, expected) {
             (Ok(found), Ok(number)) => assert_eq!(*found, [host(number)], "after {seconds} s"),
@@ -60,7 +60,7 @@ async fn more_dead_names_than_threads_delay_neither_another_name_nor_their_own_c
         let twice = names.iter().chain(&names);
         futures_util::future::try_join_all(twice.map(|name| resolver.resolve(name, None, Freshness::Current)))
     };
-    resolve_all().await.expect("slow answers");
+    resolve_all().await.expect("the slow lookups should succeed");
     assert_eq!(calls.load(Ordering::Relaxed), names.len(), "callers share a lookup");
     let _closed = gate.write().unwrap();
     skip(RECENT_AGE_MAX * 2).await;
@@ -71,7 +71,7 @@ async fn more_dead_names_than_threads_delay_neither_another_name_nor_their_own_c
 
 #[test]
 fn the_c_library_is_asked_for_one_family() {
-    let found = system::lookup("localhost", Some(IpFamily::Ipv4)).expect("it is always known");
+    let found = system::lookup("localhost", Some(IpFamily::Ipv4)).expect("localhost should resolve");
     assert!(!found.is_empty() && found.iter().all(|address| address.is_ipv4() && address.ip().is_loopback()));
     // An address needs no name server, and has no address of the other family.
     assert!(system::lookup("127.0.0.1", None).is_ok() && system::lookup("127.0.0.1", Some(IpFamily::Ipv6)).is_err());
@@ -116,5 +116,5 @@ async fn srv_names_follow_the_order_of_servers_and_of_the_search_list() {
     assert_eq!(search("_m._tcp.my_db", &["other", "prod"], 5).await, found("_m._tcp.my_db.prod"));
     assert_eq!(search("_m._tcp.my_db", &[], 5).await, found("_m._tcp.my_db.corp"));
     assert_eq!(search("_m._tcp.my_db", &["prod"], 2).await, found("_m._tcp.my_db"));
-    assert_eq!(search("_m._tcp.public", &[], 1).await, None, "the first server's denial is final");
+    assert_eq!(search("_m._tcp.public", &[], 1).await, None, "the first server's NXDOMAIN should be final");
 }

@@ -1,6 +1,6 @@
 //! Spreads requests over the addresses of a name, and avoids those that fail.
 //!
-//! Addresses take turns among the best that there are. Only the family that the system prefers is used while it works,
+//! Requests rotate among the healthiest addresses. Only the family that the system prefers is used while it works,
 //! because the two families usually lead to the same servers.
 
 use std::collections::HashMap;
@@ -12,11 +12,11 @@ use tokio::time::Instant;
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(160);
 
-/// What the last request has shown about an address, from best to worst.
+/// The health of an address according to its last request, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     Working,
-    /// It has rejected the request, which may be the request's fault.
+    /// The server rejected the request, which may be the request's fault.
     Rejecting,
     Failing,
 }
@@ -47,7 +47,7 @@ impl Balancer {
             let failure = self.failures.get(address).filter(|failure| now < failure.until);
             (failure.map_or(Health::Working, |failure| failure.health), address.is_ipv4() != preferred.is_ipv4())
         };
-        // Name servers shuffle their answers, so the turns need an order of their own.
+        // Name servers shuffle their records, so the rotation needs its own stable order.
         addresses.sort_by_key(|address| (rank(address), *address));
         let best = rank(&addresses[0]);
         let equals = addresses.iter().take_while(|address| rank(address) == best).count();

@@ -1,7 +1,7 @@
 //! The HTTP client for everything but scrapes: HTTP/1.1, or HTTP/2 for gRPC.
 //!
 //! Each request chooses among the current addresses of its host, so requests follow a name that moves. After a failure
-//! the name is resolved again. A request is repeated only if none of it was written. Redirects are not followed,
+//! the name is resolved again. A request is retried only if none of it was written. Redirects are not followed,
 //! because a server must not send our data elsewhere, and responses are read up to a limit.
 
 use super::balance::{Balancer, Health};
@@ -31,9 +31,9 @@ const AGE_MIN: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 pub struct ClientOptions {
     pub protocol: Alpn,
-    /// The limit for a whole request.
+    /// The timeout of a whole request.
     pub timeout: Duration,
-    /// The limit for resolving the name, and then for everything up to the end of the handshake.
+    /// The timeout of the DNS lookup, and separately of connecting up to the end of the handshake.
     pub connect_timeout: Duration,
     /// A connection that has been idle for longer is not used again.
     pub idle_max: Duration,
@@ -62,7 +62,7 @@ pub struct HttpClient {
     has_failed: AtomicBool,
 }
 
-/// How far a request has come. It is kept outside of the request's future, which a timeout drops.
+/// The progress of a request. It is kept outside the request's future, which a timeout drops.
 #[derive(Default)]
 struct Attempt {
     proxy: Option<Arc<Proxy>>,
@@ -92,7 +92,7 @@ impl HttpClient {
         HttpClient { connector, options, pool, balancer, has_failed }
     }
 
-    /// Reads the certificates now if `url` needs them, so that unusable ones are reported at the start.
+    /// Reads the certificates now if `url` needs them, so that unusable ones are reported at startup.
     pub fn ready_for(self, url: &str) -> Result<HttpClient, ClientTlsError> {
         if url.starts_with("https://") { self.connector.load_tls().map(|()| self) } else { Ok(self) }
     }
@@ -186,7 +186,7 @@ impl HttpClient {
     async fn addresses(&self, dialer: &Dialer<'_>, origin: &Origin) -> Result<Vec<SocketAddr>, ConnectError> {
         let has_failed = self.has_failed.swap(false, Ordering::Relaxed);
         let found = dialer.resolve(if has_failed { Freshness::Current } else { Freshness::Recent }).await;
-        // Connections that are open outlast a name that is missing for a moment.
+        // Open connections stay in use while the name briefly fails to resolve.
         let open = |error| Some(self.pool.peers(origin)).filter(|peers| !peers.is_empty()).ok_or(error);
         let mut addresses = found.or_else(open)?;
         self.balancer().sort(&mut addresses, Instant::now());
@@ -207,7 +207,7 @@ impl HttpClient {
         Ok(reply)
     }
 
-    /// Gives up the connection of a request without a response, and completes the description of the failure.
+    /// Closes the connection of a request without a response, and completes the description of the failure.
     fn failed(&self, attempt: &Attempt, mut failure: NoReply) -> NoReply {
         self.record(attempt, Health::Failing);
         if let Some(link) = &attempt.link {
@@ -272,9 +272,9 @@ fn health(status: u16, headers: &HeaderMap) -> Health {
 }
 
 fn broken(error: &hyper::Error) -> NoReply {
-    NoReply { text: format!("the exchange broke off: {}", chain(error)), stage: Stage::Sent }
+    NoReply { text: format!("the connection failed during the request: {}", chain(error)), stage: Stage::Sent }
 }
 
 fn rejected(origin: &Origin, alert: &str) -> NoReply {
-    NoReply { text: format!("no TLS with {}: {alert}", origin.address), stage: Stage::Handshake }
+    NoReply { text: format!("TLS handshake with {} failed: {alert}", origin.address), stage: Stage::Handshake }
 }

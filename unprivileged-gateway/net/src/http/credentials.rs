@@ -21,12 +21,12 @@ impl Credentials {
         let backend = destination_settings(common);
         let tokens = match &common.credential {
             Credential::None | Credential::Basic(_) | Credential::Bearer(_) => None,
-            Credential::OAuth2(who) => Some(TokenSource::for_backend(who, url, &backend)),
+            Credential::OAuth2(oauth2) => Some(TokenSource::for_backend(oauth2, url, &backend)),
             Credential::AzureAd(azure) => Some(TokenSource::azure((**azure).clone(), &backend)),
         };
         let tokens = tokens.transpose().map_err(|source| SetupError::Other {
             destination: destination.into(),
-            why: format!("for the token server: {source}"),
+            why: format!("cannot set up TLS for the token server: {source}"),
         })?;
         Ok(Credentials { common: common.clone(), tokens: tokens.map(Box::new) })
     }
@@ -65,7 +65,7 @@ impl Credentials {
         }
     }
 
-    /// Returns what to do about a backend that knows the credential but denies it access, if that is known.
+    /// Returns advice for a backend that accepts the credential but denies access, if there is any.
     pub fn advice_when_forbidden(&self) -> Option<&'static str> {
         matches!(&self.common.credential, Credential::AzureAd(azure) if azure.is_for_monitor()).then_some(
             "the identity needs the role Monitoring Metrics Publisher on the data collection rule, and a new \

@@ -1,4 +1,4 @@
-//! HTTP for destinations, token servers, the Kubernetes API and other gateways: the client, its results and their texts.
+//! The HTTP client for destinations, token servers, the Kubernetes API and other gateways, and its errors.
 
 mod balance;
 mod client;
@@ -14,7 +14,7 @@ use crate::client_tls::ClientTlsError;
 use crate::connect::{ConnectError, ConnectSettings, Step};
 use config::{Common, DestinationTls, ProxyChoice, SecretMask};
 
-/// How much of a response is read. OTLP recommends this limit.
+/// The maximum size of a response that is read. OTLP recommends this limit.
 pub const RESPONSE_BYTES_MAX: usize = 4 << 20;
 pub(crate) const USER_AGENT: &str = concat!("bulkhead/", env!("CARGO_PKG_VERSION"));
 
@@ -27,7 +27,7 @@ pub enum SetupError {
     Other { destination: String, why: String },
 }
 
-/// Returns how a destination connects.
+/// Returns the connection settings of a destination.
 pub fn destination_settings(common: &Common) -> ConnectSettings {
     let tls = match &common.tls {
         Some(DestinationTls::On(tls)) => Some(tls),
@@ -51,7 +51,7 @@ pub struct NoReply {
     pub stage: Stage,
 }
 
-/// How far a request without a response has come.
+/// The stage at which a request failed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// There was no connection or no credential.
@@ -88,10 +88,10 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     one_line(SecretMask::default().apply(&text).as_bytes())
 }
 
-/// The longest piece of a backend's text that is kept, shown and logged. Unit: bytes.
+/// The maximum number of bytes of a backend's text that are kept, shown and logged.
 pub const TEXT_MAX: usize = 1024;
 
-/// A backend's untrusted response as one line of bounded length.
+/// Formats a backend's untrusted response as one line of bounded length.
 pub fn one_line(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(TEXT_MAX)]);
     let text: String = text.trim().chars().map(|c| if model::visible::is_hidden(c) { ' ' } else { c }).collect();

@@ -1,7 +1,7 @@
 //! The open connections of one [`super::HttpClient`].
 //!
-//! A connection leaves the pool at [`CONNECTION_AGE_MAX`], which also spreads the load behind a balancer that works on
-//! TCP. Leaving the pool never interrupts a request: the socket closes when its last response has been read.
+//! A connection leaves the pool at [`CONNECTION_AGE_MAX`], which also spreads the load behind a TCP load
+//! balancer. Leaving the pool never interrupts a request: the socket closes when its last response has been read.
 
 use crate::client_tls::Alpn;
 use crate::connect::{Alert, CONNECTION_AGE_MAX, Connection, Origin};
@@ -25,7 +25,7 @@ pub(super) type Outgoing = Request<Full<Bytes>>;
 #[derive(Default)]
 pub(super) struct Pool(Arc<Mutex<Vec<Pooled>>>);
 
-/// What is known about a connection.
+/// The properties of a connection.
 pub(super) struct Link {
     pub(super) origin: Origin,
     pub(super) peer: SocketAddr,
@@ -81,8 +81,7 @@ impl Pool {
         Ok(Pooled { link, sender, used: opened })
     }
 
-    /// Returns a connection that can take a request now. The most recently used one is preferred, so that surplus ones
-    /// age out.
+    /// Returns a ready connection. The most recently used one is preferred, so that surplus ones expire.
     pub(super) fn take(
         &self,
         origin: &Origin,

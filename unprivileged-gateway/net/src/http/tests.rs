@@ -1,4 +1,4 @@
-//! The client against servers and proxies on loopback, with names that the tests define.
+//! Tests the client against servers and proxies on loopback, with names that the tests define.
 
 use super::*;
 use crate::certificate::testing::{Issued, Request as Certificate};
@@ -165,7 +165,7 @@ async fn a_silent_and_a_closed_address_fail_no_request() {
 }
 
 #[tokio::test]
-async fn a_failure_says_how_far_the_request_has_come() {
+async fn a_failure_reports_the_stage_of_the_request() {
     let (own, other) = (Certificate::server().self_signed(), Certificate::server().self_signed());
     let trusting = ConnectSettings {
         tls: TlsSettings { ca: own.certificate_pem(), ..TlsSettings::default() },
@@ -180,7 +180,7 @@ async fn a_failure_says_how_far_the_request_has_come() {
             (&[][..], "http", closed, Stage::NotSent, "backend.example cannot be resolved"),
             (&[1], "http", closed, Stage::NotSent, "Connection refused"),
             (&[1], "https", closing, Stage::NotSent, "closed the connection during the TLS handshake"),
-            (&[1], "https", secure(&other, SslVerifyMode::NONE).await, Stage::Handshake, "no TLS with backend.example"),
+            (&[1], "https", secure(&other, SslVerifyMode::NONE).await, Stage::Handshake, "TLS handshake with backend"),
             (&[1], "https", secure(&own, mutual).await, Stage::Handshake, "requires a client certificate"),
         ] {
             let failure = Client::new(hosts, protocol, trusting.clone()).post(scheme, port).await.err().expect(text);
@@ -284,6 +284,6 @@ async fn a_socks_proxy_gets_the_credentials_and_the_name() {
     let client =
         |password| Client::new(&[], Alpn::Http1, through(format!("socks5://u:{password}@{}", at(1, proxy)), None));
     assert_eq!(client("p%40ss").reached(9, 1).await, [1]);
-    let failure = client("nope").post("http", 9).await.err().expect("a wrong password");
-    assert!(failure.stage == Stage::NotSent && failure.text.contains("rejects our credentials"), "{failure:?}");
+    let failure = client("nope").post("http", 9).await.err().expect("a wrong password should fail");
+    assert!(failure.stage == Stage::NotSent && failure.text.contains("rejected the credentials"), "{failure:?}");
 }

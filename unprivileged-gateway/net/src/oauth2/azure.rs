@@ -32,7 +32,7 @@ pub(super) async fn fetch(azure: &AzureAd, client: &HttpClient) -> Result<Issued
             let file = SecretSource::File(workload.token_file_path.clone());
             let client_id = workload.client_id.as_deref().unwrap_or_default();
             post(client_id, "client_assertion", &file, &[("client_assertion_type", ASSERTION_TYPE)])
-                .map_err(|why| format!("no federated token: {why}; on AKS, {advice}"))?
+                .map_err(|why| format!("cannot read the federated token: {why}; on AKS, {advice}"))?
         }
         AzureIdentity::Managed(managed) => {
             let resource = scope.strip_suffix("/.default").unwrap_or(scope);
@@ -42,7 +42,8 @@ pub(super) async fn fetch(azure: &AzureAd, client: &HttpClient) -> Result<Issued
         }
     };
     let result = request::send(client, request, &secrets).await;
-    result.map_err(|error| format!("no token from {}: {}", mask_url(&url), explain(&error, &azure.identity)))
+    result
+        .map_err(|error| format!("failed to get a token from {}: {}", mask_url(&url), explain(&error, &azure.identity)))
 }
 
 /// Returns the server's error with Entra's code, followed by what to do.
@@ -52,7 +53,7 @@ fn explain(error: &TokenError, identity: &AzureIdentity) -> String {
         let advice = if is_managed {
             "a managed identity needs the metadata service of an Azure VM; in a pod, use `workload_identity`"
         } else {
-            "check `cloud` and `authority_host`, and that the firewall or the proxy lets this host through"
+            "check `cloud` and `authority_host`, and that the firewall or the proxy allows this host"
         };
         return format!("{error}; {advice}");
     };
@@ -61,10 +62,10 @@ fn explain(error: &TokenError, identity: &AzureIdentity) -> String {
     let code = entra_code(description).or(json["error_codes"][0].as_u64());
     let advice = match (code.and_then(advice_for), status.as_u16()) {
         (Some(advice), _) => advice,
-        (None, 429 | 500..) => "this is usually temporary, and the request is repeated",
-        (None, 404 | 410) if is_managed => "the metadata service may be updating, and the request is repeated",
+        (None, 429 | 500..) => "this is usually temporary, and the request will be retried",
+        (None, 404 | 410) if is_managed => "the metadata service may be updating, and the request will be retried",
         (None, _) if is_managed => {
-            "assign the identity to this virtual machine or scale set, and write `client_id` if it is user-assigned"
+            "assign the identity to this virtual machine or scale set, and set `client_id` if it is user-assigned"
         }
         (None, _) if code.is_some() => "look the code up at https://login.microsoftonline.com/error",
         (None, _) => "check `tenant_id`, `cloud` and `authority_host`",

@@ -20,44 +20,44 @@ pub struct OAuth2 {
 }
 
 impl From<&config::OAuth2> for OAuth2 {
-    fn from(written: &config::OAuth2) -> OAuth2 {
+    fn from(configured: &config::OAuth2) -> OAuth2 {
         OAuth2 {
-            client_id: SecretSource::Inline(Secret::new(written.client_id.clone())),
-            client_secret: written.client_secret.clone(),
-            token_url: written.token_url.clone(),
-            scopes: written.scopes.clone(),
-            endpoint_params: written.endpoint_params.clone().into_iter().collect(),
-            connection: ConnectSettings::new(written.tls.as_ref(), &written.route, ProxyChoice::Environment),
+            client_id: SecretSource::Inline(Secret::new(configured.client_id.clone())),
+            client_secret: configured.client_secret.clone(),
+            token_url: configured.token_url.clone(),
+            scopes: configured.scopes.clone(),
+            endpoint_params: configured.endpoint_params.clone().into_iter().collect(),
+            connection: ConnectSettings::new(configured.tls.as_ref(), &configured.route, ProxyChoice::Environment),
         }
     }
 }
 
 pub(super) struct ClientCredentials {
-    who: OAuth2,
-    /// Whether the server wants our secret in the body of the request instead of a header.
+    settings: OAuth2,
+    /// Whether the server expects the secret in the request body instead of a header.
     in_body: AtomicBool,
 }
 
 impl From<OAuth2> for ClientCredentials {
-    fn from(who: OAuth2) -> ClientCredentials {
-        ClientCredentials { who, in_body: AtomicBool::new(false) }
+    fn from(settings: OAuth2) -> ClientCredentials {
+        ClientCredentials { settings, in_body: AtomicBool::new(false) }
     }
 }
 
 impl ClientCredentials {
     pub(super) async fn fetch(&self, client: &HttpClient) -> Result<IssuedToken, String> {
         let read = |source: &SecretSource| source.read().map_err(|e| e.to_string());
-        let (id, secret) = (read(&self.who.client_id)?, read(&self.who.client_secret)?);
+        let (id, secret) = (read(&self.settings.client_id)?, read(&self.settings.client_secret)?);
         let in_body = self.in_body.load(Ordering::Relaxed);
         let result = match self.request(client, id.expose(), secret.expose(), in_body).await {
-            // Servers differ in where they look for the secret, and do not advertise which way is theirs.
+            // Servers differ in where they expect the secret, and do not advertise it.
             Err(TokenError::Rejected { status, .. }) if status.is_client_error() => {
                 let other = self.request(client, id.expose(), secret.expose(), !in_body).await;
                 other.inspect(|_| self.in_body.store(!in_body, Ordering::Relaxed))
             }
             result => result,
         };
-        result.map_err(|error| format!("no token from {}: {error}", mask_url(&self.who.token_url)))
+        result.map_err(|error| format!("failed to get a token from {}: {error}", mask_url(&self.settings.token_url)))
     }
 
     async fn request(
@@ -67,7 +67,7 @@ impl ClientCredentials {
         secret: &str,
         in_body: bool,
     ) -> Result<IssuedToken, TokenError> {
-        let OAuth2 { token_url, scopes, endpoint_params, .. } = &self.who;
+        let OAuth2 { token_url, scopes, endpoint_params, .. } = &self.settings;
         let scope = scopes.join(" ");
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend((!scope.is_empty()).then_some(("scope", scope.as_str())));

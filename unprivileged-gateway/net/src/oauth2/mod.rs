@@ -1,4 +1,4 @@
-//! Access tokens that are fetched and renewed: by OAuth 2.0 client credentials, or for an Azure identity.
+//! Fetches and renews access tokens, with OAuth 2.0 client credentials or for an Azure identity.
 //!
 //! [`TokenSource`] caches one token and renews it before it expires or after a rejection, one request at a time. Secret
 //! files are read again for each token. No error contains a secret, and redirects are not followed.
@@ -28,7 +28,7 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(30);
 /// The timeout of a token request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tokens of one client. Share it: a second one would fetch a second token.
+/// The token cache of one client. It should be shared, because each instance fetches its own token.
 pub struct TokenSource {
     client: HttpClient,
     grant: Grant,
@@ -57,34 +57,34 @@ struct CachedToken {
 
 impl TokenSource {
     /// Fails if the certificates cannot be used. Nothing is fetched yet.
-    pub fn new(who: OAuth2) -> Result<TokenSource, ClientTlsError> {
-        let (url, settings) = (who.token_url.clone(), who.connection.clone());
-        TokenSource::with(&url, settings, Grant::ClientCredentials(who.into()))
+    pub fn new(oauth2: OAuth2) -> Result<TokenSource, ClientTlsError> {
+        let (url, settings) = (oauth2.token_url.clone(), oauth2.connection.clone());
+        TokenSource::with(&url, settings, Grant::ClientCredentials(oauth2.into()))
     }
 
     /// Creates the source for the backend at `url`.
     ///
-    /// A token server without `tls` of its own may be public or may stand beside the backend. So both the system's CAs
+    /// A token server without `tls` of its own may be public or may run beside the backend. So both the system's CAs
     /// and the backend's are trusted, and the backend's `server_name` and `insecure` apply only on the backend's host.
     pub(crate) fn for_backend(
-        written: &config::OAuth2,
+        configured: &config::OAuth2,
         url: &str,
         backend: &ConnectSettings,
     ) -> Result<TokenSource, ClientTlsError> {
-        let mut who = OAuth2::from(written);
-        if written.tls.is_none() {
-            let is_same_host = host_of(url) == host_of(&who.token_url);
-            who.connection.tls = match backend.tls.clone() {
+        let mut oauth2 = OAuth2::from(configured);
+        if configured.tls.is_none() {
+            let is_same_host = host_of(url) == host_of(&oauth2.token_url);
+            oauth2.connection.tls = match backend.tls.clone() {
                 tls if is_same_host => TlsSettings { adds_system_roots: true, ..tls },
                 TlsSettings { ca, cert, key, .. } => {
                     TlsSettings { ca, cert, key, adds_system_roots: true, ..TlsSettings::default() }
                 }
             };
         }
-        if written.route.proxy.is_none() {
-            inherit_proxy(&mut who.connection.proxy, &who.token_url, &backend.proxy);
+        if configured.route.proxy.is_none() {
+            inherit_proxy(&mut oauth2.connection.proxy, &oauth2.token_url, &backend.proxy);
         }
-        TokenSource::new(who)
+        TokenSource::new(oauth2)
     }
 
     /// Creates the source for the Azure identity of a backend.
@@ -107,7 +107,7 @@ impl TokenSource {
         Ok(TokenSource { client: HttpClient::new(settings, options).ready_for(url)?, grant, cache: Mutex::default() })
     }
 
-    /// Returns a token that is valid now. An error is a sentence that names the server and its response.
+    /// Returns a token that is valid now. An error names the server and its response.
     pub async fn token(&self) -> Result<Secret, String> {
         let called = Instant::now();
         let mut cache = self.cache.lock().await;
@@ -122,7 +122,7 @@ impl TokenSource {
             Err(why) => why,
         };
         if let Some(token) = cache.token.as_mut().filter(|token| is_ahead(token.usable_until)) {
-            tracing::warn!(error = %why, "a token could not be renewed; the current one is used until it expires");
+            tracing::warn!(error = %why, "failed to renew the token; using the current one until it expires");
             token.renew_at = token.usable_until.min(Some(Instant::now() + RENEWAL_PAUSE));
             return Ok(token.value.clone());
         }

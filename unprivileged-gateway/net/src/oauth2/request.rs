@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 /// The maximum size of a response. Tokens have a few kilobytes.
 pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// A token as a server has issued it.
+/// A token that a server has issued.
 pub(super) struct IssuedToken {
     pub(super) value: Secret,
     pub(super) lifetime: Option<Duration>,
@@ -30,7 +30,7 @@ impl fmt::Display for TokenError {
             TokenError::NoResponse(text) => f.write_str(text),
             TokenError::Rejected { status, body } => write!(f, "HTTP {status}: {}", one_line(body.as_bytes())),
             TokenError::TooLong => write!(f, "the response is longer than {RESPONSE_BYTES_MAX} bytes"),
-            TokenError::NoToken => f.write_str("the response holds no access_token"),
+            TokenError::NoToken => f.write_str("the response contains no access_token"),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Chooses the proxy for a connection, from the settings or from the environment.
 //!
-//! The variables mean what they mean to Go programs, so this machine is never reached through a proxy that they name.
+//! The variables have the same meaning as in Go, so loopback hosts never use a proxy from the environment.
 //! Every text about a proxy passes through [`Proxy::describe`], which masks its credentials.
 
 mod exemptions;
@@ -17,7 +17,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Which proxy to use. The default is none.
+/// The proxy settings of a connection. The default uses no proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxySettings {
     pub choice: ProxyChoice,
@@ -67,7 +67,7 @@ impl Proxy {
         Ok(())
     }
 
-    /// Returns the mask for what the proxy has seen, and may repeat in a response.
+    /// Returns the mask for the secrets that the proxy has seen and may repeat in a response.
     fn mask(&self) -> SecretMask {
         let mut mask = SecretMask::default();
         mask.add_url(self.written.expose());
@@ -77,7 +77,7 @@ impl Proxy {
         mask
     }
 
-    /// Names the proxy before the text of a failure.
+    /// Prefixes the text of a failure with the proxy's URL.
     pub fn describe(&self, failure: &str) -> String {
         format!("through the proxy {}: {}", self.url, self.mask().apply(failure))
     }
@@ -116,7 +116,7 @@ impl Proxies {
                     let text = value(name);
                     let url = if text.contains("://") { text } else { format!("http://{text}") };
                     match Proxy::new(&url, settings) {
-                        // Other programs ignore a value that is no URL too, but they would use these proxies.
+                        // Other programs also ignore a value that is not a URL, but they would use these SOCKS proxies.
                         Err(why) if url.starts_with("socks") => Some(Err(format!("the variable {name} {why}"))),
                         proxy => proxy.ok().map(Ok),
                     }
@@ -131,7 +131,7 @@ impl Proxies {
         }
     }
 
-    /// gRPC needs a tunnel even without TLS, and takes `HTTPS_PROXY` for it, as grpc-go does.
+    /// gRPC needs a tunnel even without TLS, and uses `HTTPS_PROXY` for it, as grpc-go does.
     pub(crate) fn choose(&self, origin: &Origin, is_grpc: bool) -> Result<Option<&Arc<Proxy>>, String> {
         let Some(proxy) = (if origin.https || is_grpc { &self.secure } else { &self.plain }) else { return Ok(None) };
         let (host, port) = origin.host_and_port()?;
@@ -160,7 +160,7 @@ mod tests {
     /// Returns the proxy for a URL, in which the scheme `grpc` stands for gRPC without TLS.
     fn chosen(settings: &ProxySettings, variables: &[(&str, &str)], url: &str) -> String {
         let variable = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).into());
-        let (scheme, address) = url.split_once("://").expect("a URL");
+        let (scheme, address) = url.split_once("://").expect("the URL should have a scheme");
         let origin = Origin { https: scheme == "https", address: address.into() };
         match Proxies::new(settings, variable).choose(&origin, scheme == "grpc") {
             Ok(proxy) => proxy.map_or("direct".to_owned(), |proxy| proxy.url.to_string()),

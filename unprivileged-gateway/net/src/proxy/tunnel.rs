@@ -33,7 +33,7 @@ impl Proxy {
         headers.entry(http::header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
         self.authorize(&mut headers).map_err(Error::other)?;
         for (name, value) in &headers {
-            // Some proxies know the names of headers only in their usual case.
+            // Some proxies recognise header names only in their canonical case.
             let words = name.as_str().split('-').map(|word| {
                 let (first, rest) = word.split_at(word.len().min(1));
                 first.to_ascii_uppercase() + rest
@@ -45,7 +45,9 @@ impl Proxy {
         let mut head = Vec::new();
         while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
             if head.len() >= HEAD_BYTES_MAX {
-                return Err(Error::other("its response has no end; check that this is the port of an HTTP proxy"));
+                return Err(Error::other(
+                    "the response header is too long; check that this is the port of an HTTP proxy",
+                ));
             }
             head.push(stream.read_u8().await?);
         }
@@ -66,7 +68,7 @@ impl Proxy {
         const PASSWORD: u8 = 2;
         let credentials = self.credentials().map_err(Error::other)?;
         send(stream, if credentials.is_some() { &[5, 2, ANONYMOUS, PASSWORD] } else { &[5, 1, ANONYMOUS] }).await?;
-        let rejected = || Error::other(format!("it rejects our credentials; {CREDENTIALS_ADVICE}"));
+        let rejected = || Error::other(format!("the proxy rejected the credentials; {CREDENTIALS_ADVICE}"));
         match (receive(stream).await?, credentials) {
             ([5, ANONYMOUS], _) => {}
             ([5, PASSWORD], Some([user, password])) => {
@@ -74,7 +76,7 @@ impl Proxy {
                 let [_, 0] = receive(stream).await? else { return Err(rejected()) };
             }
             ([5, _], _) => return Err(rejected()),
-            _ => return Err(Error::other("it does not speak SOCKS5; check the scheme of the proxy's URL")),
+            _ => return Err(Error::other("the proxy does not support SOCKS5; check the scheme of the proxy's URL")),
         }
         let (host, port) = origin.host_and_port().map_err(Error::other)?;
         let (kind, host) = match host.parse() {
@@ -87,10 +89,10 @@ impl Proxy {
             [_, 0, _, 1] => 4,
             [_, 0, _, 4] => 16,
             [_, 0, _, _] => stream.read_u8().await?.into(),
-            [_, 2, ..] => return Err(Error::other("its rules forbid the connection")),
-            [_, 3 | 4, ..] => return Err(Error::other("it cannot reach the host")),
-            [_, 5, ..] => return Err(Error::other("the host has refused the connection")),
-            [_, code, ..] => return Err(Error::other(format!("it reports the SOCKS5 error {code}"))),
+            [_, 2, ..] => return Err(Error::other("the proxy's rules forbid the connection")),
+            [_, 3 | 4, ..] => return Err(Error::other("the proxy cannot reach the host")),
+            [_, 5, ..] => return Err(Error::other("the host refused the connection")),
+            [_, code, ..] => return Err(Error::other(format!("the proxy returned SOCKS5 error {code}"))),
         };
         stream.read_exact(&mut vec![0; address_bytes + 2]).await.map(drop)
     }
