@@ -1,7 +1,7 @@
 //! Converts journal entries, as journalctl prints them, to an OTLP logs request.
 //!
-//! Only [`FIELDS`] are read. Any program on the machine can write them, so each may be missing, binary or repeated: of the unit, the host
-//! and the priority the first value counts.
+//! Only [`FIELDS`] are read. Any program on the machine can write them, so each may be missing, binary or repeated. If
+//! the unit, the host or the priority is repeated, the first value is used.
 
 use super::export::Fields;
 use model::loki::JOURNAL;
@@ -10,9 +10,9 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Valu
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 
-/// The label `job` of every entry.
+/// The `job` label of every entry.
 pub(super) const JOB: &str = "systemd-journal";
-/// Longest cursor that a WAL mark can hold. Unit: bytes.
+/// The maximum length of a cursor that a WAL watermark can hold.
 const CURSOR_BYTES_MAX: usize = 255;
 /// The fields requested from journalctl.
 pub(super) const FIELDS: [&str; 14] = [
@@ -32,23 +32,22 @@ pub(super) const FIELDS: [&str; 14] = [
     "_UID",
 ];
 
-/// One entry.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
-    /// Where to continue after it.
+    /// The journal position at which reading resumes after this entry.
     pub(super) cursor: String,
-    /// Unix nanoseconds.
+    /// The timestamp, in Unix nanoseconds.
     at: u64,
     message: String,
     unit: String,
     host: String,
-    /// Severity number, level.
+    /// The OTLP severity number and the name of the level.
     level: Option<(i32, &'static str)>,
     attributes: Vec<(&'static str, String)>,
 }
 
 impl Entry {
-    /// Errors: a short reason.
+    /// Returns a short reason if the entry has no valid cursor or timestamp.
     pub(super) fn parse(fields: &Fields) -> Result<Entry, &'static str> {
         let field =
             |name: &str| fields.get(name).map(|value| String::from_utf8_lossy(value).into_owned()).unwrap_or_default();
@@ -57,10 +56,10 @@ impl Entry {
         if cursor.is_empty() || cursor.len() > CURSOR_BYTES_MAX {
             return Err("its cursor is missing or too long");
         }
-        let at = field("__REALTIME_TIMESTAMP").parse::<u64>().map_err(|_| "its time is missing")?;
+        let at = field("__REALTIME_TIMESTAMP").parse::<u64>().map_err(|_| "its timestamp is missing or invalid")?;
         let names = ["_SYSTEMD_UNIT", "UNIT", "_SYSTEMD_USER_UNIT", "SYSLOG_IDENTIFIER"];
         let unit = names.into_iter().map(first).find(|unit| !unit.is_empty());
-        const KEPT: [(&str, &str); 6] = [
+        const ATTRIBUTES: [(&str, &str); 6] = [
             ("SYSLOG_IDENTIFIER", "syslog.identifier"),
             ("_PID", "process.pid"),
             ("_COMM", "process.command"),
@@ -68,7 +67,7 @@ impl Entry {
             ("_TRANSPORT", "journal.transport"),
             ("MESSAGE_ID", "journal.message_id"),
         ];
-        let kept = KEPT.iter().map(|(from, to)| (*to, field(from))).filter(|(_, value)| !value.is_empty());
+        let kept = ATTRIBUTES.iter().map(|(from, to)| (*to, field(from))).filter(|(_, value)| !value.is_empty());
         Ok(Entry {
             cursor,
             at: at.saturating_mul(1000),
@@ -80,13 +79,13 @@ impl Entry {
         })
     }
 
-    /// Its approximate size in a request. Unit: bytes.
-    pub(super) fn weight(&self) -> usize {
+    /// Returns the approximate number of bytes that the entry adds to a request.
+    pub(super) fn estimated_size(&self) -> usize {
         256 + self.message.len() + self.attributes.iter().map(|(_, value)| value.len() + 48).sum::<usize>()
     }
 }
 
-/// Syslog's eight priorities.
+/// Maps a syslog priority to an OTLP severity number and a level name.
 fn level(priority: &str) -> Option<(i32, &'static str)> {
     match priority {
         "0" | "1" => Some((21, "fatal")),
@@ -99,7 +98,7 @@ fn level(priority: &str) -> Option<(i32, &'static str)> {
     }
 }
 
-/// Entries as one request: a resource for each unit and level, in the order in which they first come.
+/// Builds one request with a resource for each unit, host and level, in order of first appearance.
 pub(super) fn request(entries: &[Entry]) -> ExportLogsServiceRequest {
     type Group<'a> = ((&'a str, &'a str, &'a str), Vec<LogRecord>);
     let mut groups: Vec<Group<'_>> = Vec::new();
@@ -150,7 +149,7 @@ mod tests {
     use super::*;
 
     fn parse(mut export: &[u8]) -> Result<Entry, &'static str> {
-        Entry::parse(&crate::journal::export::next_entry(&mut export, &FIELDS).map_err(|_| "it is cut")?)
+        Entry::parse(&crate::journal::export::next_entry(&mut export, &FIELDS).map_err(|_| "it is truncated")?)
     }
 
     #[test]
@@ -159,7 +158,7 @@ mod tests {
             b"__CURSOR=s=1;i=2\n__REALTIME_TIMESTAMP=1700000000000001\nMESSAGE\n\x03\0\0\0\0\0\0\0hi\xff\nPRIORITY=3\n\
             PRIORITY=6\n_SYSTEMD_UNIT=a.service\n_SYSTEMD_UNIT=b.service\n_COMM=\nX=y\n\n";
         assert!((0..export.len()).all(|cut| parse(&export[..cut]).is_err()));
-        let entry = parse(export).expect("an entry");
+        let entry = parse(export).expect("the entry is valid");
         assert_eq!(
             (entry.at, &entry.message[..], &entry.unit[..]),
             (1_700_000_000_000_001_000, "hi\u{fffd}", "a.service")
@@ -176,10 +175,11 @@ mod tests {
             let line = format!(
                 "__CURSOR=c\n__REALTIME_TIMESTAMP=1\nMESSAGE={message}\nPRIORITY={priority}\n_SYSTEMD_UNIT={unit}\n\n"
             );
-            parse(line.as_bytes()).expect("an entry")
+            parse(line.as_bytes()).expect("the entry is valid")
         };
-        let made = request(&[entry("a", "6", "1"), entry("b", "6", "2"), entry("a", "6", "3"), entry("a", "3", "4")]);
-        let counts: Vec<usize> = made.resource_logs.iter().map(|r| r.scope_logs[0].log_records.len()).collect();
+        let request =
+            request(&[entry("a", "6", "1"), entry("b", "6", "2"), entry("a", "6", "3"), entry("a", "3", "4")]);
+        let counts: Vec<usize> = request.resource_logs.iter().map(|r| r.scope_logs[0].log_records.len()).collect();
         assert_eq!(counts, [2, 1, 1]);
     }
 }

@@ -1,4 +1,5 @@
-//! Reads systemd's journal export format with bounded memory, however large a field is and however often it is repeated.
+//! Reads systemd's journal export format with bounded memory, however large a field is and however often it is
+//! repeated.
 //!
 //! A field is `NAME=value\n`, or `NAME\n`, a length of 64 bits, that many bytes and `\n`. An empty line ends an entry.
 
@@ -6,16 +7,16 @@ use model::loki::CUT_MARKER;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
-/// Bytes that are kept of the message and of any other field; the rest is replaced by a marker.
+/// The maximum size of the message and of any other field. The rest is replaced by a marker.
 pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const FIELD_BYTES_MAX: usize = 4096;
-/// The journal's own limit, and the character behind the name.
+/// The journal's limit of 64 bytes, plus the separator after the name.
 const NAME_BYTES_MAX: u64 = 65;
 
-/// Values by name. Those of a repeated field are joined by newlines.
+/// Field values by name. The values of a repeated field are joined by newlines.
 pub(super) type Fields = BTreeMap<&'static str, Vec<u8>>;
 
-/// The `wanted` fields of the next entry. Errors: the input ends before the entry does.
+/// Reads the `wanted` fields of the next entry. Fails if the input ends within the entry.
 pub(super) fn next_entry(input: &mut impl BufRead, wanted: &[&'static str]) -> io::Result<Fields> {
     let mut fields = Fields::new();
     loop {
@@ -39,7 +40,7 @@ pub(super) fn next_entry(input: &mut impl BufRead, wanted: &[&'static str]) -> i
     }
 }
 
-/// Completes a value that ends with its line, by at most `max` bytes.
+/// Appends at most `max` more bytes of the line to `value`, and skips the rest of the line.
 fn read_text(input: &mut impl BufRead, value: &mut Vec<u8>, max: u64) -> io::Result<()> {
     if !value.ends_with(b"\n") {
         input.take(max).read_until(b'\n', value)?;

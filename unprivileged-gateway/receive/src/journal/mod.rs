@@ -1,9 +1,10 @@
 //! Reads the system journal: a journalctl child follows it, and a thread appends its output to the WAL.
 //!
-//! journalctl decodes the journal's files. The journal's cursor is stored in the same WAL record as the entries ([`wal::Origin::Journal`]), so a
-//! start continues exactly after the stored entries. The very first start begins with the newest [`FIRST_ENTRIES`].
+//! journalctl decodes the journal's files. The journal's cursor is stored in the same WAL record as the entries
+//! ([`wal::Origin::Journal`]), so reading resumes exactly after the stored entries. The first start begins with the
+//! newest [`FIRST_ENTRIES`] entries.
 //!
-//! Limitation: a journal that forgot the cursor (it was vacuumed) continues with what it has; journalctl then begins at the nearest entry.
+//! Limitation: if the cursor's entry has been vacuumed, journalctl resumes at the nearest remaining entry.
 
 mod entry;
 mod export;
@@ -27,23 +28,23 @@ use telemetry::{Telemetry, now_ns};
 use tokio::sync::watch;
 use wal::{Origin, Stream};
 
-/// Entries that the first start of all begins with.
+/// The number of existing entries that are read when no cursor is stored yet.
 const FIRST_ENTRIES: &str = "1000";
 /// A batch is appended when it reaches this size or count, or its first entry has waited this long.
 const BATCH_BYTES: usize = 512 << 10;
 const BATCH_ENTRIES: usize = 1_000;
 const LINGER: Duration = Duration::from_millis(200);
-/// Entries between the reader and the writer: with their bound the memory is bounded.
+/// The capacity of the channel between the reader and the writer, which bounds memory use.
 const ENTRIES_WAITING: usize = 8;
-/// Pause before journalctl is started again; doubles each time.
-const AGAIN_FIRST: Duration = Duration::from_secs(1);
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+/// The delay before journalctl is restarted or an append is retried. It doubles after each failure.
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 /// How often the stop signal is checked while no entry arrives.
-const LOOK: Duration = Duration::from_millis(100);
-/// Bytes of journalctl's last error output that are logged.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The maximum number of bytes of journalctl's standard error that are logged.
 const STDERR_BYTES_MAX: u64 = 2_048;
 
-/// Starts the reader if the configuration requests it and something takes logs. Errors: a refused thread.
+/// Starts the reader if `logs.journal` is set and logs have a WAL. Fails if the thread cannot be started.
 pub fn start(
     config: &Config,
     store: &Store,
@@ -59,7 +60,7 @@ pub fn start(
     std::thread::Builder::new().name("journal".into()).spawn(move || reader.run()).map(Some)
 }
 
-/// One journal is one stream of marks: another folder or another choice of units is read from its own beginning.
+/// Returns the ID under which the cursor is stored. Another directory or set of units gets its own cursor.
 fn stream(journal: &Journal) -> [u8; 16] {
     let name = format!("{:?} {:?}", journal.directory, journal.units);
     xxhash_rust::xxh3::xxh3_128(name.as_bytes()).to_le_bytes()
@@ -76,25 +77,25 @@ struct JournalReader {
 
 impl JournalReader {
     fn run(self) {
-        let mut pause = AGAIN_FIRST;
+        let mut pause = RETRY_FIRST;
         while !self.stopped() {
             let began = Instant::now();
             let why = match self.spawn() {
                 Ok(child) => self.follow(child),
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                    "there is no journalctl: install systemd's tools, or remove `logs.journal`".to_owned()
+                    "journalctl was not found; install systemd's tools, or remove `logs.journal`".to_owned()
                 }
-                Err(e) => format!("journalctl cannot be started: {e}"),
+                Err(e) => format!("cannot start journalctl: {e}"),
             };
             if self.stopped() {
                 return;
             }
-            if began.elapsed() > AGAIN_MAX {
-                pause = AGAIN_FIRST;
+            if began.elapsed() > RETRY_MAX {
+                pause = RETRY_FIRST;
             }
-            tracing::warn!(again_in_s = pause.as_secs(), "the journal is not read: {why}");
+            tracing::warn!(again_in_s = pause.as_secs(), "cannot read the journal: {why}");
             self.sleep(pause);
-            pause = (pause * 2).min(AGAIN_MAX);
+            pause = (pause * 2).min(RETRY_MAX);
         }
     }
 
@@ -105,7 +106,7 @@ impl JournalReader {
     fn sleep(&self, how_long: Duration) {
         let end = Instant::now() + how_long;
         while !self.stopped() && Instant::now() < end {
-            std::thread::sleep(LOOK.min(end.saturating_duration_since(Instant::now())));
+            std::thread::sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())));
         }
     }
 
@@ -118,17 +119,17 @@ impl JournalReader {
             Some(cursor) => command.arg("--no-tail").arg(format!("--after-cursor={cursor}")),
             None => command.arg(format!("--lines={FIRST_ENTRIES}")),
         };
-        if let Some(folder) = &self.journal.directory {
-            command.arg("--directory").arg(folder);
+        if let Some(directory) = &self.journal.directory {
+            command.arg("--directory").arg(directory);
         }
         command.args(self.journal.units.iter().map(|unit| format!("--unit={unit}")));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
     }
 
-    /// Reads until the child ends or we do; gives the reason. The child does not outlive this call.
+    /// Reads until journalctl exits or the gateway stops, and returns the reason. The child is always reaped.
     fn follow(&self, mut child: Child) -> String {
         let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
-            return "it has no output".into();
+            return "the output pipes of journalctl are missing".into();
         };
         let (entries, received) = sync_channel(ENTRIES_WAITING);
         let reader = std::thread::Builder::new().name("journal-lines".into()).spawn(move || read(out, &entries));
@@ -137,7 +138,7 @@ impl JournalReader {
             let _ = err.take(STDERR_BYTES_MAX).read_to_string(&mut text);
             text
         });
-        let ended = self.take(&received);
+        let ended = self.append_entries(&received);
         drop(received);
         // It may have exited already; it is reaped in any case.
         let _ = child.kill();
@@ -150,24 +151,26 @@ impl JournalReader {
             return why;
         }
         let hint = if reported.contains("ermission") || reported.contains("not seeing messages") {
-            "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and start it again"
+            "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and restart the \
+             gateway"
         } else {
             ""
         };
         let status = status.map_or_else(|e| e.to_string(), |s| s.to_string());
-        format!("journalctl ended ({status}): {}{hint}", reported.trim())
+        format!("journalctl exited ({status}): {}{hint}", reported.trim())
     }
 
-    /// Appends entries to the WAL, batch by batch. `Err`: a reason to start over; `Ok`: the child's output ended, or the gateway stops.
-    fn take(&self, received: &Receiver<Fields>) -> Result<(), String> {
+    /// Appends entries to the WAL in batches until the child's output ends or the gateway stops. After an error,
+    /// journalctl must be restarted.
+    fn append_entries(&self, received: &Receiver<Fields>) -> Result<(), String> {
         let (mut batch, mut bytes, mut first): (Vec<Entry>, usize, Option<Instant>) = (Vec::new(), 0, None);
         loop {
-            let wait = first.map_or(LOOK, |at| LINGER.saturating_sub(at.elapsed()));
+            let wait = first.map_or(POLL_INTERVAL, |at| LINGER.saturating_sub(at.elapsed()));
             let ended = match received.recv_timeout(wait) {
                 Ok(fields) => {
                     match Entry::parse(&fields) {
                         Ok(entry) => {
-                            bytes += entry.weight();
+                            bytes += entry.estimated_size();
                             batch.push(entry);
                             first.get_or_insert_with(Instant::now);
                         }
@@ -192,19 +195,20 @@ impl JournalReader {
 
     fn unreadable(&self, why: &str) {
         self.telemetry.refused(Source::Journal, Signal::Logs, "unreadable", 1);
-        tracing::warn!("an entry of the journal is left out: {why}; it stays in the journal");
+        tracing::warn!("skipping a journal entry: {why}; it remains in the journal");
     }
 
-    /// Retries a batch until it is accepted; the journal waits meanwhile. Errors: the WAL holds another position than expected.
+    /// Retries a batch until it is accepted, and reads nothing meanwhile. Fails if the WAL holds an unexpected
+    /// position.
     fn store(&self, batch: &[Entry]) -> Result<(), String> {
         let body: bytes::Bytes = entry::request(batch).encode_to_vec().into();
         let (items, len) = (batch.len() as u32, body.len() as u64);
         let cursor = batch.last().map(|entry| entry.cursor.clone()).unwrap_or_default();
-        let mut pause = AGAIN_FIRST;
+        let mut pause = RETRY_FIRST;
         loop {
             let mark = self.store.mark_synced(Signal::Logs, &Stream::Journal(self.stream));
             let seq = mark.and_then(|m| m.contiguous_end()).unwrap_or(0);
-            let offered = IncomingFrame {
+            let frame = IncomingFrame {
                 signal: Signal::Logs,
                 kind: Kind::OtlpLogs,
                 items,
@@ -218,19 +222,19 @@ impl JournalReader {
                 source: Source::Journal,
                 origin: Some(Origin::Journal { journal: self.stream, seq, cursor: cursor.clone() }),
             };
-            match self.runtime.block_on(self.store.append_and_sync(offered)) {
+            match self.runtime.block_on(self.store.append_and_sync(frame)) {
                 Ok(SubmitResult::New) => {
                     self.telemetry.accepted(Source::Journal, Signal::Logs, u64::from(items), len);
                     return Ok(());
                 }
                 Ok(other) => {
-                    return Err(format!("the log holds another place of the journal ({other:?}); going on from there"));
+                    return Err(format!("the WAL holds a different journal position ({other:?}); resuming from there"));
                 }
                 Err(refusal) => {
                     self.telemetry.refused(Source::Journal, Signal::Logs, refusal.reason, u64::from(items));
-                    tracing::warn!(again_in_s = pause.as_secs(), "the journal waits: {refusal}");
+                    tracing::warn!(again_in_s = pause.as_secs(), "cannot store journal entries; retrying: {refusal}");
                     self.sleep(refusal.retry_after.unwrap_or(pause));
-                    pause = (pause * 2).min(AGAIN_MAX);
+                    pause = (pause * 2).min(RETRY_MAX);
                     if self.stopped() {
                         return Ok(());
                     }
@@ -240,7 +244,8 @@ impl JournalReader {
     }
 }
 
-/// Passes entries on until the output ends or the receiver is gone. An entry that is cut off comes again with the next journalctl.
+/// Forwards entries until the output ends or the receiver is dropped. A truncated entry is read again after journalctl
+/// restarts.
 fn read(out: ChildStdout, entries: &SyncSender<Fields>) {
     let mut out = BufReader::new(out);
     while export::next_entry(&mut out, &FIELDS).is_ok_and(|fields| entries.send(fields).is_ok()) {}

@@ -1,4 +1,4 @@
-//! A journal folder that grows under the reader, written by systemd's own writer.
+//! Tests the reader on a growing journal directory that systemd-journal-remote writes.
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// systemd-journal-remote, and a journalctl to read with. None: one is missing, and the skip was printed.
+/// Returns the path of systemd-journal-remote. If it or journalctl is missing, prints a skip notice and returns `None`.
 fn writer() -> Option<PathBuf> {
     let named = std::env::var_os("BULKHEAD_JOURNAL_REMOTE").map(PathBuf::from);
     let starts = |path: &PathBuf| {
@@ -18,13 +18,14 @@ fn writer() -> Option<PathBuf> {
     let reads = Command::new("journalctl").arg("--version").stdout(Stdio::null()).status().is_ok();
     if found.is_none() || !reads {
         println!(
-            "skipped: journal: no systemd-journal-remote or no journalctl: Debian's systemd-journal-remote and systemd (BULKHEAD_JOURNAL_REMOTE names the first)"
+            "skipped: journal: systemd-journal-remote or journalctl is missing; install Debian's \
+             systemd-journal-remote and systemd, or set BULKHEAD_JOURNAL_REMOTE"
         );
     }
     found.filter(|_| reads)
 }
 
-/// The writer as a command; taken out of its package, it needs its library beside it.
+/// Builds the writer's command. A binary that was extracted from its package needs the path of its libraries.
 fn journal_remote(path: &Path) -> Command {
     let mut command = Command::new(path);
     if let Some(libraries) = std::env::var_os("BULKHEAD_JOURNAL_REMOTE_LIBS") {
@@ -33,33 +34,40 @@ fn journal_remote(path: &Path) -> Command {
     command
 }
 
-/// Writes entries `from..to` into a journal file of the folder.
-fn write(remote: &Path, folder: &Path, file: &str, from: u32, to: u32) {
-    write_with(remote, folder, file, from..to, |_| String::new());
+/// Writes the entries `from..to` to a journal file in the directory.
+fn write(remote: &Path, directory: &Path, file: &str, from: u32, to: u32) {
+    write_with(remote, directory, file, from..to, |_| String::new());
 }
 
-/// `more`: further fields of an entry.
-fn write_with(remote: &Path, folder: &Path, file: &str, entries: std::ops::Range<u32>, more: impl Fn(u32) -> String) {
+/// `more` returns additional fields for an entry.
+fn write_with(
+    remote: &Path,
+    directory: &Path,
+    file: &str,
+    entries: std::ops::Range<u32>,
+    more: impl Fn(u32) -> String,
+) {
     let mut child = journal_remote(remote)
-        .arg(format!("--output={}", folder.join(file).display()))
+        .arg(format!("--output={}", directory.join(file).display()))
         .args(["--split-mode=none", "-"])
         .stdin(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .expect("the writer starts");
-    let mut input = child.stdin.take().expect("it reads");
+    let mut input = child.stdin.take().expect("stdin is piped");
     for i in entries {
         let at = 1_700_000_000_000_000_u64 + u64::from(i);
         let text = format!(
-            "__REALTIME_TIMESTAMP={at}\n__MONOTONIC_TIMESTAMP={i}\n_BOOT_ID=0123456789abcdef0123456789abcdef\nMESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n_HOSTNAME=h1\n{}\n",
+            "__REALTIME_TIMESTAMP={at}\n__MONOTONIC_TIMESTAMP={i}\n_BOOT_ID=0123456789abcdef0123456789abcdef\n\
+             MESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n_HOSTNAME=h1\n{}\n",
             i % 8,
             i % 3,
             more(i)
         );
-        input.write_all(text.as_bytes()).expect("written");
+        input.write_all(text.as_bytes()).expect("the entry is written");
     }
     drop(input);
-    assert!(child.wait().expect("it ends").success());
+    assert!(child.wait().expect("the writer exits").success());
 }
 
 struct Node {
@@ -70,10 +78,10 @@ struct Node {
 
 impl Node {
     fn new() -> Node {
-        let dir = tempfile::tempdir().expect("a folder");
-        std::fs::create_dir(dir.path().join("j")).expect("a folder");
+        let dir = tempfile::tempdir().expect("the directory is created");
+        std::fs::create_dir(dir.path().join("j")).expect("the directory is created");
         let telemetry = Telemetry::new();
-        let store = Store::open(&Node::config(dir.path()), telemetry.clone()).expect("a store");
+        let store = Store::open(&Node::config(dir.path()), telemetry.clone()).expect("the store opens");
         Node { dir, store, telemetry }
     }
 
@@ -82,31 +90,32 @@ impl Node {
             "storage: {{ path: {0}/wal, max: 64MiB }}\nlocal_view: {{}}\nlogs: {{ journal: {{ directory: {0}/j }} }}\n",
             dir.display()
         );
-        std::fs::write(dir.join("c.yaml"), text).expect("written");
+        std::fs::write(dir.join("c.yaml"), text).expect("the configuration is written");
         let request = Request { files: vec![dir.join("c.yaml")], ..Request::default() };
-        load(&request, &FakeEnvironment::default()).expect("a configuration").config
+        load(&request, &FakeEnvironment::default()).expect("the configuration is valid").config
     }
 
     fn start(&self) -> (watch::Sender<bool>, JoinHandle<()>) {
         let (stop, stopped) = watch::channel(false);
         let config = Node::config(self.dir.path());
-        let thread =
-            start(&config, &self.store, &self.telemetry, &stopped).expect("a thread").expect("it is configured");
+        let thread = start(&config, &self.store, &self.telemetry, &stopped)
+            .expect("the thread starts")
+            .expect("the journal is configured");
         (stop, thread)
     }
 
-    /// All messages in the log, in order.
+    /// Returns all messages in the WAL, in order.
     fn messages(&self) -> Vec<String> {
-        let log = &self.store.log(Signal::Logs).expect("served").log;
+        let log = &self.store.log(Signal::Logs).expect("logs have a WAL").log;
         let (mut reader, mut out) = (log.reader(0), Vec::new());
         loop {
-            let batch = reader.read(8 << 20).expect("readable");
+            let batch = reader.read(8 << 20).expect("the WAL is readable");
             if batch.frames.is_empty() {
                 return out;
             }
             for frame in &batch.frames {
-                let (_, _, raw) = model::envelope::decode(&frame.payload).expect("a frame");
-                let request = ExportLogsServiceRequest::decode(raw).expect("a request");
+                let (_, _, raw) = model::envelope::decode(&frame.payload).expect("the envelope is valid");
+                let request = ExportLogsServiceRequest::decode(raw).expect("the request is valid");
                 let records = request.resource_logs.iter().flat_map(|r| &r.scope_logs).flat_map(|s| &s.log_records);
                 let mut texts: Vec<(u64, String)> =
                     records.map(|r| (r.time_unix_nano, format!("{:?}", r.body))).collect();
@@ -120,29 +129,29 @@ impl Node {
     fn until(&self, count: usize) {
         let end = Instant::now() + TIMEOUT;
         while self.messages().len() < count {
-            assert!(Instant::now() < end, "{} of {count} entries", self.messages().len());
-            std::thread::sleep(LOOK);
+            assert!(Instant::now() < end, "only {} of {count} entries were stored", self.messages().len());
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
 #[test]
-fn a_growing_journal_is_read_once_across_stops_and_its_child_ends_with_us() {
+fn a_growing_journal_is_read_exactly_once_across_restarts() {
     let Some(remote) = writer() else { return };
     let node = Node::new();
-    let folder = node.dir.path().join("j");
-    write(&remote, &folder, "a.journal", 0, 200);
+    let directory = node.dir.path().join("j");
+    write(&remote, &directory, "a.journal", 0, 200);
     let (stop, thread) = node.start();
     node.until(200);
-    write(&remote, &folder, "b.journal", 200, 300);
+    write(&remote, &directory, "b.journal", 200, 300);
     node.until(300);
     let _ = stop.send(true);
-    thread.join().expect("it ends");
-    write(&remote, &folder, "c.journal", 300, 1_800);
+    thread.join().expect("the reader stops");
+    write(&remote, &directory, "c.journal", 300, 1_800);
     let (stop, thread) = node.start();
     node.until(1_800);
     let _ = stop.send(true);
-    thread.join().expect("it ends");
+    thread.join().expect("the reader stops");
     let messages = node.messages();
     let expected: Vec<String> =
         (0..1_800).map(|i| format!("Some(AnyValue {{ value: Some(StringValue(\"entry {i}\")) }})")).collect();
@@ -151,14 +160,14 @@ fn a_growing_journal_is_read_once_across_stops_and_its_child_ends_with_us() {
 }
 
 #[test]
-fn a_folder_that_is_no_journal_is_reported_and_tried_again_until_the_end() {
+fn the_reader_stops_while_it_retries_a_missing_directory() {
     let node = Node::new();
-    std::fs::remove_dir(node.dir.path().join("j")).expect("removed");
+    std::fs::remove_dir(node.dir.path().join("j")).expect("the directory is removed");
     let (stop, thread) = node.start();
-    // Usually long enough for a first attempt; the reader must stop both before and after one.
-    std::thread::sleep(LOOK);
+    // This is usually long enough for a first attempt. The reader must stop both before and after one.
+    std::thread::sleep(POLL_INTERVAL);
     let _ = stop.send(true);
-    thread.join().expect("it ends although journalctl does not start");
+    thread.join().expect("the reader stops although journalctl fails");
     node.store.close();
 }
 
@@ -176,7 +185,7 @@ fn entries_with_large_or_repeated_fields_arrive() {
     let (stop, thread) = node.start();
     node.until(4);
     let _ = stop.send(true);
-    thread.join().expect("it ends");
+    thread.join().expect("the reader stops");
     for (message, end) in node.messages().iter().zip(["entry 0\"", "x...[cut]\"", "x...[cut]\"", "entry 3\\ntoo\""]) {
         assert!(message.contains(end) && message.len() < large.len(), "{message:.100}");
     }

@@ -1,6 +1,6 @@
 //! Authenticates senders.
 //!
-//! The credential's file is read at most once a second. While it is unreadable, requests are refused and senders retry.
+//! The credential file is read at most once per second. While it is unreadable, requests are refused and senders retry.
 
 use super::errors::RequestError;
 use arc_swap::ArcSwapOption;
@@ -16,7 +16,7 @@ const REREAD: Duration = Duration::from_secs(1);
 
 pub(crate) struct Authorizer {
     auth: Auth,
-    known: ArcSwapOption<CachedCredential>,
+    cached: ArcSwapOption<CachedCredential>,
 }
 
 struct CachedCredential {
@@ -26,7 +26,7 @@ struct CachedCredential {
 
 impl Authorizer {
     pub(crate) fn new(auth: Auth) -> Authorizer {
-        Authorizer { auth, known: ArcSwapOption::empty() }
+        Authorizer { auth, cached: ArcSwapOption::empty() }
     }
 
     /// Compares the `Authorization` header; client certificates were already checked by the handshake.
@@ -34,33 +34,31 @@ impl Authorizer {
         if matches!(self.auth, Auth::Unset | Auth::Open | Auth::Mtls) {
             return Ok(());
         }
-        let shown = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
-        let shown = shown.ok_or(RequestError::Unauthenticated("no credential: an Authorization header is needed"))?;
-        let known = self.expected()?;
-        match same(&normal(shown), known.header.expose().as_bytes()) {
+        let presented = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
+        let presented = presented.ok_or(RequestError::Unauthenticated("the Authorization header is missing"))?;
+        let cached = self.expected()?;
+        match constant_time_eq(&normalize_scheme(presented), cached.header.expose().as_bytes()) {
             true => Ok(()),
-            false => {
-                Err(RequestError::Unauthenticated("the credential in the Authorization header is not the right one"))
-            }
+            false => Err(RequestError::Unauthenticated("invalid credentials in the Authorization header")),
         }
     }
 
-    /// The value of `WWW-Authenticate`.
+    /// Returns the value of the `WWW-Authenticate` header.
     pub(crate) fn scheme(&self) -> &'static str {
         if let Auth::Basic(_) = self.auth { "Basic" } else { "Bearer" }
     }
 
     fn expected(&self) -> Result<Arc<CachedCredential>, RequestError> {
-        if let Some(known) = self.known.load_full().filter(|known| known.read_at.elapsed() < REREAD) {
-            return Ok(known);
+        if let Some(cached) = self.cached.load_full().filter(|cached| cached.read_at.elapsed() < REREAD) {
+            return Ok(cached);
         }
         let header = read(&self.auth).map_err(|error| {
-            tracing::error!(%error, "the credential of a listener cannot be read: all requests are refused");
-            RequestError::Unready("this receiver cannot check credentials at the moment".into())
+            tracing::error!(%error, "cannot read the credential of a listener; refusing all requests");
+            RequestError::Unready("this receiver is temporarily unable to check credentials".into())
         })?;
-        let known = Arc::new(CachedCredential { read_at: Instant::now(), header });
-        self.known.store(Some(known.clone()));
-        Ok(known)
+        let cached = Arc::new(CachedCredential { read_at: Instant::now(), header });
+        self.cached.store(Some(cached.clone()));
+        Ok(cached)
     }
 }
 
@@ -72,17 +70,17 @@ fn read(auth: &Auth) -> Result<Secret, SecretError> {
     }
 }
 
-/// The scheme's name is case-insensitive (RFC 9110, 11.1).
-fn normal(shown: &[u8]) -> Vec<u8> {
+/// Normalises the scheme's name, which is case-insensitive (RFC 9110, 11.1).
+fn normalize_scheme(presented: &[u8]) -> Vec<u8> {
     for scheme in ["Bearer ", "Basic "] {
-        if shown.len() >= scheme.len() && shown[..scheme.len()].eq_ignore_ascii_case(scheme.as_bytes()) {
-            return [scheme.as_bytes(), shown[scheme.len()..].trim_ascii()].concat();
+        if presented.len() >= scheme.len() && presented[..scheme.len()].eq_ignore_ascii_case(scheme.as_bytes()) {
+            return [scheme.as_bytes(), presented[scheme.len()..].trim_ascii()].concat();
         }
     }
-    shown.to_vec()
+    presented.to_vec()
 }
 
-/// Takes as long for a nearly right credential as for a wrong one; only the length can be learnt.
-fn same(left: &[u8], right: &[u8]) -> bool {
+/// Compares in constant time, so that timing reveals only the length of the credential.
+fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     left.len() == right.len() && black_box(left.iter().zip(right).fold(0, |diff, (a, b)| diff | (a ^ b))) == 0
 }

@@ -1,8 +1,8 @@
 //! Reads a request body within the memory budget.
 //!
-//! While no memory is free the socket is not read, which slows the sender. A declared length is reserved up to [`STEP`] ahead; undeclared bytes are
-//! taken one chunk at a time through the budget's gate and charged in the same poll. A body that arrives whole in one chunk is never copied. Others
-//! are copied once.
+//! While no memory is free, the socket is not read, which slows the sender down. For a declared length, memory is
+//! reserved up to [`STEP`] ahead. Without one, each chunk is read when the budget has capacity and is charged in the
+//! same poll. A body that arrives in one chunk is never copied. Other bodies are copied once.
 
 use super::call::Call;
 use super::decompress::{ContentCoding, inflate};
@@ -18,14 +18,14 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 /// How far ahead of the received bytes memory is reserved, in bytes.
 pub(crate) const STEP: u64 = 1 << 20;
-/// How long one request waits for memory in all its steps together: a refusal comes within a second.
+/// The total time for which one request may wait for memory, so that it is refused within a second.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
-/// Longest silence inside a body.
+/// The maximum time between two chunks of a body.
 pub(crate) const BODY_IDLE: Duration = Duration::from_secs(10);
-/// After [`BODY_IDLE`] a body must have come at this many bytes a second, or it only holds memory.
+/// The minimum average rate of a body after [`BODY_IDLE`], in bytes per second. Slower bodies would tie up memory.
 pub(crate) const BODY_RATE_MIN: u64 = 1024;
 
-/// The memory of one request and the waiting time it has left.
+/// The memory that one request holds, and the time for which it may still wait for more.
 pub(crate) struct RequestMemory {
     permit: Permit,
     max_wait: Duration,
@@ -80,7 +80,7 @@ where
     let declared = body.size_hint().exact();
     if let Some(length) = declared.filter(|length| *length > max as u64) {
         return Err(RequestError::TooLarge(format!(
-            "the body is {length} bytes, at most {max} are taken; send smaller batches"
+            "the request body has {length} bytes, but the maximum is {max}; send smaller batches"
         )));
     }
     let mut reader = Reader::new(body, budget);
@@ -88,17 +88,16 @@ where
     call.wire_bytes = reader.taken;
     let mut body = body?;
     if let Some(coding) = coding.filter(|_| !body.is_empty()) {
-        body = inflate(coding, body, max, &mut reader.meter).await?;
+        body = inflate(coding, body, max, &mut reader.memory).await?;
     }
-    Ok((body, reader.meter))
+    Ok((body, reader.memory))
 }
 
-/// A body being read.
 pub(crate) struct Reader<B> {
     body: B,
-    pub(crate) meter: RequestMemory,
+    pub(crate) memory: RequestMemory,
     started: Instant,
-    /// Body bytes taken so far.
+    /// The number of body bytes read so far.
     pub(crate) taken: u64,
 }
 
@@ -108,10 +107,10 @@ where
     B::Error: std::fmt::Display,
 {
     pub(crate) fn new(body: B, budget: &Budget) -> Reader<B> {
-        Reader { body, meter: RequestMemory::new(budget), started: Instant::now(), taken: 0 }
+        Reader { body, memory: RequestMemory::new(budget), started: Instant::now(), taken: 0 }
     }
 
-    /// Waits for the end of a body that should hold nothing more; false if something came.
+    /// Waits for the end of the body. Returns false if more data arrives.
     pub(crate) async fn ends(&mut self) -> Result<bool, RequestError> {
         if self.body.is_end_stream() {
             return Ok(true);
@@ -125,30 +124,32 @@ where
         }
     }
 
-    /// The next piece of the body, charged to the budget; `None` at its end.
+    /// Returns the next chunk, which is charged to the budget, or `None` at the end of the body.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, RequestError> {
         self.next_chunk(false).await
     }
 
-    /// `free`: no memory is reserved, because only the end of the body is expected.
+    /// If `free` is set, no memory is reserved, because only the end of the body is expected.
     async fn next_chunk(&mut self, free: bool) -> Result<Option<Bytes>, RequestError> {
-        let Reader { body, meter, taken, .. } = self;
+        let Reader { body, memory, taken, .. } = self;
         let next = poll_fn(|context| {
-            let paid = free || meter.permit.bytes() > *taken;
-            if !paid && !body.is_end_stream() && !meter.permit.poll_capacity(context) {
+            let is_reserved = free || memory.permit.bytes() > *taken;
+            if !is_reserved && !body.is_end_stream() && !memory.permit.poll_capacity(context) {
                 return Poll::Ready(Err(()));
             }
             Pin::new(&mut *body).poll_frame(context).map(Ok)
         });
-        // While the budget is short the body is not polled: its bytes stay in the sender's window.
+        // While the budget is exhausted, the body is not polled, so flow control holds the sender back.
         let frame = match timeout(BODY_IDLE, next).await {
             Err(_) => return Err(self.stalled()),
             Ok(Ok(frame)) => frame,
-            Ok(Err(())) => self.chunk_behind_gate().await?,
+            Ok(Err(())) => self.frame_after_capacity().await?,
         };
         let data = match frame {
             None => return Ok(None),
-            Some(Err(error)) => return Err(RequestError::BodyTimeout(format!("the request body broke off: {error}"))),
+            Some(Err(error)) => {
+                return Err(RequestError::BodyTimeout(format!("failed to read the request body: {error}")));
+            }
             Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
         };
         self.charge(data.len() as u64);
@@ -158,14 +159,17 @@ where
         Ok(Some(data))
     }
 
-    /// The slow path: waits at the budget's gate, within the request's timeout.
-    async fn chunk_behind_gate(&mut self) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, RequestError> {
+    /// Waits until the budget has capacity, within the request's timeout, and then reads a frame. This is the slow
+    /// path.
+    async fn frame_after_capacity(
+        &mut self,
+    ) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, RequestError> {
         let start = Instant::now();
-        let mut max_wait: Pin<Box<Sleep>> = Box::pin(sleep(self.meter.max_wait));
+        let mut max_wait: Pin<Box<Sleep>> = Box::pin(sleep(self.memory.max_wait));
         let mut idle: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
-        let Reader { body, meter, .. } = self;
+        let Reader { body, memory, .. } = self;
         let frame = poll_fn(|context| {
-            if meter.permit.poll_capacity(context) {
+            if memory.permit.poll_capacity(context) {
                 if let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(context) {
                     return Poll::Ready(Some(frame));
                 }
@@ -174,34 +178,37 @@ where
             max_wait.as_mut().poll(context).map(|()| None)
         })
         .await;
-        self.meter.max_wait = self.meter.max_wait.saturating_sub(start.elapsed());
+        self.memory.max_wait = self.memory.max_wait.saturating_sub(start.elapsed());
         match frame {
             Some(frame) => Ok(frame),
-            None if self.meter.max_wait.is_zero() => Err(self.no_capacity()),
+            None if self.memory.max_wait.is_zero() => Err(self.no_capacity()),
             None => Err(self.stalled()),
         }
     }
 
     fn charge(&mut self, bytes: u64) {
         self.taken += bytes;
-        let owed = self.taken.saturating_sub(self.meter.held());
+        let owed = self.taken.saturating_sub(self.memory.held());
         if owed > 0 {
-            self.meter.permit.force_charge(owed);
+            self.memory.permit.force_charge(owed);
         }
     }
 
     fn stalled(&self) -> RequestError {
         let (got, took) = (self.taken, self.started.elapsed().as_secs());
-        RequestError::BodyTimeout(format!("the request body came too slowly: {got} bytes in {took} s; send it again"))
+        RequestError::BodyTimeout(format!(
+            "timed out reading the request body after {got} bytes in {took} s; retry the request"
+        ))
     }
 
     fn no_capacity(&self) -> RequestError {
-        RequestError::NoMemory(self.meter.permit.short(1, TIMEOUT))
+        RequestError::NoMemory(self.memory.permit.short(1, TIMEOUT))
     }
 
-    /// Reads the rest into one piece: exactly `declared` bytes if that is known, else to the end, at most `max`.
+    /// Reads the rest of the body into one buffer. It must have exactly `declared` bytes if that is set, and otherwise
+    /// at most `max`.
     ///
-    /// `first` is what is already here. A declared length must already have been compared with `max`.
+    /// `first` holds the bytes that were already read. The caller must have compared a declared length with `max`.
     pub(crate) async fn gather(
         &mut self,
         first: Bytes,
@@ -211,7 +218,7 @@ where
         let mut first = first;
         if let Some(length) = declared {
             if first.is_empty() && length > 0 {
-                self.meter.reach(self.taken + (length as u64).min(STEP)).await?;
+                self.memory.reach(self.taken + (length as u64).min(STEP)).await?;
                 first = self.chunk().await?.unwrap_or_default();
             }
             if first.len() == length {
@@ -223,14 +230,14 @@ where
         drop(first);
         loop {
             if let Some(missing) = declared.and_then(|length| length.checked_sub(all.len())) {
-                self.meter.reach(self.taken + (missing as u64).min(STEP)).await?;
+                self.memory.reach(self.taken + (missing as u64).min(STEP)).await?;
             }
             let Some(chunk) = self.chunk().await? else { break };
             all.extend_from_slice(&chunk);
             if all.len() > declared.unwrap_or(max) {
                 return Err(match declared {
                     Some(length) => {
-                        RequestError::Malformed(format!("more bytes than the {length} that were announced"))
+                        RequestError::Malformed(format!("the body exceeds its declared length of {length} bytes"))
                     }
                     None => {
                         RequestError::TooLarge(format!("the request is larger than {max} bytes; send smaller batches"))
@@ -243,7 +250,7 @@ where
         }
         match declared {
             Some(length) if length != all.len() => {
-                Err(RequestError::Malformed(format!("{} bytes of {length} announced, then nothing more", all.len())))
+                Err(RequestError::Malformed(format!("the body ended after {} of {length} bytes", all.len())))
             }
             _ => Ok(Bytes::from(all)),
         }

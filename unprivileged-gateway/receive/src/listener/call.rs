@@ -6,7 +6,7 @@ use model::signal::Signal;
 use std::time::Instant;
 use telemetry::source::Source;
 
-/// One call being answered.
+/// A request in progress.
 pub(crate) struct Call<'a> {
     counters: &'a dyn Counters,
     source: Source,
@@ -25,8 +25,8 @@ impl<'a> Call<'a> {
         self.counters.answered(FinishedCall { source, signal, code, took: self.started.elapsed(), wire_bytes });
     }
 
-    pub(crate) fn refused(&self, fault: &RequestError) {
-        self.counters.refused(self.source, self.signal, fault.reason(), fault.records());
+    pub(crate) fn refused(&self, error: &RequestError) {
+        self.counters.refused(self.source, self.signal, error.reason(), error.records());
     }
 
     pub(crate) fn refused_because(&self, reason: &'static str) {

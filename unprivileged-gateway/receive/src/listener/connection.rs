@@ -15,20 +15,21 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a connection over the limit may wait before its one request.
+/// How long a connection over the limit may be idle before its single request.
 pub(super) const BRIEF_IDLE: Duration = Duration::from_secs(2);
-/// Longest time for a TLS handshake, and for the first bytes of HTTP/2.
+/// The timeout of a TLS handshake, and of the HTTP/2 preface.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(5);
-/// How long calls in flight may take to finish once their connection begins to close.
+/// How long requests in flight may take to finish once their connection begins to close.
 pub const LAST_CALLS: Duration = Duration::from_secs(30);
-/// The same when the whole gateway stops: it must be gone within 5 s.
+/// How long requests in flight may take to finish at shutdown. The gateway must exit within 5 s.
 pub const DRAIN: Duration = Duration::from_secs(3);
-/// Spread of the connection age, in percent to either side, so that senders do not come back all together.
+/// The maximum connection age varies by this percentage in both directions, so that senders do not all reconnect at
+/// once.
 const AGE_JITTER_PERCENT: u64 = 10;
-/// Pause after a failed accept (out of descriptors): trying again immediately would only burn the core.
+/// The delay after a failed accept, usually for lack of file descriptors. An immediate retry would spin the CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The bytes of a connection, with or without TLS.
+/// A byte stream, with or without TLS.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
@@ -47,7 +48,7 @@ pub(crate) trait Service: Send + Sync + 'static {
 
 /// One listening socket.
 pub(super) struct Port {
-    /// After a reload it is shared with the listener that serves it next.
+    /// During a reload, the socket is shared with the next listener.
     pub(super) socket: Arc<TcpListener>,
     pub(super) source: Source,
     pub(super) tls: Option<Arc<tls::Server>>,
@@ -81,7 +82,7 @@ impl Drop for Connection {
     }
 }
 
-/// Accepts until `stop` is signalled, then waits for calls in flight: at most as long as `stop` specifies.
+/// Accepts connections until `stop` is signalled, then waits for requests in flight for at most the time in `stop`.
 pub(super) async fn serve(
     port: Port,
     limits: Arc<Limits>,
@@ -123,7 +124,7 @@ async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<(TcpStre
                 return limits.admit(peer.ip(), slot).map(|admitted| (socket, admitted));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection; trying again");
+                tracing::warn!(%error, "cannot accept a connection; retrying");
                 sleep(ACCEPT_PAUSE).await;
             }
         }

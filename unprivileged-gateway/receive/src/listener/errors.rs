@@ -1,4 +1,4 @@
-//! Why a request was not accepted. Each protocol maps these errors to statuses of its own.
+//! The errors of a request. Each protocol maps them to its own status codes.
 
 use super::counters::reason;
 use std::time::Duration;
@@ -7,25 +7,25 @@ use store::intake::{Refusal, RefusalClass};
 
 /// The default retry delay of a refusal.
 pub(crate) const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(1);
-/// Longest retry delay: a sender's own queue is small.
+/// The maximum retry delay. It is short because senders have small queues.
 pub(crate) const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// A call that was not accepted. The sender still holds its data.
+/// The reason why a request was not accepted. The sender still holds its data.
 #[derive(Debug)]
 pub(crate) enum RequestError {
-    /// The bytes are not what they claim to be.
+    /// The body cannot be decoded.
     Malformed(String),
-    /// Over a size limit: sending it again will not help, sending it in smaller pieces will.
+    /// The request exceeds a size limit. It can only succeed if the sender splits it.
     TooLarge(String),
-    /// A compression that is not understood.
+    /// The compression is not supported.
     Compression(String),
-    /// No destination takes this signal, or there is no such method.
+    /// The signal has no destination, or the method is unknown.
     Unserved(String),
-    /// Credential missing or wrong.
+    /// The credential is missing or wrong.
     Unauthenticated(&'static str),
-    /// The body broke off or came too slowly.
+    /// The body timed out or was interrupted.
     BodyTimeout(String),
-    /// No memory in time.
+    /// The memory budget had no capacity in time.
     NoMemory(BudgetExceeded),
     /// A fault of the gateway, for instance a credential file that cannot be read.
     Unready(String),
@@ -34,7 +34,7 @@ pub(crate) enum RequestError {
 }
 
 impl RequestError {
-    /// The label under which it is counted.
+    /// Returns the value of the `reason` label.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             RequestError::Malformed(_) => reason::MALFORMED,
@@ -48,7 +48,7 @@ impl RequestError {
         }
     }
 
-    /// Records in the refused request; a request that was not read counts as one.
+    /// Returns the number of refused records. A request that was not read counts as one.
     pub(crate) fn records(&self) -> u32 {
         if let RequestError::Refused(_, records) = self { *records } else { 1 }
     }
@@ -67,7 +67,7 @@ impl RequestError {
         }
     }
 
-    /// When to try again; none if trying again is useless.
+    /// Returns the retry delay, or `None` if a retry cannot succeed.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let wait = match self {
             RequestError::BodyTimeout(_)
@@ -82,7 +82,7 @@ impl RequestError {
     }
 }
 
-/// Whole seconds for Retry-After, rounded up: a client must not come back too early.
+/// Returns the value of `Retry-After`. It is rounded up so that a client does not retry too early.
 pub(crate) fn retry_after_seconds(wait: Duration) -> u64 {
     (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1)
 }

@@ -1,7 +1,10 @@
-//! Catches a peer that sends a request's head one byte at a time.
+//! Times out peers that send the head of a request too slowly.
 //!
-//! Hyper's own timer runs from the end of the last answer, so it must be as long as a keep-alive; this one starts at the first byte.
-//! Limitation: a head that arrives together with the end of the previous body is timed from that body's answer on.
+//! Hyper's own timer starts at the end of the previous response, so it must be as long as the keep-alive timeout. This
+//! timer starts at the first byte.
+//!
+//! Limitation: if a head arrives together with the end of the previous body, timing begins only after the response to
+//! that request.
 
 use std::io;
 use std::pin::Pin;
@@ -13,17 +16,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// Longest time from the first byte of a head to its last.
+/// The maximum time from the first to the last byte of a request head.
 pub(crate) const HEAD: Duration = Duration::from_secs(5);
 
 const IDLE: u8 = 0;
 const READING_HEAD: u8 = 1;
 const BUSY: u8 = 2;
 
-/// What one connection is doing.
+/// Tracks whether a connection is idle, reading a head or handling a request.
 pub(super) struct HeaderTimer {
     phase: AtomicU8,
-    /// Which head it is: distinguishes a slow one from the next one.
+    /// The number of heads begun so far, which distinguishes a slow head from the next one.
     head: AtomicU64,
     begun: Notify,
 }
@@ -33,20 +36,20 @@ impl HeaderTimer {
         Arc::new(HeaderTimer { phase: AtomicU8::new(IDLE), head: AtomicU64::new(0), begun: Notify::new() })
     }
 
-    fn bytes_came(&self) {
+    fn on_read(&self) {
         if self.phase.compare_exchange(IDLE, READING_HEAD, Ordering::AcqRel, Ordering::Acquire).is_ok() {
             self.head.fetch_add(1, Ordering::AcqRel);
             self.begun.notify_one();
         }
     }
 
-    /// The head is complete; the timer is suspended until the response is sent.
+    /// Suspends the timer until the response is sent.
     pub(super) fn head_is_read(self: &Arc<HeaderTimer>) -> RequestInProgress {
         self.phase.store(BUSY, Ordering::Release);
         RequestInProgress(self.clone())
     }
 
-    /// Resolves when a head has been coming for longer than [`HEAD`].
+    /// Resolves when a head is still incomplete after [`HEAD`].
     pub(super) async fn head_is_late(&self) {
         loop {
             self.begun.notified().await;
@@ -57,14 +60,14 @@ impl HeaderTimer {
                 return;
             }
             if !same {
-                // Another head began while this one was timed: its notice may have been merged with ours.
+                // Another head began while this one was timed, and the two notifications may have been merged.
                 self.begun.notify_one();
             }
         }
     }
 }
 
-/// A request being answered.
+/// Marks the connection as idle when it is dropped.
 pub(super) struct RequestInProgress(Arc<HeaderTimer>);
 
 impl Drop for RequestInProgress {
@@ -73,15 +76,15 @@ impl Drop for RequestInProgress {
     }
 }
 
-/// A stream whose reads are seen by a [`HeaderTimer`].
+/// A stream that reports its reads to a [`HeaderTimer`].
 pub(super) struct TimedStream<S> {
     stream: S,
-    watch: Arc<HeaderTimer>,
+    timer: Arc<HeaderTimer>,
 }
 
 impl<S> TimedStream<S> {
-    pub(super) fn new(stream: S, watch: Arc<HeaderTimer>) -> TimedStream<S> {
-        TimedStream { stream, watch }
+    pub(super) fn new(stream: S, timer: Arc<HeaderTimer>) -> TimedStream<S> {
+        TimedStream { stream, timer }
     }
 }
 
@@ -90,7 +93,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.watch.bytes_came();
+            self.timer.on_read();
         }
         read
     }

@@ -23,20 +23,20 @@ use telemetry::source::Source;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Headers of one request, names and values together, in bytes.
+/// The maximum total size of the header names and values of one request.
 pub(crate) const HEADER_BYTES_MAX: usize = 16 << 10;
-/// Headers of one request, by number.
 const HEADERS_MAX: usize = 64;
-/// Requests in flight on one HTTP/2 connection.
+/// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
-/// Largest HTTP/2 frame, in bytes: one frame a request instead of ten was worth 45 % of the peak.
+/// The maximum size of an HTTP/2 frame. One frame per request instead of ten made a difference of 45 % in peak
+/// throughput.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
-/// Longest time an HTTP/1.1 connection may be idle between two requests.
+/// The maximum time for which an HTTP/1.1 connection may be idle between two requests.
 const HTTP_IDLE: Duration = Duration::from_secs(75);
 /// An HTTP/2 peer that is silent for this long is pinged, and closed if it does not respond.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// Largest read buffer of an HTTP/1.1 connection, in bytes.
+/// The maximum size of the read buffer of an HTTP/1.1 connection, in bytes.
 const HTTP_BUFFER_MAX: usize = 512 << 10;
 
 /// A protocol on top of HTTP.
@@ -46,7 +46,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// See [`Service::source`].
     fn source(key: &str) -> Source;
 
-    /// If a listener takes only HTTP/2, returns the text for clients that use HTTP/1.1.
+    /// If a listener accepts only HTTP/2, returns the error message for HTTP/1.1 clients.
     fn refuses_http1(_: Source) -> Option<&'static str> {
         None
     }
@@ -62,8 +62,8 @@ pub(crate) trait Handler: Send + Sync + 'static {
 
 /// Whether HTTP/1.1 connections stay open between requests. Clones share the state.
 ///
-/// HTTP/1.1 has no GOAWAY: closing an idle connection fails a request that is on its way. So a gateway that is about to
-/// stop closes each connection with a response.
+/// HTTP/1.1 has no GOAWAY, so closing an idle connection can fail a request that is in transit. A gateway that is about
+/// to stop therefore closes each connection after a response.
 #[derive(Clone, Default)]
 pub struct KeepAlive {
     is_disabled: Arc<AtomicBool>,
@@ -127,7 +127,7 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
     let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
         requests.notify_one();
-        // Boxed, or its kilobytes would be copied at each step of spawning a task.
+        // The future has several kilobytes. Unless it is boxed, it is copied at each step of spawning a task.
         Box::pin(async move { Ok::<_, Infallible>(handler.respond(source, peer, request).await) })
     });
     let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -147,7 +147,7 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
         () = requested.notified(), if accepted.admitted.is_brief => {}
         () = accepted.stopped() => {}
     }
-    // GOAWAY: the peer finishes what it has begun here and takes its next call to a new connection.
+    // After GOAWAY, the peer finishes its open requests here and sends new ones on a new connection.
     connection.as_mut().graceful_shutdown();
     let _ = timeout(LAST_CALLS, connection).await;
 }
@@ -178,7 +178,7 @@ async fn serve_http1(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
         .max_buf_size((accepted.admitted.window() as usize).min(HTTP_BUFFER_MAX));
     let mut connection = pin!(builder.serve_connection(io, service));
     tokio::select! {
-        // A request whose first bytes were read is begun before a stop is noticed.
+        // If the first bytes of a request were read, it must begin before a stop is noticed.
         biased;
         _ = connection.as_mut() => return,
         () = timer.head_is_late() => return,

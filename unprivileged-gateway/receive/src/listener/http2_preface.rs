@@ -10,10 +10,11 @@ use tokio::time::{Instant, timeout_at};
 
 /// RFC 9113, section 3.4.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// It precedes the text for a client that must not use HTTP/1.1.
+/// The head of the error response for HTTP/1.1 clients of a listener that requires HTTP/2.
 const REFUSAL_HEAD: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n";
 
-/// Reads until the protocol is known. None: the peer left, sent nothing for `idle`, or took longer than `max_wait` from its first byte on.
+/// Reads until the protocol is known. Returns `None` if the peer disconnects, sends nothing for `idle`, or takes longer
+/// than `max_wait` after its first byte.
 pub(super) async fn read<S: AsyncRead + Unpin>(
     mut stream: S,
     idle: Duration,
@@ -33,22 +34,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Prefixed<S> {
         self.front == PREFACE[..]
     }
 
-    /// Responds to a sender of HTTP/1.1 on a listener that takes only HTTP/2.
+    /// Sends an error to an HTTP/1.1 client of a listener that accepts only HTTP/2.
     pub(super) async fn refuse_http1(mut self, text: &str) -> io::Result<()> {
         if self.front.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) {
             self.write_all(format!("{REFUSAL_HEAD}{text}\n").as_bytes()).await?;
             self.shutdown().await?;
-            // Unread bytes would turn the close into a reset, and the text would be lost on the way.
-            tokio::io::copy(&mut self.take(READ_AFTER_ANSWER), &mut tokio::io::sink()).await?;
+            // Unread bytes would turn the close into a reset, and the client could lose the message.
+            tokio::io::copy(&mut self.take(DISCARD_BYTES_MAX), &mut tokio::io::sink()).await?;
         }
         Ok(())
     }
 }
 
-/// Bytes of a request at the wrong listener that are read and discarded after the answer.
-const READ_AFTER_ANSWER: u64 = 64 << 10;
+/// The maximum number of request bytes that are read and discarded after the error response.
+const DISCARD_BYTES_MAX: u64 = 64 << 10;
 
-/// A stream whose first bytes were already taken and are given again.
+/// A stream that replays the bytes that were already read from it.
 pub(super) struct Prefixed<S> {
     front: Bytes,
     stream: S,

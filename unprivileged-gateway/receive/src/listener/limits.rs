@@ -1,8 +1,9 @@
 //! Limits on the connections of the listeners of one section.
 //!
-//! Up to `max_connections` stay open, a quarter of them for one address off loopback. Beyond that a connection is brief: it is served, and
-//! closed after one request, so no sender goes unanswered because others are idle. At most [`BRIEF_MAX`] are brief at a time; further ones
-//! wait in the kernel's queue for that moment. Receive windows come from one pool, a quarter of the memory budget.
+//! Up to `max_connections` connections stay open, and one non-loopback address may use a quarter of them. Further
+//! connections are brief: they are closed after one request, so idle connections cannot lock other senders out. At most
+//! [`BRIEF_MAX`] connections are brief at a time, and the rest wait in the kernel's accept queue. Receive windows come
+//! from one pool, which is a quarter of the memory budget.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const BRIEF_MAX: usize = 512;
-/// Of these, for one address off loopback; its further connections are closed unanswered.
+/// The maximum number of brief connections from one non-loopback address. Further ones are closed without a response.
 const BRIEF_PER_PEER_MAX: usize = 256;
-/// Window of an HTTP/2 connection, read buffer of an HTTP/1.1 connection. Unit: bytes.
+/// The maximum size of the window of an HTTP/2 connection or the read buffer of an HTTP/1.1 connection, in bytes.
 const WINDOW_MAX: u64 = 8 << 20;
 const WINDOW_MIN: u64 = 64 << 10;
 
@@ -26,18 +27,18 @@ pub(super) struct Limits {
 
 #[derive(Default)]
 struct State {
-    /// Connections that are not brief.
+    /// The number of connections that are not brief.
     kept: usize,
     by_peer: HashMap<IpAddr, usize>,
     free_window: u64,
 }
 
-/// One admitted connection; dropping it frees what it holds.
+/// An admitted connection. Dropping it releases its slot and its window.
 pub(crate) struct Admitted {
     limits: Arc<Limits>,
     pub(crate) peer: IpAddr,
     pub(crate) is_brief: bool,
-    /// Of the pool; 0 when that was empty.
+    /// The bytes taken from the pool, or 0 if the pool was exhausted.
     window: u64,
     _slot: OwnedSemaphorePermit,
 }
@@ -57,7 +58,7 @@ impl Limits {
         self.slots.clone().acquire_owned().await.ok()
     }
 
-    /// None: the peer has too many connections.
+    /// Returns `None` if the peer has too many connections.
     pub(super) fn admit(self: &Arc<Limits>, peer: IpAddr, slot: OwnedSemaphorePermit) -> Option<Admitted> {
         let mut state = self.state();
         let of_peer =
@@ -73,8 +74,8 @@ impl Limits {
                     %peer,
                     limit = self.max,
                     per_address = share,
-                    "too many connections, further ones are closed after one request: raise `{}.max_connections`, and \
-                     the limit of open files to twice that",
+                    "too many connections; new ones are closed after one request; raise `{}.max_connections`, and set \
+                     the limit of open files to twice that value",
                     self.section
                 );
             });
@@ -88,7 +89,7 @@ impl Limits {
 }
 
 impl Admitted {
-    /// Bytes that this connection may hold unread.
+    /// Returns the maximum number of unread bytes that this connection may buffer.
     pub(crate) fn window(&self) -> u64 {
         self.window.max(WINDOW_MIN)
     }

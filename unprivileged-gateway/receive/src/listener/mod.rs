@@ -1,4 +1,4 @@
-//! What all TCP listeners for pushed data share: sockets, limits on connections, TLS, authentication, and reading
+//! The common code of all TCP listeners for pushed data: sockets, connection limits, TLS, authentication, and reading
 //! bodies within the memory budget.
 //!
 //! A listener starts in two steps. [`bind`] does everything that can fail and accepts nothing, so a reload can still
@@ -41,7 +41,7 @@ use telemetry::source::Source;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What the listeners of a process share. It outlasts reloads.
+/// The state that all listeners of a process share. It is kept across reloads.
 #[derive(Clone)]
 pub struct Shared {
     pub(crate) budget: Budget,
@@ -74,7 +74,7 @@ impl LocalAddress {
     }
 }
 
-/// Resolves when a listener is to stop, to the time that its requests in flight may still take.
+/// Resolves when a listener must stop. The value is the grace period for its requests in flight.
 pub type Stop = BoxFuture<'static, Duration>;
 
 /// Listeners that are open but not yet served. Connections wait in the kernel meanwhile.
@@ -99,7 +99,8 @@ impl Bound {
 
 /// Opens the listeners of one section, which share its limits. It must run inside a tokio runtime.
 ///
-/// Errors: a port is in use, a certificate cannot be loaded, or the section would admit clients by accident.
+/// Fails if a port is in use, a certificate cannot be loaded, or the section would accept unauthenticated clients by
+/// accident.
 pub(crate) fn bind<S: Service>(
     receiver: &config::Receiver<'_>,
     shared: &Shared,

@@ -11,7 +11,7 @@ pub(super) struct Sockets(Arc<Mutex<Vec<OpenSocket>>>);
 
 struct OpenSocket {
     key: &'static str,
-    /// It is the configured address.
+    /// The configured address, which may have port 0.
     address: SocketAddr,
     socket: Weak<TcpListener>,
 }
@@ -20,7 +20,7 @@ impl Sockets {
     pub(super) fn open(&self, key: &'static str, address: SocketAddr) -> Result<Arc<TcpListener>, BindError> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|open| open.socket.strong_count() > 0);
-        // A port may move to another listener, but port 0 is a different one for each.
+        // A fixed port may move to another listener, but port 0 stands for a different port in each listener.
         let mut same = all.iter().filter(|open| open.address == address && (address.port() != 0 || open.key == key));
         if let Some(socket) = same.find_map(|open| open.socket.upgrade()) {
             return Ok(socket);

@@ -1,10 +1,11 @@
-//! Lets web pages of the hosts in `http.hosts` send OTLP. Other origins get no CORS header, and their requests are refused.
+//! Lets web pages of the hosts in `http.hosts` send OTLP. Other origins get no CORS header, and their requests are
+//! refused.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 
-/// True if the page's host was listed. `null` (a sandboxed page, a file) matches no host.
+/// Returns true if the origin's host is listed. The origin `null` (a sandboxed page or a file) matches no host.
 pub(super) fn is_listed(origin: &HeaderValue, known: &[String]) -> bool {
     let host = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok()).and_then(|uri| {
         let host = uri.host()?.to_ascii_lowercase();
@@ -13,7 +14,7 @@ pub(super) fn is_listed(origin: &HeaderValue, known: &[String]) -> bool {
     host.is_some_and(|(host, authority)| known.iter().any(|known| *known == host || *known == authority))
 }
 
-/// The answer to a browser's preflight, which carries no credentials. None: the request is not a preflight.
+/// Returns the response to a CORS preflight, which carries no credentials, or `None` for any other request.
 pub(super) fn preflight<B>(request: &Request<B>) -> Option<Response<Full<Bytes>>> {
     if request.method() != Method::OPTIONS || !request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD) {
         return None;
@@ -32,7 +33,7 @@ pub(super) fn preflight<B>(request: &Request<B>) -> Option<Response<Full<Bytes>>
 /// Lets a page of `origin` read the response with these headers.
 pub(super) fn allow(origin: HeaderValue, headers: &mut HeaderMap) {
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    // `navigator.sendBeacon`, which SDKs use when a page closes, always requests it.
+    // SDKs use `navigator.sendBeacon` when a page closes, and it always sends credentials.
     headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
     headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));

@@ -1,6 +1,6 @@
 //! Expresses a [`RequestError`] as a gRPC status or as an HTTP status with a `google.rpc.Status`.
 //!
-//! Retryable pressure always carries RetryInfo or Retry-After, because clients drop a RESOURCE_EXHAUSTED without it.
+//! Retryable errors always carry RetryInfo or Retry-After, because clients do not retry RESOURCE_EXHAUSTED without it.
 
 use crate::listener::errors::RequestError;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ impl RequestError {
         }
     }
 
-    /// The gRPC form, details included.
+    /// Returns the gRPC status, with RetryInfo in its details if the request can be retried.
     pub(super) fn status(&self) -> Status {
         let (code, message) = (self.code(), self.message());
         match self.retry_after() {
@@ -39,7 +39,7 @@ impl RequestError {
         }
     }
 
-    /// The HTTP code. A body over the limit is 413 and not 429: it must not be sent again as it is.
+    /// Returns the HTTP status. A body over the limit gets 413 and not 429, because it must not be retried unchanged.
     pub(super) fn http(&self) -> StatusCode {
         match self {
             RequestError::TooLarge(_) | RequestError::NoMemory(BudgetExceeded::Never { .. }) => {
@@ -56,7 +56,7 @@ impl RequestError {
         }
     }
 
-    /// The `google.rpc.Status` of the HTTP body; its code is the one that belongs to the HTTP code.
+    /// Returns the `google.rpc.Status` for the HTTP body. Its code corresponds to the HTTP status.
     pub(super) fn rpc_status(&self) -> RpcStatus {
         let is_final = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE].contains(&self.http());
         let code = if is_final { Code::InvalidArgument } else { self.code() };
@@ -100,7 +100,7 @@ pub(super) struct Delay {
     pub nanos: i32,
 }
 
-/// The type under which RetryInfo travels in an `Any`.
+/// The type URL of RetryInfo in an `Any`.
 pub(super) const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
 
 impl RpcStatus {
@@ -112,7 +112,7 @@ impl RpcStatus {
         RpcStatus { code: code as i32, message, details: details.into_iter().collect() }
     }
 
-    /// The JSON mapping of protobuf: a duration is text in seconds.
+    /// Encodes the status with protobuf's JSON mapping, in which a duration is a string of seconds.
     pub(super) fn json(&self) -> String {
         let details: Vec<_> = self
             .details

@@ -1,14 +1,16 @@
-//! OTLP over gRPC: one unary message in, an empty answer out.
+//! Receives OTLP over gRPC.
 //!
-//! The framing of a unary call is read here rather than by a generated service, which would buffer and decompress the whole message before memory can
-//! be reserved for it; statuses, codes and their encoding are tonic's. Limitation: only what OTLP needs of gRPC is here (unary, no compressed
-//! answers).
+//! This module parses the message framing itself, because a generated service would buffer and decompress the whole
+//! message before memory can be reserved for it. Statuses and their encoding come from tonic.
+//!
+//! Limitation: only the parts of gRPC that OTLP needs are implemented. Methods are unary, and responses are not
+//! compressed.
 
-use super::request::{ReceiverContext, Taken};
+use super::request::{Accepted, ReceiverContext};
 use super::via;
 use crate::listener::body::{Reader, STEP};
 use crate::listener::call::Call;
-use crate::listener::decompress::{ContentCoding, GRPC_PACKINGS, inflate};
+use crate::listener::decompress::{ContentCoding, GRPC_ENCODINGS, inflate};
 use crate::listener::errors::RequestError;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -24,10 +26,10 @@ use store::intake::Intake;
 use telemetry::source::Source;
 use tonic::{Code, Status};
 
-/// Compressed-flag and length, before every message.
+/// The size of the compression flag and the length that precede every message.
 const PREFIX_BYTES: usize = 5;
 
-/// The signal that a method exports.
+/// Returns the signal that a gRPC method exports.
 fn signal_of(path: &str) -> Option<Signal> {
     match path {
         "/opentelemetry.proto.collector.logs.v1.LogsService/Export" => Some(Signal::Logs),
@@ -38,8 +40,12 @@ fn signal_of(path: &str) -> Option<Signal> {
     }
 }
 
-/// Answers one call; never fails, never panics on what the peer sent.
-pub(super) async fn answer<I, B>(shared: &ReceiverContext<I>, peer: IpAddr, request: Request<B>) -> Response<Answer>
+/// Handles one request. It neither fails nor panics, whatever the peer has sent.
+pub(super) async fn respond<I, B>(
+    shared: &ReceiverContext<I>,
+    peer: IpAddr,
+    request: Request<B>,
+) -> Response<ResponseBody>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -51,10 +57,10 @@ where
     let signal = signal_of(request.uri().path());
     let mut call = Call::start(&*shared.counters, Source::OtlpGrpc, signal);
     let (code, response) = match export(shared, peer, request, &mut call).await {
-        Ok(taken) => (Code::Ok, Response::new(Answer::full(taken))),
-        Err(fault) => {
-            call.refused(&fault);
-            (fault.status().code(), refused(&fault))
+        Ok(taken) => (Code::Ok, Response::new(ResponseBody::full(taken))),
+        Err(error) => {
+            call.refused(&error);
+            (error.status().code(), refused(&error))
         }
     };
     call.answered(code as u16);
@@ -67,26 +73,26 @@ pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
-/// As the gRPC specification requires: a plain HTTP status, so that other clients understand it as well.
-fn not_grpc() -> Response<Answer> {
-    let mut response = Response::new(Answer::empty());
+/// Returns a plain HTTP error, as the gRPC specification requires, so that other clients understand it too.
+fn not_grpc() -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::empty());
     *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
     response
 }
 
-fn with_type(mut response: Response<Answer>) -> Response<Answer> {
+fn with_type(mut response: Response<ResponseBody>) -> Response<ResponseBody> {
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
 
-fn refused(fault: &RequestError) -> Response<Answer> {
-    let mut response = Response::new(Answer::empty());
-    if fault.status().add_header(response.headers_mut()).is_err() {
+fn refused(error: &RequestError) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::empty());
+    if error.status().add_header(response.headers_mut()).is_err() {
         // The message is not a valid header value; send the code alone.
-        let _ = Status::new(fault.status().code(), "").add_header(response.headers_mut());
+        let _ = Status::new(error.status().code(), "").add_header(response.headers_mut());
     }
-    if let RequestError::Compression(_) = fault {
-        response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static(GRPC_PACKINGS));
+    if let RequestError::Compression(_) = error {
+        response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static(GRPC_ENCODINGS));
     }
     response
 }
@@ -96,7 +102,7 @@ async fn export<I, B>(
     peer: IpAddr,
     request: Request<B>,
     call: &mut Call<'_>,
-) -> Result<Taken, RequestError>
+) -> Result<Accepted, RequestError>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -105,23 +111,23 @@ where
     let served = call.signal.filter(|signal| shared.intake.serves(*signal));
     let signal = served.ok_or_else(|| match call.signal {
         Some(signal) => {
-            RequestError::Unserved(format!("{signal} are not taken here: nothing is configured to receive them"))
+            RequestError::Unserved(format!("{signal} are not accepted because no destination is configured for them"))
         }
         None => RequestError::Unserved("unknown method".into()),
     })?;
-    shared.gate.admit(request.headers())?;
+    shared.authorizer.admit(request.headers())?;
     let named = request.headers().get("grpc-encoding").map_or("", |value| value.to_str().unwrap_or("?"));
-    let packing = ContentCoding::of_grpc(named)?;
+    let coding = ContentCoding::of_grpc(named)?;
     let sender = Sender::new(peer, via::of(request.headers()));
     let mut reader = Reader::new(request.into_body(), &shared.budget);
-    let message = message(&mut reader, packing, shared.max_request).await;
+    let message = message(&mut reader, coding, shared.max_request).await;
     call.wire_bytes = reader.taken;
     let message = message?;
-    shared.offer(Source::OtlpGrpc, signal, sender, message, None, reader.meter).await
+    shared.offer(Source::OtlpGrpc, signal, sender, message, None, reader.memory).await
 }
 
-/// The one message of the call, decompressed.
-async fn message<B>(reader: &mut Reader<B>, packing: Option<ContentCoding>, max: usize) -> Result<Bytes, RequestError>
+/// Reads and decompresses the single message of a request.
+async fn message<B>(reader: &mut Reader<B>, coding: Option<ContentCoding>, max: usize) -> Result<Bytes, RequestError>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
@@ -130,26 +136,26 @@ where
     let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
     if length > max {
         return Err(RequestError::TooLarge(format!(
-            "the message is {length} bytes, at most {max} are taken; send smaller batches"
+            "the message has {length} bytes, but the maximum is {max}; send smaller batches"
         )));
     }
-    reader.meter.reach(reader.taken + (length.saturating_sub(first.len()) as u64).min(STEP)).await?;
+    reader.memory.reach(reader.taken + (length.saturating_sub(first.len()) as u64).min(STEP)).await?;
     if first.len() > length {
-        return Err(RequestError::Malformed("more than one message in a unary call".into()));
+        return Err(RequestError::Malformed("the unary request has more than one message".into()));
     }
     let message = reader.gather(first, Some(length), max).await?;
     if !reader.ends().await? {
-        return Err(RequestError::Malformed("more than one message in a unary call".into()));
+        return Err(RequestError::Malformed("the unary request has more than one message".into()));
     }
-    match (prefix[0], packing) {
+    match (prefix[0], coding) {
         (0, _) => Ok(message),
-        (1, Some(packing)) => inflate(packing, message, max, &mut reader.meter).await,
-        (1, None) => Err(RequestError::Malformed("a compressed message without grpc-encoding".into())),
-        _ => Err(RequestError::Malformed("not a gRPC message: its first byte is neither 0 nor 1".into())),
+        (1, Some(coding)) => inflate(coding, message, max, &mut reader.memory).await,
+        (1, None) => Err(RequestError::Malformed("the message is compressed, but grpc-encoding is not set".into())),
+        _ => Err(RequestError::Malformed("invalid gRPC message: the compression flag must be 0 or 1".into())),
     }
 }
 
-/// The five bytes before the message, and what came with them.
+/// Reads the five-byte prefix of the message. Also returns the bytes that arrived after it.
 async fn prefix<B>(reader: &mut Reader<B>) -> Result<([u8; PREFIX_BYTES], Bytes), RequestError>
 where
     B: Body<Data = Bytes> + Unpin,
@@ -161,7 +167,7 @@ where
             return Ok((*prefix, got.slice(PREFIX_BYTES..)));
         }
         let Some(chunk) = reader.chunk().await? else {
-            return Err(RequestError::Malformed("the call ended before its message".into()));
+            return Err(RequestError::Malformed("the request ended before its gRPC message".into()));
         };
         got = match got.is_empty() {
             true => chunk,
@@ -174,29 +180,29 @@ where
     }
 }
 
-/// A response body: the answer and its trailers, or nothing (the status is then in the headers).
-pub(super) struct Answer {
+/// A response body with a message and trailers. After an error it is empty, and the status is in the headers.
+pub(super) struct ResponseBody {
     message: Option<Bytes>,
     trailers: bool,
 }
 
-impl Answer {
-    fn full(taken: Taken) -> Answer {
+impl ResponseBody {
+    fn full(taken: Accepted) -> ResponseBody {
         let response = taken.response();
-        // Not compressed, and its length.
+        // The prefix is a compression flag of 0 and the length.
         let mut message = Vec::with_capacity(PREFIX_BYTES + response.len());
         message.push(0);
         message.extend_from_slice(&(response.len() as u32).to_be_bytes());
         message.extend_from_slice(&response);
-        Answer { message: Some(message.into()), trailers: true }
+        ResponseBody { message: Some(message.into()), trailers: true }
     }
 
-    fn empty() -> Answer {
-        Answer { message: None, trailers: false }
+    fn empty() -> ResponseBody {
+        ResponseBody { message: None, trailers: false }
     }
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 

@@ -1,6 +1,6 @@
-//! OTLP over HTTP. Answers are in the encoding of the request, with the statuses that senders know from other receivers.
+//! Receives OTLP over HTTP. Responses use the encoding of the request, and the same statuses as other OTLP receivers.
 
-use super::request::{ReceiverContext, Taken};
+use super::request::{Accepted, ReceiverContext};
 use super::{cors, ingest, json, via};
 use crate::listener::body::{RequestMemory, read_whole};
 use crate::listener::call::Call;
@@ -20,7 +20,7 @@ use store::enrich::Sender;
 use store::intake::Intake;
 use telemetry::source::Source;
 
-/// The two encodings of a request and its answer.
+/// The encoding of a request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
     Protobuf,
@@ -40,8 +40,8 @@ fn signal_of(path: &str) -> Option<Signal> {
     }
 }
 
-/// Answers one request; never fails, never panics on what the peer sent.
-pub(super) async fn answer<I, B>(
+/// Handles one request. It neither fails nor panics, whatever the peer has sent.
+pub(super) async fn respond<I, B>(
     shared: &ReceiverContext<I>,
     peer: IpAddr,
     request: Request<B>,
@@ -70,17 +70,17 @@ where
     B::Error: Display,
 {
     if request.uri().path() == ingest::PATH {
-        return ingest::answer(shared, peer, request).await;
+        return ingest::respond(shared, peer, request).await;
     }
     let signal = signal_of(request.uri().path());
     let mut call = Call::start(&*shared.counters, Source::OtlpHttp, signal);
-    let response = match evaluate(shared, &request, signal, &call) {
+    let response = match check_head(shared, &request, signal, &call) {
         Err(response) => *response,
         Ok((signal, encoding)) => match export(shared, peer, request, signal, encoding, &mut call).await {
             Ok(taken) => accepted(signal, encoding, taken),
-            Err(fault) => {
-                call.refused(&fault);
-                refused(&fault, encoding)
+            Err(error) => {
+                call.refused(&error);
+                refused(&error, encoding)
             }
         },
     };
@@ -88,8 +88,8 @@ where
     response
 }
 
-/// All checks that do not need the body.
-fn evaluate<I: Intake, B>(
+/// Runs all checks that do not need the body.
+fn check_head<I: Intake, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
@@ -103,7 +103,7 @@ fn evaluate<I: Intake, B>(
     })
 }
 
-/// The checks that do not depend on the encoding.
+/// Runs the checks that do not depend on the encoding.
 pub(super) fn admit<I: Intake, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
@@ -117,17 +117,19 @@ pub(super) fn admit<I: Intake, B>(
     if let Some(origin) = request.headers().get(header::ORIGIN)
         && !cors::is_listed(origin, &shared.origins)
     {
-        let why = "403 this receiver takes no data from web pages of other hosts; list the page's host in http.hosts";
+        let why = "403 requests from this origin are not allowed; add its host to http.hosts";
         return refuse(reason::ORIGIN, StatusCode::FORBIDDEN, why);
     }
     let Some(signal) = signal.filter(|signal| shared.intake.serves(*signal)) else {
         return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, "404 page not found");
     };
-    if let Err(fault) = shared.gate.admit(request.headers()) {
-        call.refused(&fault);
-        let mut response = refused(&fault, encoding_of(request.headers()).unwrap_or(Encoding::Json));
-        if fault.http() == StatusCode::UNAUTHORIZED {
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(shared.gate.scheme()));
+    if let Err(error) = shared.authorizer.admit(request.headers()) {
+        call.refused(&error);
+        let mut response = refused(&error, encoding_of(request.headers()).unwrap_or(Encoding::Json));
+        if error.http() == StatusCode::UNAUTHORIZED {
+            response
+                .headers_mut()
+                .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(shared.authorizer.scheme()));
         }
         return Err(Box::new(response));
     }
@@ -140,7 +142,7 @@ pub(super) fn admit<I: Intake, B>(
     Ok(signal)
 }
 
-/// By media type alone: parameters such as a charset do not matter.
+/// Returns the encoding for the media type. Parameters such as a charset are ignored.
 fn encoding_of(headers: &HeaderMap) -> Option<Encoding> {
     let kind = headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
     let kind = kind.split(';').next()?.trim();
@@ -160,7 +162,7 @@ async fn export<I, B>(
     signal: Signal,
     encoding: Encoding,
     call: &mut Call<'_>,
-) -> Result<Taken, RequestError>
+) -> Result<Accepted, RequestError>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -168,18 +170,18 @@ where
 {
     let max = shared.max_request;
     let sender = Sender::new(peer, via::of(request.headers()));
-    let (mut body, mut meter) = body_of(shared, request, call).await?;
+    let (mut body, mut memory) = body_of(shared, request, call).await?;
     let mut repair = None;
     if encoding == Encoding::Json {
         let text = body.len() as u64;
-        meter.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
+        memory.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
         let converted = json::convert(signal, &body, max)?;
         (body, repair) = (converted.0.into(), converted.1);
     }
-    shared.offer(Source::OtlpHttp, signal, sender, body, repair, meter).await
+    shared.offer(Source::OtlpHttp, signal, sender, body, repair, memory).await
 }
 
-/// The whole body, decompressed, with the memory that it holds.
+/// Reads and decompresses the whole body, and returns it with the memory that it holds.
 pub(super) async fn body_of<I, B>(
     shared: &ReceiverContext<I>,
     request: Request<B>,
@@ -194,12 +196,12 @@ where
     read_whole(request.into_body(), coding, shared.max_request, &shared.budget, call).await
 }
 
-/// For clients that use neither OTLP nor gRPC: the status code matters, the text is for users.
-pub(super) fn refused_as_json(fault: &RequestError) -> Response<Full<Bytes>> {
-    refused(fault, Encoding::Json)
+/// Builds the error response for clients that do not use OTLP. They act on the status code, and the text is for users.
+pub(super) fn refused_as_json(error: &RequestError) -> Response<Full<Bytes>> {
+    refused(error, Encoding::Json)
 }
 
-fn accepted(signal: Signal, encoding: Encoding, taken: Taken) -> Response<Full<Bytes>> {
+fn accepted(signal: Signal, encoding: Encoding, taken: Accepted) -> Response<Full<Bytes>> {
     if encoding == Encoding::Protobuf {
         return response(StatusCode::OK, PROTOBUF, taken.response().into());
     }
@@ -210,7 +212,7 @@ fn accepted(signal: Signal, encoding: Encoding, taken: Taken) -> Response<Full<B
             Signal::Metrics => "rejectedDataPoints",
             Signal::Logs | Signal::Profiles => "rejectedLogRecords",
         };
-        // 64-bit numbers are text in the JSON form of protobuf.
+        // Protobuf's JSON mapping encodes 64-bit integers as strings.
         partial.insert(rejected.into(), taken.rejected.to_string().into());
         partial.insert("errorMessage".into(), taken.why.into());
     }
@@ -218,13 +220,13 @@ fn accepted(signal: Signal, encoding: Encoding, taken: Taken) -> Response<Full<B
     response(StatusCode::OK, JSON, body.into())
 }
 
-fn refused(fault: &RequestError, encoding: Encoding) -> Response<Full<Bytes>> {
-    let status = fault.rpc_status();
+fn refused(error: &RequestError, encoding: Encoding) -> Response<Full<Bytes>> {
+    let status = error.rpc_status();
     let mut response = match encoding {
-        Encoding::Protobuf => response(fault.http(), PROTOBUF, Bytes::from(status.encode_to_vec())),
-        Encoding::Json => response(fault.http(), JSON, Bytes::from(status.json())),
+        Encoding::Protobuf => response(error.http(), PROTOBUF, Bytes::from(status.encode_to_vec())),
+        Encoding::Json => response(error.http(), JSON, Bytes::from(status.json())),
     };
-    if let Some(wait) = fault.retry_after() {
+    if let Some(wait) = error.retry_after() {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(retry_after_seconds(wait)));
     }
     response

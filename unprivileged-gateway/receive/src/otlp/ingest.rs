@@ -1,7 +1,8 @@
-//! Profiles that programs push themselves: `POST /ingest`, as Pyroscope's SDKs do.
+//! Receives the profiles that Pyroscope's SDKs push to `POST /ingest`.
 //!
-//! The body is stored unparsed with its query and content type and forwarded unchanged, so every format works and series keep their
-//! names, apart from the labels of `kubernetes.metadata`. An invalid one is noticed by the backend and quarantined.
+//! The body is stored unparsed with its query and content type, and is forwarded unchanged. Every format therefore
+//! works, and series keep their names, apart from the labels of `kubernetes.metadata`. An invalid body is rejected by
+//! the backend and quarantined.
 
 use super::http::{admit, body_of, refused_as_json};
 use super::request::ReceiverContext;
@@ -25,8 +26,8 @@ use telemetry::source::Source;
 
 pub(super) const PATH: &str = "/ingest";
 
-/// Answers one push: 200 once it is on the disk, which is the only success that SDKs know.
-pub(super) async fn answer<I, B>(
+/// Handles one request. It returns 200 after the sync, because SDKs treat no other status as success.
+pub(super) async fn respond<I, B>(
     shared: &ReceiverContext<I>,
     peer: IpAddr,
     request: Request<B>,
@@ -39,11 +40,11 @@ where
     let mut call = Call::start(&*shared.counters, Source::OtlpHttp, Some(Signal::Profiles));
     let response = match admit(shared, &request, shared.intake.serves_ingest().then_some(Signal::Profiles), &call) {
         Err(response) => *response,
-        Ok(_) => match take(shared, peer, request, &mut call).await {
+        Ok(_) => match store_profile(shared, peer, request, &mut call).await {
             Ok(()) => response(StatusCode::OK, "text/plain", Bytes::new()),
-            Err(fault) => {
-                call.refused(&fault);
-                refused_as_json(&fault)
+            Err(error) => {
+                call.refused(&error);
+                refused_as_json(&error)
             }
         },
     };
@@ -51,7 +52,7 @@ where
     response
 }
 
-async fn take<I, B>(
+async fn store_profile<I, B>(
     shared: &ReceiverContext<I>,
     peer: IpAddr,
     request: Request<B>,
@@ -65,16 +66,18 @@ where
     let sender = Sender::new(peer, via::of(request.headers()));
     let mut query = request.uri().query().unwrap_or_default().to_owned();
     if !query.split('&').any(|pair| pair.strip_prefix("name=").is_some_and(|name| !name.is_empty())) {
-        return Err(RequestError::Malformed("no `name` in the query: it names the program and its labels".into()));
+        return Err(RequestError::Malformed(
+            "the query parameter `name` is missing; it must hold the application's name and labels".into(),
+        ));
     }
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind.to_owned();
-    let (body, mut meter) = body_of(shared, request, call).await?;
+    let (body, mut memory) = body_of(shared, request, call).await?;
     if body.is_empty() {
-        return Ok(()); // nothing to keep
+        return Ok(());
     }
     let length = body.len() as u64;
-    meter.shrink_to(length);
+    memory.shrink_to(length);
     let received_at = now_ns();
     if shared.labels_profiles().await
         && let Some(labelled) = shared.attribute(sender, body.len(), |finder| with_chosen_labels(finder, &query)).await
@@ -88,7 +91,7 @@ where
         ..IntakeMetadata::default()
     };
     let (signal, source) = (Signal::Profiles, Source::OtlpHttp);
-    let offered = IncomingFrame {
+    let frame = IncomingFrame {
         signal,
         kind: Kind::PyroscopeIngest,
         items: 1,
@@ -97,7 +100,7 @@ where
         source,
         origin: None,
     };
-    shared.intake.accept(offered).await.map_err(|refusal| RequestError::Refused(refusal, 1))?;
+    shared.intake.accept(frame).await.map_err(|refusal| RequestError::Refused(refusal, 1))?;
     shared.counters.accepted(source, signal, 1, length);
     Ok(())
 }

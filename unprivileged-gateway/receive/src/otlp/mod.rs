@@ -3,7 +3,7 @@
 //! A body is read and decompressed within the memory budget ([`crate::listener`]), translated if it is JSON ([`json`]),
 //! validated ([`request`]) and appended. Invariant: success is reported only after the sync.
 //!
-//! The HTTP listener also takes gRPC, because several SDKs send it to whatever endpoint they are given.
+//! The HTTP listener also accepts gRPC, because several SDKs send it to whatever endpoint they are given.
 
 mod cors;
 mod errors;
@@ -34,7 +34,7 @@ use store::enrich::Attributor;
 use store::intake::Intake;
 use telemetry::source::Source;
 
-/// Opens the listeners. `hosts` is `http.hosts`, whose web pages may send.
+/// Opens the listeners. `hosts` is `http.hosts`, which lists the allowed origins of browser requests.
 ///
 /// It is not generic, so that HTTP is compiled with this crate and its optimisation level.
 pub fn bind(
@@ -59,7 +59,7 @@ fn bind_to(
         attributor: Attributor::new(pods, shared.budget.limit()),
         budget: shared.budget.clone(),
         counters: shared.counters.clone(),
-        gate: Authorizer::new(config.auth.clone()),
+        authorizer: Authorizer::new(config.auth.clone()),
         max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
         origins: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
     };
@@ -67,22 +67,22 @@ fn bind_to(
 }
 
 impl<I: Intake> Handler for ReceiverContext<I> {
-    type Body = Either<Full<Bytes>, grpc::Answer>;
+    type Body = Either<Full<Bytes>, grpc::ResponseBody>;
 
     fn source(key: &str) -> Source {
         if key == config::Otlp::GRPC_KEY { Source::OtlpGrpc } else { Source::OtlpHttp }
     }
 
     fn refuses_http1(source: Source) -> Option<&'static str> {
-        let text = "this port takes OTLP over gRPC (HTTP/2); OTLP over HTTP/1.1 has a port of its own, usually 4318";
+        let text = "this port accepts OTLP over gRPC (HTTP/2); use the HTTP port for HTTP/1.1, usually 4318";
         (source == Source::OtlpGrpc).then_some(text)
     }
 
     async fn respond(&self, source: Source, peer: IpAddr, request: Request<Incoming>) -> Response<Self::Body> {
         match source == Source::OtlpGrpc || request.version() == Version::HTTP_2 && grpc::is_grpc(&request) {
-            true => grpc::answer(self, peer, request).await.map(Either::Right),
-            // Boxed, so that the task of every gRPC call is no larger for it.
-            false => Box::pin(http::answer(self, peer, request)).await.map(Either::Left),
+            true => grpc::respond(self, peer, request).await.map(Either::Right),
+            // Boxing keeps this future from enlarging the task of every gRPC request.
+            false => Box::pin(http::respond(self, peer, request)).await.map(Either::Left),
         }
     }
 }

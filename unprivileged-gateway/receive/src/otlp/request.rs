@@ -1,6 +1,7 @@
 //! Validates, repairs and counts a request of either listener, and hands it to the intake.
 //!
-//! Limitation: the check reads every byte on the thread that read the socket; a 16 MiB request keeps that thread for some milliseconds.
+//! Limitation: validation reads every byte on the thread that read the socket, so a 16 MiB request blocks that thread
+//! for a few milliseconds.
 
 use crate::listener::auth::Authorizer;
 use crate::listener::body::RequestMemory;
@@ -23,19 +24,20 @@ use store::{enrich, profiles};
 use telemetry::now_ns;
 use telemetry::source::Source;
 
-/// What was accepted of a request: all of it, or all but some records that no backend can store.
+/// The result of an accepted request. `rejected` counts the records that were skipped because no backend can store
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Taken {
+pub(super) struct Accepted {
     pub(super) rejected: u32,
     pub(super) why: String,
 }
 
-/// For spans that [`model::ids`] leaves out.
+/// The error message for the spans that [`model::ids`] skips.
 const WITHOUT_ID: &str =
     "a span's traceId must be 32 hex digits (16 bytes) and its spanId 16 (8 bytes), neither of them zero";
 
-impl Taken {
-    /// The `Export…ServiceResponse`; its partial success has the same shape for every signal.
+impl Accepted {
+    /// Encodes the `Export…ServiceResponse`. Its partial success has the same layout for every signal.
     pub(super) fn response(self) -> Vec<u8> {
         let mut partial = Vec::new();
         if self.rejected > 0 {
@@ -49,22 +51,22 @@ impl Taken {
     }
 }
 
-/// What every call of every connection needs.
+/// The state that all requests share.
 pub(super) struct ReceiverContext<I> {
     pub(super) intake: I,
     pub(super) budget: Budget,
     pub(super) counters: Arc<dyn Counters>,
-    pub(super) gate: Authorizer,
+    pub(super) authorizer: Authorizer,
     pub(super) attributor: Attributor,
-    /// Largest request, before and after decompression, in bytes.
+    /// The maximum size of a request in bytes, before and after decompression.
     pub(super) max_request: usize,
-    /// Hosts whose pages may send, lower case, without port.
+    /// The hosts that are allowed as origins, in lower case and with an optional port.
     pub(super) origins: Vec<String>,
 }
 
 impl<I: Intake> ReceiverContext<I> {
-    /// Resolves once the request is safe on the disk. The bytes stay charged to the budget until then.
-    /// `repair`: what was done to it before it was protobuf.
+    /// Resolves once the request is synced. Its bytes stay charged to the budget until then. `repair` holds the repairs
+    /// of the conversion from JSON.
     pub(super) async fn offer(
         &self,
         source: Source,
@@ -72,21 +74,22 @@ impl<I: Intake> ReceiverContext<I> {
         sender: Sender,
         bytes: Bytes,
         repair: Option<Repair>,
-        mut meter: RequestMemory,
-    ) -> Result<Taken, RequestError> {
+        mut memory: RequestMemory,
+    ) -> Result<Accepted, RequestError> {
         let (kind, request) = match signal {
             Signal::Logs => (Kind::OtlpLogs, RequestKind::Logs),
             Signal::Traces => (Kind::OtlpTraces, RequestKind::Traces),
             Signal::Metrics => (Kind::OtlpMetrics, RequestKind::Metrics),
-            Signal::Profiles => return self.offer_profiles(source, sender, &bytes, meter).await,
+            Signal::Profiles => return self.offer_profiles(source, sender, &bytes, memory).await,
         };
-        let Validated { items, bytes, repair } = evaluate(request, bytes, repair, self.max_request, &mut meter).await?;
-        let taken = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
+        let Validated { items, bytes, repair } =
+            validate(request, bytes, repair, self.max_request, &mut memory).await?;
+        let accepted = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
         if items == 0 {
-            return Ok(taken); // nothing to store: immediate success, as with other receivers
+            return Ok(accepted); // An empty request succeeds at once, as with other receivers.
         }
         let length = bytes.len() as u64;
-        meter.shrink_to(length);
+        memory.shrink_to(length);
         let received_at = now_ns();
         let RequestMetadata { resources, promoted } =
             self.attribute(sender, bytes.len(), |finder| enrich::otlp::metadata(finder, signal, &bytes)).await;
@@ -97,11 +100,11 @@ impl<I: Intake> ReceiverContext<I> {
             promoted,
             ..IntakeMetadata::default()
         };
-        let offered = IncomingFrame { signal, kind, items, intake_meta, body: vec![bytes], source, origin: None };
-        match self.intake.accept(offered).await {
+        let frame = IncomingFrame { signal, kind, items, intake_meta, body: vec![bytes], source, origin: None };
+        match self.intake.accept(frame).await {
             Ok(()) => {
                 self.counters.accepted(source, signal, items, length);
-                Ok(taken)
+                Ok(accepted)
             }
             Err(refusal) => Err(RequestError::Refused(refusal, items)),
         }
@@ -126,23 +129,23 @@ impl<I: Intake> ReceiverContext<I> {
         pods.chosen().for_target(MetadataTarget::Profiles).is_some()
     }
 
-    /// Each profile is a frame of its own; if one is refused, the sender repeats those before it too.
+    /// Stores each profile as its own frame. If one is refused, the sender repeats the earlier ones too.
     async fn offer_profiles(
         &self,
         source: Source,
         sender: Sender,
         request: &[u8],
-        mut meter: RequestMemory,
-    ) -> Result<Taken, RequestError> {
-        meter.grow(profiles::memory_to_convert(request) as u64).await?;
+        mut memory: RequestMemory,
+    ) -> Result<Accepted, RequestError> {
+        memory.grow(profiles::memory_to_convert(request) as u64).await?;
         let mut converted = profiles::from_otlp(request)
-            .map_err(|error| RequestError::Malformed(format!("OTLP profiles: {}", error.what)))?;
+            .map_err(|error| RequestError::Malformed(format!("invalid OTLP profiles: {}", error.what)))?;
         if self.labels_profiles().await {
-            // The reservation for the conversion would exceed the room for waiting requests.
+            // The reservation for the conversion would exceed the memory limit of requests that wait for metadata.
             let size =
                 |profile: &LabelledProfile| profile.gzip.capacity() + enrich::profiles::size_of_labels(&profile.labels);
             let held = request.len() + converted.iter().map(size).sum::<usize>();
-            meter.shrink_to((held + enrich::profiles::ADDED_BYTES_MAX) as u64);
+            memory.shrink_to((held + enrich::profiles::ADDED_BYTES_MAX) as u64);
             let missing = self.attribute(sender, held, |finder| enrich::profiles::of_request(finder, &converted)).await;
             converted.iter_mut().zip(missing).for_each(|(profile, labels)| profile.labels.extend(labels));
         }
@@ -166,11 +169,11 @@ impl<I: Intake> ReceiverContext<I> {
             .await
             .map_err(|refusal| RequestError::Refused(refusal, items))?;
         self.counters.accepted(source, signal, items, request.len() as u64);
-        Ok(Taken::default())
+        Ok(Accepted::default())
     }
 
-    /// Counts the records that were left out, and builds the message for the sender.
-    fn report(&self, source: Source, signal: Signal, repair: Repair) -> Taken {
+    /// Counts the skipped records and builds the message for the sender.
+    fn report(&self, source: Source, signal: Signal, repair: Repair) -> Accepted {
         self.counters.repaired(source);
         let causes =
             [(repair.malformed, reason::MALFORMED, &*repair.first_error), (repair.without_id, reason::IDS, WITHOUT_ID)];
@@ -179,7 +182,7 @@ impl<I: Intake> ReceiverContext<I> {
             self.counters.refused(source, Some(signal), reason, records);
             why.push(text);
         }
-        Taken { rejected: repair.malformed + repair.without_id, why: why.join("; ") }
+        Accepted { rejected: repair.malformed + repair.without_id, why: why.join("; ") }
     }
 }
 
@@ -190,29 +193,29 @@ struct Validated {
     repair: Option<Repair>,
 }
 
-/// Is this an export request of its signal, and how many records does it hold? What a backend would refuse it for is repaired.
-async fn evaluate(
+/// Validates an export request and counts its records. Defects for which a backend would reject it are repaired.
+async fn validate(
     request: RequestKind,
     mut bytes: Bytes,
     mut repair: Option<Repair>,
     max: usize,
-    meter: &mut RequestMemory,
+    memory: &mut RequestMemory,
 ) -> Result<Validated, RequestError> {
     let mut checked = check(request, &bytes);
     if !checked.as_ref().is_ok_and(|counts| !counts.odd_ids) {
-        meter.shrink_to(bytes.len() as u64);
-        meter.grow(bytes.len() as u64).await?;
+        memory.shrink_to(bytes.len() as u64);
+        memory.grow(bytes.len() as u64).await?;
         if let Some(body) = repaired(request, &bytes, max, repair.get_or_insert_default()) {
-            meter.grow(body.len().saturating_sub(2 * bytes.len()) as u64).await?;
+            memory.grow(body.len().saturating_sub(2 * bytes.len()) as u64).await?;
             bytes = body.into();
             checked = check(request, &bytes);
         }
     }
-    let items = checked.map_err(|error| RequestError::Malformed(format!("not an OTLP request: {error}")))?.items;
+    let items = checked.map_err(|error| RequestError::Malformed(format!("invalid OTLP request: {error}")))?.items;
     match repair {
-        // Not one record can be read: it is something else, such as a request of another signal.
+        // If no record is valid, the body is something else, such as a request of another signal.
         Some(repair) if items == 0 && repair.malformed > 0 => {
-            Err(RequestError::Malformed(format!("not an OTLP request: {}", repair.first_error)))
+            Err(RequestError::Malformed(format!("invalid OTLP request: {}", repair.first_error)))
         }
         repair => Ok(Validated { items, bytes, repair }),
     }

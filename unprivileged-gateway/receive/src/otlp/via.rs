@@ -1,13 +1,13 @@
-//! Reads from the headers of an HTTP request or a gRPC call whether a proxy or a collector sent it.
+//! Detects from the headers of a request whether a proxy or a collector sent it.
 //!
 //! The client's address in a forwarding header is not used: it may belong to another network with the same addresses.
 
 use http::HeaderMap;
 use pods::hop::Via;
 
-/// The SDKs' user agents begin with this.
+/// The prefixes of the SDKs' user agents.
 const SDK: [&str; 2] = ["OTel-OTLP-Exporter", "OTel OTLP Exporter"];
-/// The user agents of collectors begin with one of these, in any case.
+/// The prefixes of the collectors' user agents, which are compared case-insensitively.
 const COLLECTORS: [&str; 7] =
     ["opentelemetry collector", "otelcol", "alloy/", "grafanaagent/", "vector/", "fluent-bit", "bulkhead/"];
 /// Every distribution of the OpenTelemetry Collector writes `DESCRIPTION/VERSION (OS/ARCH)`.

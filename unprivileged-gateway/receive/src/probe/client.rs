@@ -1,4 +1,5 @@
-//! Keeps a connection to the probe: reconnects immediately after a close, and with backoff up to a minute after protocol errors.
+//! Maintains the connection to the probe. It reconnects promptly after a disconnect, and with a backoff of up to a
+//! minute after protocol errors.
 
 use super::inbox::FrameReader;
 use super::session::{self, Disconnect, ProbeContext};
@@ -16,31 +17,31 @@ use telemetry::Telemetry;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
-/// Pauses after a probe that is not there: it may be starting.
+/// The backoff while the probe is unreachable. It is short because the probe may be starting.
 const ABSENT_FIRST: Duration = Duration::from_millis(200);
 const ABSENT_MAX: Duration = Duration::from_secs(5);
-/// Pauses after a protocol error.
+/// The backoff after a protocol error.
 const BROKEN_FIRST: Duration = Duration::from_secs(1);
 const BROKEN_MAX: Duration = Duration::from_secs(60);
 /// A connection that lasted this long resets the backoff.
 const GOOD_AFTER: Duration = Duration::from_secs(60);
 
-/// What the client needs.
+/// The configuration and dependencies of the client.
 pub struct Setup {
     pub socket: PathBuf,
     pub node: String,
     pub sources: super::files::Sources,
-    /// Length of a window of stacks as configured.
+    /// The configured length of a profiling window.
     pub window: Option<Duration>,
     pub store: Store,
     pub budget: Budget,
     pub telemetry: Telemetry,
-    /// Kubernetes metadata for the records; none on a bare node.
+    /// The source of Kubernetes metadata for the records. It is empty outside Kubernetes.
     pub lines: LogFileMetadata,
     pub stop: watch::Receiver<bool>,
 }
 
-/// Starts the client, if the configuration expects a probe; `probe_state` shows how it goes. Errors: a refused thread.
+/// Starts the client if a probe is configured. It reports to `probe_state`. Fails if the thread cannot be started.
 pub fn start(
     config: &Config,
     probe_state: &ProbeState,
@@ -75,7 +76,7 @@ impl Setup {
         Ok((probe_state.clone(), self.start_on(probe_state)?))
     }
 
-    /// One thread with its own event loop: turning stacks into profiles never shares a thread with intake.
+    /// Starts a thread with its own runtime, so that converting stacks to profiles never delays the other receivers.
     fn start_on(self, probe_state: ProbeState) -> std::io::Result<JoinHandle<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("probe".into()).spawn(move || runtime.block_on(self.run(probe_state)))
@@ -95,7 +96,9 @@ impl Setup {
                     let budget = budget.clone();
                     session::run(&mut context, |from| FrameReader::new(from, budget), stream, stop.clone()).await
                 }
-                Err(e) => (Disconnect::Gone(format!("no probe answers at {}: {e}", socket.display())), false),
+                Err(e) => {
+                    (Disconnect::Gone(format!("cannot connect to the probe at {}: {e}", socket.display())), false)
+                }
             };
             if greeted {
                 absent.reset();
@@ -106,19 +109,17 @@ impl Setup {
             let (text, pause) = match end {
                 Disconnect::Stopped => break,
                 Disconnect::Gone(text) => (text, absent.next()),
-                Disconnect::Refused(text) => (format!("the log took frames back: {text}"), absent.next()),
+                Disconnect::Refused(text) => {
+                    (format!("the WAL failed to store appended frames: {text}"), absent.next())
+                }
                 Disconnect::Broken(text) => {
                     let pause = broken.next();
-                    tracing::error!(
-                        why = text,
-                        pause_s = pause.as_secs(),
-                        "the probe does not keep to the socket's protocol"
-                    );
-                    (format!("the probe does not keep to the protocol: {text}"), pause)
+                    tracing::error!(why = text, pause_s = pause.as_secs(), "the probe violated the socket protocol");
+                    (format!("the probe violated the protocol: {text}"), pause)
                 }
             };
             if context.probe_state.gone(Some(&text)) {
-                tracing::warn!(why = text, "not connected to the probe; trying again");
+                tracing::warn!(why = text, "not connected to the probe; retrying");
             }
             tokio::select! { _ = stop.wait_for(|s| *s) => {} () = tokio::time::sleep(pause) => {} }
         }
@@ -126,21 +127,21 @@ impl Setup {
     }
 }
 
-/// A pause that doubles.
+/// An exponential backoff.
 struct Backoff {
     first: Duration,
-    most: Duration,
+    max: Duration,
     next: Duration,
 }
 
 impl Backoff {
-    fn new(first: Duration, most: Duration) -> Backoff {
-        Backoff { first, most, next: first }
+    fn new(first: Duration, max: Duration) -> Backoff {
+        Backoff { first, max, next: first }
     }
 
     fn next(&mut self) -> Duration {
         let now = self.next;
-        self.next = (now * 2).min(self.most);
+        self.next = (now * 2).min(self.max);
         now
     }
 

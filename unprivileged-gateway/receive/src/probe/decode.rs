@@ -1,7 +1,8 @@
 //! Turns a chunk of a plain log file into UTF-8 before `process` and the WAL see it.
 //!
-//! The encoding is the one of the file's byte order mark, else the configured one, else UTF-8. Chunks end with a line, so each is decoded separately.
-//! The mark and NUL bytes before a line are left out; bytes that the encoding does not have become U+FFFD.
+//! A byte order mark determines the encoding. Without one, the configured encoding or UTF-8 is used. Chunks end at a
+//! line boundary, so each is decoded separately. The mark and NUL bytes before a line are removed, and invalid bytes
+//! become U+FFFD.
 
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -30,9 +31,9 @@ impl Decoder {
         orders.into_iter().find(|(encoding, _)| *encoding == self.encoding).map(|(_, order)| order)
     }
 
-    /// The text of the bytes at `offset`, and whether they seem to have another encoding.
+    /// Decodes the bytes at `offset`. Also returns whether they seem to have another encoding.
     pub(super) fn decode(&self, offset: u64, bytes: &Bytes) -> (Bytes, bool) {
-        // A position of storage format 1 may fall within a unit.
+        // An offset from storage format 1 may fall within a UTF-16 code unit.
         let misalignment = usize::from(self.utf16().is_some() && offset % 2 == 1).min(bytes.len());
         let (decoded, has_errors) = self.encoding.decode_without_bom_handling(&bytes[misalignment..]);
         let mut text = decoded.strip_prefix('\u{feff}').unwrap_or(&decoded);
@@ -59,11 +60,11 @@ mod tests {
 
     fn decoded(text: Text, configured: Option<&'static Encoding>, bytes: &'static [u8]) -> (String, bool) {
         let (text, is_wrong) = Decoder::new(text, configured).decode(0, &Bytes::from_static(bytes));
-        (String::from_utf8(text.to_vec()).expect("UTF-8"), is_wrong)
+        (String::from_utf8(text.to_vec()).expect("the text is UTF-8"), is_wrong)
     }
 
     #[test]
-    fn a_mark_wins_over_the_setting_and_is_left_out() {
+    fn a_byte_order_mark_overrides_the_setting_and_is_removed() {
         let marked = |mark, bytes| decoded(Text { mark: Some(mark), ..Text::default() }, Some(WINDOWS_1251), bytes);
         assert_eq!(marked(Mark::Utf8, b"\xef\xbb\xbf\xc3\xa4\n"), ("ä\n".into(), false));
         assert_eq!(marked(Mark::Utf16(ByteOrder::Little), b"\xff\xfe\x0a\x4e\n\0"), ("上\n".into(), false));

@@ -1,4 +1,4 @@
-//! The files that the probe has open, by its numbers, and the chunks that their bytes become.
+//! Tracks the files that the probe has open by their numbers, and turns their bytes into chunks.
 //!
 //! A path is only shown and used for labels; the gateway never opens it.
 
@@ -17,27 +17,27 @@ use store::intake::IncomingFrame;
 use telemetry::source::Source;
 use wal::{FileKey, Origin, Stream};
 
-/// Files that may be open at a time: what the probe keeps positions of.
+/// The maximum number of open files, which equals the number of positions that the probe keeps.
 const FILES_MAX: usize = 65_536;
-/// All their paths together. Unit: bytes.
+/// The maximum total size of the paths of all open files.
 const PATHS_BYTES_MAX: usize = 16 << 20;
-/// Linux allows no longer path. Unit: bytes.
+/// The value of Linux's `PATH_MAX`.
 const PATH_BYTES_MAX: usize = 4_096;
 
-/// The configured log sources by name, `pods` among them, each with its encoding if it has one.
+/// The configured log sources by name, including `pods`, each with its optional encoding.
 pub(super) type Sources = BTreeMap<String, Option<&'static Encoding>>;
 
-/// A file, as it was announced.
+/// A file that the probe has announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogFile {
     /// `pods`, or the name of the file source.
     pub(super) root: String,
-    /// UTF-8, what is not is written as `\xNN`.
+    /// The path, with invalid UTF-8 escaped as `\xNN`.
     pub(super) path: String,
     pub(super) key: FileKey,
-    /// Whose log it is, if a container runtime wrote it.
+    /// The pod and container, if a container runtime wrote the file.
     pub(super) pod: Option<PodLogPath>,
-    /// None below a pod root: a runtime cuts long lines within a character.
+    /// Pod logs have no decoder, because a runtime may split a long line within a character.
     decoder: Option<Decoder>,
 }
 
@@ -58,10 +58,10 @@ impl LogFile {
         }
     }
 
-    /// A chunk of it, ready for the log, and whether its bytes seem to have another encoding.
+    /// Builds the frame for a chunk of the file. Also returns whether its bytes seem to have another encoding.
     pub(super) fn chunk(
         &self,
-        known: &ChunkContext,
+        context: &ChunkContext,
         names: &FileMetadata,
         offset: u64,
         bytes: Bytes,
@@ -71,48 +71,48 @@ impl LogFile {
         let lines = memchr::memchr_iter(b'\n', &text).count().max(usize::from(!text.is_empty()));
         let origin = Origin::LogBytes { file: self.key, offset, len };
         let place = FileRef { len: (text.len() != bytes.len()).then_some(len), ..self.place(offset, None) };
-        (offered(known, names, place, u32::try_from(lines).unwrap_or(u32::MAX), text, Some(origin)), is_misread)
+        (chunk_frame(context, names, place, u32::try_from(lines).unwrap_or(u32::MAX), text, Some(origin)), is_misread)
     }
 
-    /// Where to cut bytes that are too many: behind the last line of their first half.
+    /// Returns where to split an oversized chunk, which is after the last whole line of its first half.
     pub(super) fn cut(&self, offset: u64, bytes: &[u8]) -> usize {
         let half = (bytes.len() / 2) & !1;
         ipc::whole_lines(self.decoder.and_then(|decoder| decoder.utf16()), offset, &bytes[..half]).unwrap_or(half)
     }
 
-    /// The chunk that signals that nothing follows; it holds no bytes and no record.
-    pub(super) fn last(&self, known: &ChunkContext, names: &FileMetadata, closed: &Closed) -> IncomingFrame {
-        offered(known, names, self.place(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
+    /// Builds the chunk that marks the end of the file. It holds no bytes and no record.
+    pub(super) fn last(&self, context: &ChunkContext, names: &FileMetadata, closed: &Closed) -> IncomingFrame {
+        chunk_frame(context, names, self.place(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
     }
 }
 
-/// What is known of every chunk of a connection.
+/// The metadata that is stored with a chunk.
 #[derive(Clone, Debug)]
 pub(super) struct ChunkContext {
-    /// The host, as the probe names it.
+    /// The host name that the probe has reported.
     pub(super) host: String,
-    /// Unix nanoseconds, of this frame.
+    /// The time at which the frame was received, in Unix nanoseconds.
     pub(super) received_at: u64,
 }
 
 /// The peer in the intake metadata.
 pub(super) const PEER: &str = "probe";
 
-fn offered(
-    known: &ChunkContext,
+fn chunk_frame(
+    context: &ChunkContext,
     names: &FileMetadata,
     file: FileRef,
     items: u32,
     bytes: Bytes,
     origin: Option<Origin>,
 ) -> IncomingFrame {
-    let host = ("host.name".to_owned(), known.host.clone());
+    let host = ("host.name".to_owned(), context.host.clone());
     IncomingFrame {
         signal: Signal::Logs,
         kind: Kind::LogChunk,
         items,
         intake_meta: IntakeMetadata {
-            received_at: known.received_at,
+            received_at: context.received_at,
             peer: PEER.into(),
             enrichment: [host].into_iter().chain(names.enrichment.iter().cloned()).collect(),
             file: Some(FileRef { labels: names.labels.clone(), ..file }),
@@ -137,31 +137,32 @@ impl AnnouncedFiles {
         AnnouncedFiles { sources, ..AnnouncedFiles::default() }
     }
 
-    /// Registers an announced file; the same number again may only bring a new path. Errors: a protocol violation, as a text for the log.
+    /// Registers an announced file. Announcing a number again may only change its path. Returns a message if the probe
+    /// violates the protocol.
     pub(super) fn open(&mut self, opened: &Opened) -> Result<Arc<LogFile>, String> {
         if opened.path.len() > PATH_BYTES_MAX {
-            return Err(format!("file {} has a path of {} bytes", opened.file, opened.path.len()));
+            return Err(format!("file {} has a path of {} bytes, which is too long", opened.file, opened.path.len()));
         }
         let root = match &opened.root {
             Root::Pods => PODS.to_owned(),
             Root::Files { name } => name.clone(),
         };
         let key = FileKey { id: opened.id, generation: opened.generation };
-        let path = shown(&opened.path);
+        let path = escape_path(&opened.path);
         let pod = if root == PODS { PodLogPath::parse(&path) } else { None };
         let decoder = (root != PODS).then(|| Decoder::new(opened.text, self.sources.get(&root).copied().flatten()));
         let file = Arc::new(LogFile { root, path, key, pod, decoder });
         match self.open.get(&opened.file) {
-            Some(known) if known.key != key => {
-                return Err(format!("file number {} was given to a second file", opened.file));
+            Some(existing) if existing.key != key => {
+                return Err(format!("file number {} was reused for a second file", opened.file));
             }
-            Some(known) => self.path_bytes -= known.path.len() + known.root.len(),
-            None if self.open.len() >= FILES_MAX => return Err(format!("more than {FILES_MAX} open files")),
+            Some(existing) => self.path_bytes -= existing.path.len() + existing.root.len(),
+            None if self.open.len() >= FILES_MAX => return Err(format!("more than {FILES_MAX} files are open")),
             None => {}
         }
         self.path_bytes += file.path.len() + file.root.len();
         if self.path_bytes > PATHS_BYTES_MAX {
-            return Err("the paths of open files take more than 16 MiB".into());
+            return Err("the paths of open files exceed 16 MiB in total".into());
         }
         self.open.insert(opened.file, file.clone());
         Ok(file)
@@ -178,8 +179,8 @@ impl AnnouncedFiles {
     }
 }
 
-/// A path for users and labels.
-fn shown(path: &[u8]) -> String {
+/// Converts a path to text for display and labels.
+fn escape_path(path: &[u8]) -> String {
     let mut out = String::with_capacity(path.len());
     for piece in path.utf8_chunks() {
         out.push_str(piece.valid());
@@ -212,9 +213,9 @@ mod unit {
     }
 
     #[test]
-    fn a_path_of_any_bytes_becomes_text_that_can_be_distinguished() {
-        assert_eq!(shown(b"ns_pod_uid/app/0.log"), "ns_pod_uid/app/0.log");
-        assert_eq!(shown(b"a\xff\xfeb"), "a\\xff\\xfeb");
+    fn invalid_utf8_in_a_path_is_escaped() {
+        assert_eq!(escape_path(b"ns_pod_uid/app/0.log"), "ns_pod_uid/app/0.log");
+        assert_eq!(escape_path(b"a\xff\xfeb"), "a\\xff\\xfeb");
     }
 
     #[test]
@@ -231,9 +232,9 @@ mod unit {
     }
 
     #[test]
-    fn paths_are_bounded_all_together() {
+    fn the_total_size_of_paths_is_bounded() {
         let mut files = AnnouncedFiles::default();
-        let notified = (0..10_000).find_map(|n| files.open(&opened(n, 1, &[0xff; 4096])).err());
-        assert!(notified.is_some_and(|t| t.contains("16 MiB")));
+        let error = (0..10_000).find_map(|n| files.open(&opened(n, 1, &[0xff; 4096])).err());
+        assert!(error.is_some_and(|t| t.contains("16 MiB")));
     }
 }

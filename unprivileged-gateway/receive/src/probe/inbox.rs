@@ -7,29 +7,28 @@ use std::time::Duration;
 use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The probe sends its status each second; after this long without a byte it is not alive.
+/// The probe sends its status every second, so it is considered dead after this long without data.
 pub(super) const SILENCE: Duration = Duration::from_secs(30);
-/// Timeout of one request to the memory budget.
+/// The timeout of one request to the memory budget.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Taken off the socket at a time. Unit: bytes.
+/// The maximum number of bytes per read from the socket.
 const CHUNK: usize = 64 << 10;
-/// Kind of a frame with stacks in its header.
+/// The header's `kind` value for a frame of stacks.
 const STACKS_KIND: u8 = 5;
-/// Memory for turning a table of stacks into a profile, as a multiple of the table's size.
+/// The memory needed to convert a table of stacks to a profile, as a multiple of the table's size.
 const STACKS_FACTOR: u64 = 3;
 
-/// A frame, and the memory it takes until it is in the log.
+/// A frame, and the memory that it holds until it is in the WAL.
 pub(super) struct ReceivedFrame {
     pub(super) frame: Frame,
     pub(super) permit: Permit,
 }
 
-/// Why no frame comes.
 #[derive(Debug)]
 pub(super) enum FrameError {
-    /// The other end is gone, or its machine is in trouble: no protocol error.
+    /// The connection was closed, failed or timed out. This is not a protocol error.
     Gone(String),
-    /// A protocol error.
+    /// The probe violated the protocol.
     Broken(String),
 }
 
@@ -39,8 +38,8 @@ pub(super) struct FrameReader<R> {
     budget: Budget,
     decoder: Decoder,
     head: [u8; HEADER_BYTES],
-    have: usize,
-    /// Of the frame's body, once its header was taken.
+    header_len: usize,
+    /// The number of body bytes still to read. It is `None` until the header has been decoded.
     rest: Option<usize>,
     permit: Option<Permit>,
     chunk: Box<[u8]>,
@@ -53,27 +52,27 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             budget,
             decoder: Decoder::new(),
             head: [0; HEADER_BYTES],
-            have: 0,
+            header_len: 0,
             rest: None,
             permit: None,
             chunk: vec![0; CHUNK].into(),
         }
     }
 
-    /// The next frame. Safe to cancel: what was read stays.
+    /// Reads the next frame. It is cancel safe, because bytes that were already read are kept.
     pub(super) async fn next(&mut self) -> Result<ReceivedFrame, FrameError> {
         loop {
-            while self.have < HEADER_BYTES {
-                let taken = read(&mut self.from, &mut self.head[self.have..]).await?;
-                if taken == 0 {
+            while self.header_len < HEADER_BYTES {
+                let count = read(&mut self.from, &mut self.head[self.header_len..]).await?;
+                if count == 0 {
                     return Err(self.ended());
                 }
-                self.have += taken;
+                self.header_len += count;
             }
             let rest = match self.rest {
                 Some(rest) => rest,
                 None => {
-                    self.pay().await?;
+                    self.reserve_memory().await?;
                     let (head, body) = (self.head, self.body());
                     if let Some(frame) = self.feed(&head)? {
                         return Ok(self.whole(frame));
@@ -83,39 +82,40 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
             };
             let len_max = rest.min(self.chunk.len());
-            let taken = read(&mut self.from, &mut self.chunk[..len_max]).await?;
-            if taken == 0 {
+            let count = read(&mut self.from, &mut self.chunk[..len_max]).await?;
+            if count == 0 {
                 return Err(self.ended());
             }
-            self.rest = Some(rest - taken);
-            let fed = self.decoder.feed(&mut &self.chunk[..taken]);
+            self.rest = Some(rest - count);
+            let fed = self.decoder.feed(&mut &self.chunk[..count]);
             if let Some(frame) = fed.map_err(|e| FrameError::Broken(e.to_string()))? {
                 return Ok(self.whole(frame));
             }
         }
     }
 
-    /// Length of what follows the header, limited to the caps, so that the decoder gets to report a length above them.
+    /// Returns the length of the frame's body. It is capped, so that the decoder is reached and reports an excessive
+    /// length.
     fn body(&self) -> usize {
         let word =
             |at: usize| u32::from_le_bytes([self.head[at], self.head[at + 1], self.head[at + 2], self.head[at + 3]]);
         (word(8) as usize).min(CONTROL_BYTES_MAX) + (word(12) as usize).min(STACKS_BULK_BYTES_MAX)
     }
 
-    /// Waits for the frame's memory.
-    async fn pay(&mut self) -> Result<(), FrameError> {
+    /// Waits until the frame's memory is reserved.
+    async fn reserve_memory(&mut self) -> Result<(), FrameError> {
         let factor = if self.head[4] == STACKS_KIND { STACKS_FACTOR } else { 1 };
-        // A budget so small that a frame takes half of it still gets frames, one at a time.
+        // Even if a frame needs more than half of a small budget, frames are still read, one at a time.
         let need = (self.body() as u64 * factor).min(self.budget.limit() / 2).max(self.body() as u64);
         let budget = &self.budget;
         let permit = self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest));
         while permit.bytes() < need {
             match permit.grow(need - permit.bytes(), TIMEOUT).await {
                 Ok(()) => {}
-                // The budget is in use: the probe waits, as every sender does.
+                // While the budget is exhausted, the probe waits like any other sender.
                 Err(BudgetExceeded::Busy { .. }) => {}
                 Err(e @ BudgetExceeded::Never { .. }) => {
-                    return Err(FrameError::Broken(format!("a frame of {need} bytes: {e}")));
+                    return Err(FrameError::Broken(format!("cannot reserve {need} bytes for a frame: {e}")));
                 }
             }
         }
@@ -127,14 +127,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     fn whole(&mut self, frame: Frame) -> ReceivedFrame {
-        (self.have, self.rest) = (0, None);
+        (self.header_len, self.rest) = (0, None);
         let budget = &self.budget;
         let permit = self.permit.take().unwrap_or_else(|| budget.permit(BudgetShare::Ingest));
         ReceivedFrame { frame, permit }
     }
 
     fn ended(&self) -> FrameError {
-        match self.have {
+        match self.header_len {
             0 => FrameError::Gone("the probe closed the connection".into()),
             _ => FrameError::Gone("the probe closed the connection in the middle of a frame".into()),
         }
@@ -143,7 +143,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
 async fn read(from: &mut (impl AsyncRead + Unpin), into: &mut [u8]) -> Result<usize, FrameError> {
     match tokio::time::timeout(SILENCE, from.read(into)).await {
-        Ok(Ok(taken)) => Ok(taken),
+        Ok(Ok(count)) => Ok(count),
         Ok(Err(e)) => Err(FrameError::Gone(format!("reading from the probe failed: {e}"))),
         Err(_) => Err(FrameError::Gone(format!("the probe has sent nothing for {} s", SILENCE.as_secs()))),
     }

@@ -1,8 +1,8 @@
 //! The gateway's side of the probe socket: appends log bytes and stacks, and acknowledges them after the sync.
 //!
-//! Invariants: each stream is appended in order ([`stream_queue`]); duplicates are recognised by sequence number or file offset; while
-//! the WAL is full nothing more is read. [`session`] reads, appends and acknowledges concurrently; [`client`] reconnects. Both streams
-//! share a connection, so 4 MiB of stacks delay the next log line.
+//! Invariants: each stream is appended in order ([`stream_queue`]); duplicates are recognised by sequence number or
+//! file offset; while the WAL is full nothing more is read. [`session`] reads, appends and acknowledges concurrently;
+//! [`client`] reconnects. Both streams share a connection, so 4 MiB of stacks delay the next log line.
 
 mod client;
 mod decode;

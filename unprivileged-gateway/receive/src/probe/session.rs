@@ -1,8 +1,8 @@
-//! One connection, from Hello to its end.
+//! Handles one connection to the probe, from Hello to the disconnect.
 
 use super::files::{AnnouncedFiles, ChunkContext, Sources};
 use super::inbox::{FrameError, FrameReader, ReceivedFrame};
-use super::stacks::{self, From};
+use super::stacks::{self, WindowContext};
 use super::status::ProbeState;
 use super::stream_queue::{Gap, QueuedFrame, StreamQueue};
 use super::window_check::WindowCheck;
@@ -22,26 +22,26 @@ use wal::Stream;
 
 /// A probe sends Hello immediately.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for writing an acknowledgement.
+/// The timeout for writing an acknowledgement.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Retry interval for a frame that the WAL refused.
+/// The retry interval for a frame that the WAL refused.
 const APPEND_RETRY: Duration = Duration::from_millis(500);
-/// Number of source names that are remembered as logged.
+/// The maximum number of distinct warnings that [`ProbeContext::warn_once`] logs.
 const REPORTED_MAX: usize = 64;
 
-/// Why a connection is over.
+/// The reason why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Disconnect {
     Stopped,
-    /// No protocol error: the probe or its socket is gone.
+    /// The connection was closed or failed. This is not a protocol error.
     Gone(String),
-    /// A protocol error.
+    /// The probe violated the protocol.
     Broken(String),
-    /// The WAL gave up a frame that had been appended; the probe sends it again on the next connection.
+    /// The WAL failed to store an appended frame. The probe resends it on the next connection.
     Refused(String),
 }
 
-impl std::convert::From<FrameError> for Disconnect {
+impl From<FrameError> for Disconnect {
     fn from(fault: FrameError) -> Disconnect {
         match fault {
             FrameError::Gone(text) => Disconnect::Gone(text),
@@ -50,32 +50,32 @@ impl std::convert::From<FrameError> for Disconnect {
     }
 }
 
-/// What one iteration waits for.
+/// The event that ends the wait of one iteration.
 enum Event {
     Stop,
     Durable(StreamId, u64),
     Arrived(Box<ReceivedFrame>),
-    Again,
+    Retry,
 }
 
-/// What outlives a connection.
+/// The state that is kept across connections.
 pub(super) struct ProbeContext {
     pub(super) store: Store,
     pub(super) telemetry: Telemetry,
     pub(super) probe_state: ProbeState,
-    /// The node's name, a label of profiles.
+    /// The node's name, which is a label of profiles.
     pub(super) node: String,
-    /// File sources of the configuration, `pods` among them; what else comes is taken and logged once.
+    /// The configured file sources, including `pods`. Files of other sources are accepted with a warning.
     pub(super) sources: Sources,
-    /// Length of a window as configured, if it is.
+    /// The configured length of a profiling window.
     pub(super) window: Option<Duration>,
     pub(super) limits: Limits,
-    /// Kubernetes metadata for the records.
+    /// The source of Kubernetes metadata for the records.
     pub(super) lines: LogFileMetadata,
     pub(super) warned: BTreeSet<String>,
 }
 
-/// A connection whose Hello was good.
+/// A connection after a valid Hello.
 pub(super) struct Session<'a, S> {
     context: &'a mut ProbeContext,
     inbox: FrameReader<ReadHalf<S>>,
@@ -88,12 +88,12 @@ pub(super) struct Session<'a, S> {
     lengths: WindowCheck,
     stop: watch::Receiver<bool>,
     /// For each stream, the refusal that blocks it.
-    held_up: [Option<String>; 2],
-    /// Signals added or removed pods, so that frames that wait for metadata are tried again.
+    blocked_by: [Option<String>; 2],
+    /// Signals added or removed pods, so that frames that wait for metadata are retried.
     pods_changed: watch::Receiver<()>,
 }
 
-/// Runs one connection. True: Hello was good.
+/// Runs one connection. Returns why it ended, and whether it began with a valid Hello.
 pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     context: &mut ProbeContext,
     inbox: impl FnOnce(ReadHalf<S>) -> FrameReader<ReadHalf<S>>,
@@ -136,7 +136,7 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
         profiles: StreamQueue::new(Signal::Profiles),
         lengths: WindowCheck::default(),
         stop,
-        held_up: [None, None],
+        blocked_by: [None, None],
         pods_changed,
     };
     (session.serve().await, true)
@@ -146,7 +146,7 @@ fn hello(arrived: ReceivedFrame) -> Result<Hello, String> {
     match arrived.frame.message {
         Message::Hello(hello) if hello.version == VERSION => Ok(hello),
         Message::Hello(hello) => Err(format!(
-            "the probe speaks protocol version {}, this gateway {VERSION}: update both together",
+            "the probe uses protocol version {}, but this gateway uses {VERSION}; update both together",
             hello.version
         )),
         other => Err(format!("the first message is of kind {}, not Hello", other.kind())),
@@ -166,7 +166,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    /// Sends the first acknowledgements. That of logs is 0: the files' marks record the stored bytes.
+    /// Sends the initial acknowledgements. The one for logs is 0, because the watermark of each file records its stored
+    /// bytes.
     async fn begin(&mut self) -> Result<(), Disconnect> {
         let mark = self.context.store.mark_synced(Signal::Profiles, &Stream::Stack(self.start));
         let held = mark.and_then(|m| m.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
@@ -174,7 +175,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         self.send_ack(StreamId::Profiles, held).await
     }
 
-    /// Appends what waits, then waits for whichever comes first: a frame, a sync, the end.
+    /// Appends the queued frames, then waits for a frame, a sync, a retry or the stop signal.
     async fn turn(&mut self) -> Result<(), Disconnect> {
         self.append_frames()?;
         let context = &*self.context;
@@ -183,34 +184,36 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         let event = tokio::select! {
             _ = self.stop.wait_for(|s| *s) => Event::Stop,
             seq = self.logs.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Logs, seq?),
-            seq = self.profiles.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Profiles, seq?),
+            seq = self.profiles.acknowledged(&context.store, &context.telemetry) => {
+                Event::Durable(StreamId::Profiles, seq?)
+            }
             arrived = self.inbox.next(), if has_capacity => Event::Arrived(Box::new(arrived?)),
-            () = tokio::time::sleep(APPEND_RETRY), if waiting => Event::Again,
-            _ = self.pods_changed.changed(), if waiting => Event::Again,
+            () = tokio::time::sleep(APPEND_RETRY), if waiting => Event::Retry,
+            _ = self.pods_changed.changed(), if waiting => Event::Retry,
         };
         match event {
             Event::Stop => Err(Disconnect::Stopped),
             Event::Durable(index, seq) => self.send_ack(index, seq).await,
-            Event::Arrived(arrived) => self.take(*arrived),
-            Event::Again => Ok(()),
+            Event::Arrived(arrived) => self.handle_frame(*arrived),
+            Event::Retry => Ok(()),
         }
     }
 
     fn append_frames(&mut self) -> Result<(), Disconnect> {
-        let Session { context, logs, profiles, held_up, .. } = self;
+        let Session { context, logs, profiles, blocked_by, .. } = self;
         let telemetry = &context.telemetry;
-        let lanes = [(logs, ProbeGap::LogBytes), (profiles, ProbeGap::Stacks)];
-        for ((lane, gap), held_up) in lanes.into_iter().zip(held_up) {
+        let queues = [(logs, ProbeGap::LogBytes), (profiles, ProbeGap::Stacks)];
+        for ((queue, gap), blocked_by) in queues.into_iter().zip(blocked_by) {
             let mut emit = |missing: Gap| {
-                tracing::warn!(missing.what, "the probe cannot supply this, and the gap is recorded");
+                tracing::warn!(missing.what, "data from the probe is missing; recording the gap");
                 telemetry.probe().gap(gap, missing.amount);
             };
             let why =
-                lane.append(&context.store, telemetry, &mut context.lines, &mut emit)?.map(|refusal| refusal.message);
-            if let (Some(why), None) = (&why, &held_up) {
-                tracing::warn!(why, "the log takes nothing from the probe at the moment; the probe keeps it");
+                queue.append(&context.store, telemetry, &mut context.lines, &mut emit)?.map(|refusal| refusal.message);
+            if let (Some(why), None) = (&why, &blocked_by) {
+                tracing::warn!(why, "the WAL refuses data from the probe; the probe keeps it until it is accepted");
             }
-            *held_up = why;
+            *blocked_by = why;
         }
         Ok(())
     }
@@ -224,10 +227,10 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    fn take(&mut self, arrived: ReceivedFrame) -> Result<(), Disconnect> {
+    fn handle_frame(&mut self, arrived: ReceivedFrame) -> Result<(), Disconnect> {
         let ReceivedFrame { frame, permit } = arrived;
         match frame.message {
-            Message::Hello(_) => Err("a second Hello".to_owned()),
+            Message::Hello(_) => Err("received a second Hello".to_owned()),
             Message::Opened(opened) => self.opened(&opened),
             Message::LogBytes(head) => self.log_bytes(frame.seq, head, frame.bulk, permit),
             Message::Closed(closed) => self.closed(closed, permit),
@@ -249,23 +252,23 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
             };
             self.context.warn_once(
                 &file.root,
-                &format!("the probe reads {} and {fix} is not configured: taken with default labels", file.root),
+                &format!("the probe reads {}, but {fix} is not configured; using default labels", file.root),
             );
         }
         Ok(())
     }
 
-    fn known(&self) -> ChunkContext {
+    fn chunk_context(&self) -> ChunkContext {
         ChunkContext { host: self.host.clone(), received_at: now_ns() }
     }
 
     fn log_bytes(&mut self, seq: u64, head: LogBytes, bulk: Vec<u8>, permit: Permit) -> Result<(), String> {
         self.logs.number(seq)?;
         let file = self.files.get(head.file)?;
-        head.offset.checked_add(bulk.len() as u64).ok_or("bytes beyond the end of any file")?;
+        head.offset.checked_add(bulk.len() as u64).ok_or("the file offset overflows")?;
         if self.is_served(Signal::Logs) {
-            let (bytes, known) = (Bytes::from(bulk), self.known());
-            self.logs.push(QueuedFrame::Bytes { seq, file, offset: head.offset, bytes, known }, permit);
+            let (bytes, chunk_context) = (Bytes::from(bulk), self.chunk_context());
+            self.logs.push(QueuedFrame::Bytes { seq, file, offset: head.offset, bytes, chunk_context }, permit);
         }
         Ok(())
     }
@@ -278,19 +281,19 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
             _ => {}
         }
         if self.is_served(Signal::Logs) {
-            let known = self.known();
-            self.logs.push(QueuedFrame::Close { file, closed, known }, permit);
+            let chunk_context = self.chunk_context();
+            self.logs.push(QueuedFrame::Close { file, closed, chunk_context }, permit);
         }
         Ok(())
     }
 
     fn stacks(&mut self, seq: u64, head: &Stacks, bulk: &[u8], permit: Permit) -> Result<(), String> {
         self.profiles.number(seq)?;
-        self.compare(head);
+        self.check_window_length(head);
         if !self.is_served(Signal::Profiles) {
             return Ok(());
         }
-        let from = From {
+        let from = WindowContext {
             start: self.start,
             seq,
             node: &self.context.node,
@@ -301,7 +304,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         let (pieces, unreadable) = match stacks::window(head, bulk, &from, self.context.limits) {
             Ok(window) => (window.pieces.into(), false),
             Err(why) => {
-                tracing::error!(seq, why, "a window of stacks cannot be read and is left out");
+                tracing::error!(seq, why, "skipping an invalid window of stacks");
                 (Default::default(), true)
             }
         };
@@ -309,25 +312,26 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         Ok(())
     }
 
-    /// `profiles.cpu.window` does not configure the probe; a difference is logged once.
-    fn compare(&mut self, head: &Stacks) {
+    /// Warns once if the probe's window differs from `profiles.cpu.window`, which does not configure the probe.
+    fn check_window_length(&mut self, head: &Stacks) {
         let Some(expected) = self.context.window else { return };
         if let Some(length) = self.lengths.unexpected_length(head.from_ns, head.to_ns, expected) {
             let (length, expected) = (length.as_secs(), expected.as_secs());
             let text = format!(
-                "the probe's windows last {length} s and profiles.cpu.window is {expected}s: start the probe with --window {expected}s, or \
-                 write what it does"
+                "the probe's windows last {length} s, but profiles.cpu.window is {expected}s; start the probe with \
+                 --window {expected}s, or change profiles.cpu.window"
             );
             self.context.warn_once("profiles.cpu.window", &text);
         }
     }
 
-    /// A signal without a WAL is not acknowledged: the probe keeps it, and reports what it drops for lack of space.
+    /// Returns false if the signal has no WAL. It is then not acknowledged, so the probe keeps it and reports any
+    /// drops.
     fn is_served(&mut self, signal: Signal) -> bool {
         let served = self.context.store.log(signal).is_some();
         if !served {
             let text = format!(
-                "the probe sends {signal} and nothing here takes them: configure a destination or the local view"
+                "the probe sends {signal}, but they have no destination; configure a destination or the local view"
             );
             self.context.warn_once(signal.name(), &text);
         }

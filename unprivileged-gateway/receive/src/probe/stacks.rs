@@ -1,8 +1,9 @@
 //! Turns the probe's stack tables ([`ipc::stacks`]) into gzipped pprof ([`model::pprof`]).
 //!
-//! A table that is too large for Pyroscope gives several profiles. The last carries the window's sequence number, the others the same
-//! number in streams of their own, so each duplicate is recognised. Limitation: a container that no Kubernetes watch knows is called by
-//! its id.
+//! A table that is too large for Pyroscope is split into several profiles. The last one carries the window's sequence
+//! number. The others carry the same number in streams of their own, so that every duplicate is recognised.
+//!
+//! Limitation: a container that is unknown to the Kubernetes watch is labelled with its ID.
 
 use super::files::PEER;
 use bytes::Bytes;
@@ -18,43 +19,43 @@ use store::profiles::gzip;
 use telemetry::source::Source;
 use wal::Origin;
 
-/// Hexadecimal digits of a container's id that are shown.
+/// The number of hexadecimal digits of a container ID that are shown.
 const CONTAINER_DIGITS: usize = 12;
 
-/// A window, ready for the log: pieces in the order in which they are to be appended.
+/// The frames of one window, in the order in which they must be appended.
 pub(super) struct Window {
     pub(super) pieces: Vec<IncomingFrame>,
 }
 
 /// The metadata that a window is appended with.
-pub(super) struct From<'a> {
+pub(super) struct WindowContext<'a> {
     pub(super) start: [u8; 16],
     pub(super) seq: u64,
-    /// The node's name, a label.
+    /// The node's name, which becomes a label.
     pub(super) node: &'a str,
     pub(super) pods: &'a PodIndex,
-    /// Unix nanoseconds.
+    /// The time at which the window was received, in Unix nanoseconds.
     pub(super) received_at: u64,
 }
 
-/// Errors: the table is invalid, and resending it cannot help.
-pub(super) fn window(head: &Stacks, bulk: &[u8], from: &From<'_>, limits: Limits) -> Result<Window, String> {
+/// Converts a window to frames. Fails if the table is invalid, which resending cannot fix.
+pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limits: Limits) -> Result<Window, String> {
     let table = Table::decode(bulk).map_err(|e| e.to_string())?;
     if !table.process_indexes_valid(head.processes.len()) {
-        return Err("a stack names a process that is not listed".into());
+        return Err("a stack refers to a process that is not listed".into());
     }
-    let period_ns = pprof::period_ns(head.hz).ok_or("a window of 0 samples a second")?;
-    let shape = ProfileHeader {
+    let period_ns = pprof::period_ns(head.hz).ok_or("the window's sampling rate is 0")?;
+    let header = ProfileHeader {
         time_ns: head.from_ns,
         duration_ns: head.to_ns.saturating_sub(head.from_ns),
         period_ns,
         off_cpu: head.off_cpu,
         processes: head.processes.iter().map(|p| (p.tgid, p.comm.as_str())).collect(),
     };
-    let pieces = build(&shape, head, &table, limits)?;
+    let pieces = build(&header, head, &table, limits)?;
     let labels = labels(head, from);
     let last = pieces.len().saturating_sub(1);
-    let offered = |(at, gzip): (usize, Vec<u8>)| IncomingFrame {
+    let frame = |(at, gzip): (usize, Vec<u8>)| IncomingFrame {
         signal: Signal::Profiles,
         kind: Kind::Pprof,
         items: 1,
@@ -68,15 +69,16 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &From<'_>, limits: Limits
         source: Source::Probe,
         origin: Some(Origin::Stack { start: stream_of(from.start, last - at), seq: from.seq }),
     };
-    Ok(Window { pieces: pieces.into_iter().enumerate().map(offered).collect() })
+    Ok(Window { pieces: pieces.into_iter().enumerate().map(frame).collect() })
 }
 
-/// The stream in which a window's piece is numbered: the probe's start for the piece that is appended last (0).
+/// Returns the stream in which a piece of a window is numbered. Piece 0, which is appended last, uses the probe's start
+/// ID.
 pub(super) fn stream_of(start: [u8; 16], piece: usize) -> [u8; 16] {
     (u128::from_le_bytes(start) ^ piece as u128).to_le_bytes()
 }
 
-fn build(shape: &ProfileHeader<'_>, head: &Stacks, table: &Table, limits: Limits) -> Result<Vec<Vec<u8>>, String> {
+fn build(header: &ProfileHeader<'_>, head: &Stacks, table: &Table, limits: Limits) -> Result<Vec<Vec<u8>>, String> {
     let strings: Vec<&str> = table.strings.iter().map(String::as_str).collect();
     let mappings: Vec<Mapping> = table
         .mappings
@@ -102,8 +104,8 @@ fn build(shape: &ProfileHeader<'_>, head: &Stacks, table: &Table, limits: Limits
         locations: &s.locations,
     });
     let tables = Tables { strings: &strings, mappings: &mappings, locations: &locations };
-    let pieces = pprof::build(shape, tables, stacks, limits).map_err(|e| e.to_string())?;
-    pieces.iter().map(|piece| gzip(&piece.pprof).map_err(|e| format!("gzip: {e}"))).collect()
+    let pieces = pprof::build(header, tables, stacks, limits).map_err(|e| e.to_string())?;
+    pieces.iter().map(|piece| gzip(&piece.pprof).map_err(|e| format!("gzip failed: {e}"))).collect()
 }
 
 fn kind(kind: stacks::Kind) -> pprof::Kind {
@@ -119,8 +121,8 @@ fn kind(kind: stacks::Kind) -> pprof::Kind {
     }
 }
 
-/// Series labels of a window. Every backend's service is the container, or the program on a bare node.
-fn labels(head: &Stacks, from: &From<'_>) -> Vec<(String, String)> {
+/// Returns the series labels of a window. The service is named after the container, or else after the program.
+fn labels(head: &Stacks, from: &WindowContext<'_>) -> Vec<(String, String)> {
     let known = enrich::stacks::container(from.pods, &head.container, &head.pod_uid);
     let id = head.container.get(..CONTAINER_DIGITS).unwrap_or(&head.container);
     let service = match (&known, head.comm.as_str(), id) {

@@ -1,4 +1,5 @@
-//! The probe's connection, last status and last error, for the web UI. Rates cover its last [`KEPT`] status messages.
+//! The probe's connection, last status and last error, for the web UI. Rates cover its last [`RATE_WINDOW`] status
+//! messages.
 
 use ipc::{Hello, Status};
 use serde::Serialize;
@@ -8,12 +9,12 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use telemetry::{LastError, Telemetry, unix_ms};
 
-/// Status messages that rates are taken over; one comes each second.
-const KEPT: usize = 10;
-/// Entries of a list that are shown; the probe is trusted, but its lists are bounded all the same.
+/// The number of status messages over which rates are computed. The probe sends one per second.
+const RATE_WINDOW: usize = 10;
+/// The maximum number of entries that are shown of a list. The probe is trusted, but its lists are still bounded.
 const LISTED_MAX: usize = 1024;
 
-/// Cheap to clone; all clones share the state.
+/// A handle to the probe's state. It is cheap to clone, and all clones share the state.
 #[derive(Clone)]
 pub struct ProbeState(Arc<Inner>);
 
@@ -26,16 +27,16 @@ struct Inner {
 #[derive(Default)]
 struct State {
     connected: bool,
-    /// Unix milliseconds of the last change of `connected`.
+    /// The time of the last change of `connected`, in Unix milliseconds.
     since_ms: u64,
     last_error: Option<LastError>,
-    /// Of the last probe that was there.
+    /// The Hello of the probe that connected last.
     hello: Option<Hello>,
-    /// Oldest first, of one probe start.
+    /// The latest status messages since the probe started, oldest first.
     recent_status: VecDeque<Status>,
 }
 
-/// `/api/v1/probe`.
+/// The response of `/api/v1/probe`.
 #[derive(Clone, Debug, Serialize)]
 pub struct ProbeReport {
     pub configured: bool,
@@ -48,13 +49,13 @@ pub struct ProbeReport {
     pub rates: Rates,
 }
 
-/// Per second, over the last status messages.
+/// Rates per second over the latest status messages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Rates {
     pub cpus: Vec<CpuRate>,
     pub lost_per_s: f64,
     pub log_bytes_per_s: f64,
-    /// Of one processor, its BPF programs included where the kernel counts them.
+    /// The probe's usage as a percentage of one CPU. It includes the BPF programs if the kernel accounts for them.
     pub probe_cpu_percent: f64,
 }
 
@@ -65,7 +66,7 @@ pub struct CpuRate {
 }
 
 impl ProbeReport {
-    /// No probe is expected.
+    /// Returns the report of a gateway without a configured probe.
     pub fn unconfigured() -> ProbeReport {
         ProbeReport {
             configured: false,
@@ -96,7 +97,7 @@ impl ProbeState {
         hello.features.truncate(LISTED_MAX);
         tracing::info!(host = hello.host, kernel = hello.kernel, hz = hello.hz, "connected to the probe");
         for feature in hello.features.iter().filter(|f| !f.on) {
-            tracing::warn!(feature = feature.name, reason = feature.reason, "the probe serves without this");
+            tracing::warn!(feature = feature.name, reason = feature.reason, "a feature of the probe is off");
         }
         let mut state = self.state();
         if state.hello.as_ref().is_none_or(|h| h.start != hello.start) {
@@ -129,13 +130,13 @@ impl ProbeState {
         if state.recent_status.back().is_some_and(|last| last.at_ns >= status.at_ns) {
             state.recent_status.clear();
         }
-        if state.recent_status.len() == KEPT {
+        if state.recent_status.len() == RATE_WINDOW {
             state.recent_status.pop_front();
         }
         state.recent_status.push_back(status);
     }
 
-    /// Records that no probe is connected. True: the state or the error has changed.
+    /// Records that no probe is connected. Returns true if the state or the error has changed.
     pub(super) fn gone(&self, why: Option<&str>) -> bool {
         let mut state = self.state();
         let was = std::mem::replace(&mut state.connected, false);
@@ -144,16 +145,16 @@ impl ProbeState {
         }
         self.0.telemetry.probe().connected(false);
         let Some(text) = why else { return was };
-        let news = was || state.last_error.as_ref().is_none_or(|e| e.text != text);
+        let has_changed = was || state.last_error.as_ref().is_none_or(|e| e.text != text);
         state.last_error = Some(LastError { at_ms: unix_ms(), text: text.to_owned() });
-        news
+        has_changed
     }
 
     pub fn is_connected(&self) -> bool {
         self.state().connected
     }
 
-    /// A consistent snapshot.
+    /// Returns a consistent snapshot.
     pub fn shown(&self) -> ProbeReport {
         let state = self.state();
         let hello = state.hello.as_ref().map(|h| {
@@ -174,8 +175,8 @@ impl ProbeState {
     }
 }
 
-fn rates(notices: &VecDeque<Status>) -> Rates {
-    let (Some(first), Some(last)) = (notices.front(), notices.back()) else { return Rates::default() };
+fn rates(statuses: &VecDeque<Status>) -> Rates {
+    let (Some(first), Some(last)) = (statuses.front(), statuses.back()) else { return Rates::default() };
     let seconds = last.at_ns.saturating_sub(first.at_ns) as f64 / 1e9;
     if seconds <= 0.0 {
         return Rates::default();

@@ -1,7 +1,8 @@
-//! One stream of the probe socket: frames that wait, that are appended, and that can be acknowledged.
+//! Queues the frames of one stream of the probe socket until they are appended and acknowledged.
 //!
-//! Invariants: a refused frame stays in front; a frame is acknowledged when it and all before it are synced. If the WAL gives up an
-//! appended frame (two failed writes), the connection ends and the probe resends. Waiting frames are bounded ([`StreamQueue::is_full`]).
+//! Invariants: a refused frame stays at the front. A frame is acknowledged when it and all earlier frames are synced.
+//! If the WAL discards an appended frame after two failed writes, the connection is closed and the probe resends it.
+//! The size of the queue is bounded ([`StreamQueue::is_full`]).
 
 use super::files::{ChunkContext, LogFile};
 use super::session::Disconnect;
@@ -20,27 +21,28 @@ use telemetry::source::Source;
 use telemetry::{FileFault, Telemetry, now_ns};
 use wal::Stream;
 
-/// Bytes that may wait in one queue before nothing more is read: the probe itself never has more than 4 MiB of log bytes in flight.
+/// Reading pauses when a queue holds this many bytes. The probe never has more than 4 MiB of log data in flight.
 pub(super) const QUEUE_BYTES_MAX: u64 = 6 << 20;
-/// Below this a piece is not halved further when the log reports that it is too large. Unit: bytes.
+/// A chunk that the WAL rejects as too large is halved until it is no larger than this.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
-/// A frame on its way into the log.
+/// A frame that is not yet appended to the WAL.
 pub(super) enum QueuedFrame {
     Bytes {
         seq: u64,
         file: Arc<LogFile>,
         offset: u64,
         bytes: Bytes,
-        known: ChunkContext,
+        chunk_context: ChunkContext,
     },
-    /// The end of a file; not numbered.
+    /// The end of a file. It has no sequence number.
     Close {
         file: Arc<LogFile>,
         closed: Closed,
-        known: ChunkContext,
+        chunk_context: ChunkContext,
     },
-    /// The pieces of a window that are not yet appended, in order. None: it was unreadable, and only its number goes into the log.
+    /// The pieces of a window that are not yet appended, in order. An unreadable window has none, and only its number
+    /// is recorded in the WAL.
     Window {
         seq: u64,
         start: [u8; 16],
@@ -53,7 +55,7 @@ struct QueueEntry {
     item: QueuedFrame,
     since: Instant,
     permit: Permit,
-    /// Records and bytes of it that are appended, and the last receipt.
+    /// The records and bytes of this frame that are already appended, and the last receipt.
     appended: AppendedTotals,
     refused: bool,
 }
@@ -70,7 +72,7 @@ struct Sent {
     sum: AppendedTotals,
 }
 
-/// A part of a stream that is lost permanently: its description and amount.
+/// The description and size of a permanently lost part of a stream.
 pub(super) struct Gap {
     pub(super) what: String,
     pub(super) amount: u64,
@@ -84,14 +86,14 @@ pub(super) struct StreamQueue {
     sent: VecDeque<Sent>,
     /// The frame that the next one must not overtake.
     last: Option<Receipt>,
-    /// Highest number that came on this connection.
+    /// The highest sequence number received on this connection.
     newest: Option<u64>,
 }
 
-/// Why an item stays in front.
+/// The reason why a frame stays at the front of the queue.
 enum BlockedReason {
     /// Its pod's metadata may arrive in a moment.
-    Nameless,
+    AwaitsMetadata,
     Refused(Refusal),
     Lost(Disconnect),
 }
@@ -101,7 +103,8 @@ impl StreamQueue {
         StreamQueue { signal, waiting: VecDeque::new(), bytes: 0, sent: VecDeque::new(), last: None, newest: None }
     }
 
-    /// Checks the order of a sequence number. Stacks may skip numbers: the probe's ring drops its oldest.
+    /// Checks that a sequence number is in order. Stacks may skip numbers, because the probe's ring buffer drops its
+    /// oldest windows.
     pub(super) fn number(&mut self, seq: u64) -> Result<(), String> {
         let (signal, newest) = (self.signal, self.newest);
         let next = match (newest, signal) {
@@ -111,7 +114,7 @@ impl StreamQueue {
         };
         match next {
             true => self.newest = Some(seq),
-            false => return Err(format!("frame {seq} of {signal} after frame {}", newest.unwrap_or(0))),
+            false => return Err(format!("frame {seq} of {signal} arrived after frame {}", newest.unwrap_or(0))),
         }
         Ok(())
     }
@@ -136,8 +139,8 @@ impl StreamQueue {
         !self.waiting.is_empty()
     }
 
-    /// Appends what the WAL accepts. `emit` is notified of every gap. Returns the text of the refusal that blocks the queue, if one does. A frame
-    /// that waits for its pod's metadata stays in front too, but is not a refusal.
+    /// Appends frames until one is blocked, and passes every gap to `emit`. Returns the refusal that blocks the queue,
+    /// if any. A frame that waits for its pod's metadata blocks the queue too, but without a refusal.
     pub(super) fn append(
         &mut self,
         store: &Store,
@@ -159,14 +162,14 @@ impl StreamQueue {
                 sum: &mut front.appended,
                 emit,
             };
-            let stuck = append_frames.item(&mut front.item);
+            let blocked = append_frames.item(&mut front.item);
             let left = front.item.bytes();
             self.bytes = self.bytes.saturating_sub(before.saturating_sub(left));
             front.permit.shrink_to(left);
-            match stuck {
+            match blocked {
                 Ok(()) => {}
                 Err(BlockedReason::Lost(end)) => return Err(end),
-                Err(BlockedReason::Nameless) => return Ok(None),
+                Err(BlockedReason::AwaitsMetadata) => return Ok(None),
                 Err(BlockedReason::Refused(refusal)) => {
                     if !std::mem::replace(&mut front.refused, true) {
                         telemetry.refused(Source::Probe, self.signal, refusal.reason, front.item.items());
@@ -184,8 +187,8 @@ impl StreamQueue {
         Ok(None)
     }
 
-    /// Waits until the next frame is synced and gives the number up to which all are. Never returns while nothing is appended. Safe to cancel.
-    /// Errors: the WAL gave up an appended frame.
+    /// Waits until the next frame is synced, and returns the number up to which all frames are synced. It stays pending
+    /// while nothing is appended, and is cancel safe. Fails if the WAL has discarded an appended frame.
     pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<u64, Disconnect> {
         let Some(at) = self.sent.iter().position(|s| s.sum.receipt.is_some()) else {
             return std::future::pending().await;
@@ -223,7 +226,7 @@ impl QueuedFrame {
         }
     }
 
-    /// In memory, of what is not yet appended.
+    /// Returns the size of the data that is not yet appended.
     fn bytes(&self) -> u64 {
         match self {
             QueuedFrame::Bytes { bytes, .. } => bytes.len() as u64,
@@ -232,7 +235,7 @@ impl QueuedFrame {
         }
     }
 
-    /// Records in it, for the count of refusals.
+    /// Returns the number of records, for the refusal counter.
     fn items(&self) -> u64 {
         match self {
             QueuedFrame::Bytes { bytes, .. } => bytes.iter().filter(|b| **b == b'\n').count().max(1) as u64,
@@ -248,7 +251,7 @@ struct AppendAttempt<'a> {
     telemetry: &'a Telemetry,
     log: &'a SignalLog,
     names: &'a mut LogFileMetadata,
-    /// When the item came.
+    /// The time at which the frame was queued.
     since: Instant,
     last: &'a mut Option<Receipt>,
     sum: &'a mut AppendedTotals,
@@ -258,23 +261,25 @@ struct AppendAttempt<'a> {
 impl AppendAttempt<'_> {
     fn item(&mut self, item: &mut QueuedFrame) -> Result<(), BlockedReason> {
         match item {
-            QueuedFrame::Bytes { file, offset, bytes, known, .. } => self.bytes(file, offset, bytes, known),
-            QueuedFrame::Close { file, closed, known } => self.close(file, closed, known),
+            QueuedFrame::Bytes { file, offset, bytes, chunk_context, .. } => {
+                self.bytes(file, offset, bytes, chunk_context)
+            }
+            QueuedFrame::Close { file, closed, chunk_context } => self.close(file, closed, chunk_context),
             QueuedFrame::Window { seq, start, pieces, unreadable } => self.window(*seq, *start, pieces, *unreadable),
         }
     }
 
-    /// What is appended is taken off the front of `bytes`, so that the next attempt continues behind it.
+    /// Removes the appended part from the front of `bytes`, so that the next attempt resumes after it.
     fn bytes(
         &mut self,
         file: &LogFile,
         offset: &mut u64,
         bytes: &mut Bytes,
-        known: &ChunkContext,
+        chunk_context: &ChunkContext,
     ) -> Result<(), BlockedReason> {
-        let mut most = bytes.len();
+        let mut len_max = bytes.len();
         if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
-            return Err(BlockedReason::Nameless);
+            return Err(BlockedReason::AwaitsMetadata);
         }
         let names = self.names_of(file);
         while !bytes.is_empty() {
@@ -282,18 +287,18 @@ impl AppendAttempt<'_> {
                 what: format!("{} bytes of {}/{} before byte {offset}", missing, file.root, file.path),
                 amount: missing,
             })?;
-            let len = most.min(bytes.len());
-            let (offered, is_misread) = file.chunk(known, &names, *offset, bytes.slice(..len));
-            let appended = match self.store.append(&offered, *self.last) {
+            let len = len_max.min(bytes.len());
+            let (frame, is_misread) = file.chunk(chunk_context, &names, *offset, bytes.slice(..len));
+            let appended = match self.store.append(&frame, *self.last) {
                 Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
-                    most = file.cut(*offset, &bytes[..len]);
+                    len_max = file.cut(*offset, &bytes[..len]);
                     continue;
                 }
-                appended => appended.map_err(stuck)?,
+                appended => appended.map_err(blocked)?,
             };
             let done = match appended {
                 AppendResult::New(receipt) => {
-                    self.count(receipt, offered.items.into(), len as u64);
+                    self.count(receipt, frame.items.into(), len as u64);
                     if is_misread {
                         self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
                     }
@@ -305,17 +310,19 @@ impl AppendAttempt<'_> {
                 }
                 // The bytes before the new part are stored already; only the new part is appended.
                 AppendResult::Trim { from, to } => {
-                    most = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
+                    len_max = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
                     usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len)
                 }
                 AppendResult::Rewind { to } => {
-                    return Err(stuck(unexpected_append(format!("the log wants byte {to} of a file first"))));
+                    return Err(blocked(unexpected_append(format!(
+                        "the WAL expects the file to continue at byte {to}"
+                    ))));
                 }
                 // The range of a file's bytes is recorded even if they are dropped.
                 AppendResult::Dropped => len,
             };
             if !matches!(appended, AppendResult::Trim { .. }) {
-                most = bytes.len();
+                len_max = bytes.len();
             }
             *offset += done as u64;
             drop(bytes.split_to(done));
@@ -324,15 +331,15 @@ impl AppendAttempt<'_> {
     }
 
     fn names_of(&self, file: &LogFile) -> FileMetadata {
-        file.pod.as_ref().map(|pod| self.names.known(pod)).unwrap_or_default()
+        file.pod.as_ref().map(|pod| self.names.chunk_context(pod)).unwrap_or_default()
     }
 
     /// A file without stored bytes needs no end marker.
-    fn close(&mut self, file: &LogFile, closed: &Closed, known: &ChunkContext) -> Result<(), BlockedReason> {
+    fn close(&mut self, file: &LogFile, closed: &Closed, chunk_context: &ChunkContext) -> Result<(), BlockedReason> {
         if self.log.log.watermark(&file.stream()).is_none() {
             return Ok(());
         }
-        match self.store.append(&file.last(known, &self.names_of(file), closed), *self.last).map_err(stuck)? {
+        match self.store.append(&file.last(chunk_context, &self.names_of(file), closed), *self.last).map_err(blocked)? {
             AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note(receipt),
             AppendResult::Trim { .. } | AppendResult::Rewind { .. } | AppendResult::Dropped => {}
         }
@@ -355,7 +362,7 @@ impl AppendAttempt<'_> {
             if let Some(origin @ wal::Origin::Stack { start: of, .. }) = &piece.origin
                 && *of != start
             {
-                // The numbers of a piece beyond the last have holes by nature: they are no loss.
+                // The streams of additional pieces skip every window that was not split, so their gaps are not losses.
                 let (stream, from, _) = origin.range();
                 self.close_gap(&stream, 1, from, |_| Gap { what: String::new(), amount: 0 })?;
             }
@@ -366,16 +373,18 @@ impl AppendAttempt<'_> {
                 }
                 Ok(AppendResult::Duplicate(receipt)) => self.note(receipt),
                 Ok(other) => {
-                    return Err(stuck(unexpected_append(format!("the log answered {other:?} to a window of stacks"))));
+                    return Err(blocked(unexpected_append(format!(
+                        "the WAL returned {other:?} for a window of stacks"
+                    ))));
                 }
                 Err(e) if e.class == RefusalClass::Invalid => {
-                    (self.emit)(Gap { what: format!("a profile: {e}"), amount: 1 });
+                    (self.emit)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
                 }
-                Err(e) => return Err(stuck(e)),
+                Err(e) => return Err(blocked(e)),
             }
             pieces.pop_front();
         }
-        // Its number is marked as stored in any case: otherwise the next start would request it again.
+        // The number is always marked as stored. Otherwise the window would be requested again after a restart.
         self.close_gap(&stream, 1, seq.saturating_add(1), |missing| Gap {
             what: format!("window {seq} of stacks, which could not be read"),
             amount: if unreadable { missing } else { 0 },
@@ -400,7 +409,7 @@ impl AppendAttempt<'_> {
             None => "the probe began here, or an earlier log held what is before",
         };
         let declared = self.log.log.gap(stream, from, upto, reason, now_ns());
-        declared.map_err(|e| stuck(Refusal { reason: "closed", ..unexpected_append(e.to_string()) }))?;
+        declared.map_err(|e| blocked(Refusal { reason: "closed", ..unexpected_append(e.to_string()) }))?;
         let gap = gap(upto - from);
         if gap.amount > 0 {
             (self.emit)(gap);
@@ -420,8 +429,8 @@ impl AppendAttempt<'_> {
     }
 }
 
-/// A refusal is retried, unless the WAL has given up the previous frame: then the connection must end.
-fn stuck(refusal: Refusal) -> BlockedReason {
+/// A refusal is retried unless the WAL has discarded the previous frame, in which case the connection must be closed.
+fn blocked(refusal: Refusal) -> BlockedReason {
     match refusal.reason {
         "order" => BlockedReason::Lost(Disconnect::Refused(refusal.message)),
         _ => BlockedReason::Refused(refusal),

@@ -1,20 +1,21 @@
-//! Warns when the probe's windows have another length than the configuration expects.
+//! Detects when the length of the probe's windows differs from the configured one.
 //!
-//! The last window of a probe is short, so one is compared only when the next begins at its end.
+//! A probe's last window is short, so a window is compared only if the next one begins at its end.
 
 use std::time::Duration;
 
-/// Windows may be off by this much: closing one takes its time on a busy machine.
+/// The tolerance for the length of a window. Closing a window takes time on a busy machine.
 const SLACK: Duration = Duration::from_secs(2);
 
-/// The newest window seen on a connection. Unit: unix nanoseconds.
+/// The start and end of the newest window on a connection, in Unix nanoseconds.
 #[derive(Default)]
 pub(super) struct WindowCheck {
     last: Option<(u64, u64)>,
 }
 
 impl WindowCheck {
-    /// A window came, once for each group of processes. Gives the length of the whole one before it if that is not `expected`.
+    /// Records a window, which arrives once for each group of processes. Returns the length of the previous window if
+    /// that was complete and differs from `expected`.
     pub(super) fn unexpected_length(&mut self, from_ns: u64, to_ns: u64, expected: Duration) -> Option<Duration> {
         let last = self.last.replace((from_ns, to_ns)).filter(|last| *last != (from_ns, to_ns))?;
         let length = Duration::from_nanos(last.1.saturating_sub(last.0));
@@ -42,7 +43,7 @@ mod tests {
     #[test]
     fn an_expected_length_or_a_last_window_is_not_logged() {
         let mut lengths = WindowCheck::default();
-        // 15 s and a little more; then a probe that ended after 3 s and came again 40 s later.
+        // The windows last 15 s and 16 s. Then the probe exits after 3 s and restarts 40 s later.
         for (from, to) in [(0, 15), (15, 31), (31, 34), (74, 89), (89, 104)] {
             assert_eq!(lengths.unexpected_length(from * S, to * S, EXPECTED), None, "{from} to {to}");
         }

@@ -45,10 +45,10 @@ use telemetry::source::Source;
 use xxhash_rust::xxh3::xxh3_128;
 
 const SOURCE: Source = Source::RemoteWrite;
-/// A request may grow to this many times `max_request` when the symbols of protocol 2 are written out.
+/// A request may grow to this multiple of `max_request` when the symbols of protocol 2 are expanded.
 const GROWTH_MAX: usize = 2;
 
-/// What the listener remembers between requests. It outlasts reloads, and clones share it.
+/// The state that the listener keeps between requests. It is kept across reloads, and clones share it.
 #[derive(Clone)]
 pub struct State {
     repeats: Repeats,
@@ -58,13 +58,13 @@ pub struct State {
 }
 
 impl State {
-    /// `is_member_leaving` says whether another member of the cluster may be about to hand its backlog over.
+    /// `is_member_leaving` returns whether another member of the cluster may be about to hand its backlog over.
     pub fn new(is_member_leaving: impl Fn() -> bool + Send + Sync + 'static) -> State {
         let (repeats, catalog, newcomers) = Default::default();
         State { repeats, catalog, newcomers, is_member_leaving: Arc::new(is_member_leaving) }
     }
 
-    /// Learns which requests an earlier run has stored last. It blocks on the disk.
+    /// Loads the digests of the requests that were stored last before the restart. It blocks on disk I/O.
     pub fn recover(&self, store: &Store) {
         if let Some(metrics) = store.log(Signal::Metrics) {
             self.repeats.recover(&metrics.log);
@@ -98,7 +98,7 @@ struct Receiver<I> {
     state: State,
     shared: Shared,
     authorizer: Authorizer,
-    /// It applies before and after decompression.
+    /// The maximum size of a request in bytes, before and after decompression.
     max_request: usize,
 }
 
@@ -169,14 +169,14 @@ impl<I: Intake> Receiver<I> {
 
     fn check_readiness(&self, peer: IpAddr) -> Result<(), RequestError> {
         if !self.intake.serves(Signal::Metrics) {
-            let text = "nothing here takes metrics: configure a destination or the local view";
+            let text = "metrics have no destination; configure a destination or the local view";
             return Err(RequestError::Unserved(text.into()));
         }
         let is_member_leaving = (self.state.is_member_leaving)();
         let mut newcomers = self.state.newcomers.lock().unwrap_or_else(PoisonError::into_inner);
         match newcomers.admit(peer, is_member_leaving, Instant::now()) {
             true => Ok(()),
-            false => Err(try_later("hand_over", "another member is handing over older samples; try again", 1)),
+            false => Err(try_later("hand_over", "another member is handing over older samples; retry later", 1)),
         }
     }
 
@@ -198,7 +198,7 @@ impl<I: Intake> Receiver<I> {
                 Ok(decoded) => return Ok(decoded),
                 Err(Overflow) if capacity < max => capacity = capacity.saturating_mul(2).clamp(1, max),
                 Err(Overflow) => {
-                    let text = format!("the series take more than {max} bytes with their labels; send smaller batches");
+                    let text = format!("the series and their labels exceed {max} bytes; send smaller batches");
                     return Err(RequestError::TooLarge(text));
                 }
             }
@@ -214,7 +214,7 @@ impl<I: Intake> Receiver<I> {
         mut memory: RequestMemory,
     ) -> Result<bool, RequestError> {
         let items = frame.items;
-        // Metadata is the same every minute, and is to be passed on each time.
+        // Requests with only metadata are identical every minute, and must be forwarded each time.
         let claim = match (items > 0).then(|| self.state.repeats.claim(digest, Instant::now())) {
             None => None,
             Some(Claim::New(claim)) => Some(claim),
@@ -226,7 +226,7 @@ impl<I: Intake> Receiver<I> {
         };
         memory.shrink_to(request_bytes + frame.body.iter().map(|part| part.len() as u64).sum::<u64>());
         let (intake, counters) = (self.intake.clone(), self.shared.counters.clone());
-        // A sender that gives up cancels this future, but not the append. A task of its own records how that ends.
+        // A disconnect cancels this future but not the append, so a separate task records the result.
         let storing = tokio::spawn(async move {
             let _memory = memory;
             intake.accept(frame).await?;
@@ -236,7 +236,7 @@ impl<I: Intake> Receiver<I> {
         });
         match storing.await {
             Ok(stored) => stored.map_err(|refusal| RequestError::Refused(refusal, items)),
-            Err(_) => Err(try_later("closed", "storing this request was interrupted; try again", items)),
+            Err(_) => Err(try_later("closed", "storing this request was interrupted; retry later", items)),
         }
     }
 }

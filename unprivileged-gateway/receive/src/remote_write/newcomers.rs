@@ -1,4 +1,4 @@
-//! Makes a sender wait that comes over from a leaving member of the cluster.
+//! Delays senders that have moved here from a leaving member of the cluster.
 //!
 //! That member still holds older samples of the sender's series, and hands them over within seconds. If newer samples
 //! were stored here first, the backend would reject the older ones. Senders that were already here never wait.
@@ -23,7 +23,7 @@ pub(super) struct Newcomers {
 }
 
 struct Sender {
-    /// It is `None` once a request of the sender has been admitted.
+    /// This is `None` once a request of the sender has been admitted.
     waits_since: Option<Instant>,
     seen_at: Instant,
 }
@@ -59,6 +59,6 @@ mod tests {
         assert_eq!([admit(1, true, 1), admit(2, true, 1), admit(3, true, 1)], [true, false, false]);
         assert_eq!([admit(2, false, 2), admit(2, true, 3)], [true, true]);
         assert_eq!([admit(3, true, 90), admit(3, true, 91)], [false, true]);
-        assert!(!admit(1, true, 150), "it has been sending elsewhere");
+        assert!(!admit(1, true, 150), "a sender counts as new after a long silence");
     }
 }

@@ -1,7 +1,7 @@
 //! The paths, headers and statuses of remote write.
 //!
-//! Prometheus retries only a 5xx. It discards a request that gets any 4xx, by default even 429, so whatever can pass by
-//! itself or by a reload is a 503.
+//! Prometheus retries only a 5xx. It discards a request that gets any 4xx, by default even 429, so every error that is
+//! temporary or can be fixed by a reload is a 503.
 
 use crate::listener::counters::reason;
 use crate::listener::decompress::ContentCoding;
@@ -17,7 +17,7 @@ use std::fmt::Write as _;
 use store::budget::BudgetExceeded;
 use store::intake::RefusalClass;
 
-/// The path that users are given.
+/// The documented path.
 pub const PATH: &str = "/api/v1/write";
 /// These are the paths of Prometheus, Mimir, Cortex, Thanos, Alloy and VictoriaMetrics.
 const PATHS: [&str; 6] =
@@ -36,11 +36,11 @@ pub(super) enum Route {
 pub(super) fn route<B>(request: &Request<B>) -> Route {
     let refuse = |status, why: &str, reason| Route::Respond(text(status, why), Some(reason));
     if !PATHS.contains(&request.uri().path()) {
-        let why = "this port takes Prometheus remote write at /api/v1/write";
+        let why = "this port accepts Prometheus remote write at /api/v1/write";
         return refuse(StatusCode::NOT_FOUND, why, reason::UNSUPPORTED);
     }
     if request.headers().contains_key(header::ORIGIN) {
-        return refuse(StatusCode::FORBIDDEN, "this receiver takes no data from web pages", reason::ORIGIN);
+        return refuse(StatusCode::FORBIDDEN, "this receiver does not accept requests from browsers", reason::ORIGIN);
     }
     if request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == ZSTD_PROBE)) {
         return Route::Respond(response(StatusCode::OK, "text/plain", Bytes::from_static(b"1")), None);
@@ -90,7 +90,8 @@ impl Outcome {
         let mut response = Response::default();
         *response.status_mut() = StatusCode::NO_CONTENT;
         if !self.skipped.is_empty() {
-            let mut why = format!("{} samples were stored", self.written.items());
+            let stored = self.written.items();
+            let mut why = format!("{stored} {} stored", if stored == 1 { "sample was" } else { "samples were" });
             for (flaw, Skipped { count, first }) in self.skipped {
                 let _ = write!(why, "; {count} skipped as {}: {first}", flaw.reason());
             }

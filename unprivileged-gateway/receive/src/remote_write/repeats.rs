@@ -15,10 +15,10 @@ use store::frame_codec;
 use wal::{Codec, Frame, Log};
 
 const DIGESTS_MAX: usize = 32_768;
-/// Senders repeat within a minute. A later request is taken as meant, such as a backfill for a new destination.
+/// Senders retry within a minute. A later repeat is treated as intentional, such as a backfill for a new destination.
 const REMEMBER_FOR: Duration = Duration::from_secs(600);
-/// A start reads the WAL backwards in steps of frames, until it has read this many frames or bytes. That is more than
-/// can wait for one sync, which are the requests that a kill leaves without a response.
+/// At startup, the WAL is read backwards in steps of this many frames, up to the two limits below. They cover all
+/// requests that can wait for one sync, which are the ones that a kill leaves without a response.
 const RECOVER_STEP: u64 = 64;
 const RECOVER_FRAMES: u64 = 4_096;
 const RECOVER_BYTES: usize = 32 << 20;
@@ -34,7 +34,7 @@ pub(super) struct Repeats(Arc<Mutex<Known>>);
 struct Known {
     storing: HashSet<Digest>,
     stored: HashSet<Digest>,
-    /// It holds the same digests as `stored`, oldest first.
+    /// The digests of `stored`, oldest first.
     by_age: VecDeque<(Digest, Instant)>,
 }
 
@@ -65,7 +65,7 @@ impl Repeats {
         }
     }
 
-    /// Takes the digests of the newest frames. A frame that cannot be read is skipped, so its repeat is stored.
+    /// Loads the digests of the newest frames. A frame that cannot be read is skipped, so its repeat is stored.
     pub(super) fn recover(&self, log: &Log) {
         let stats = log.stats();
         let oldest = stats.oldest_seq.max(stats.next_seq.saturating_sub(RECOVER_FRAMES));

@@ -1,4 +1,4 @@
-//! The listener on a real socket, with a fake intake behind it.
+//! Tests the listener on a real socket, with a fake intake.
 
 use super::*;
 use crate::listener::DRAIN;
@@ -57,7 +57,7 @@ fn v1(at_ms: i64) -> Vec<u8> {
     writer.finish()
 }
 
-/// Each series is a list of symbols' numbers, and has one sample.
+/// Builds a 2.0 request. Each series is a list of symbol references and has one sample.
 fn v2(symbols: &[&str], all: &[&[u8]]) -> Vec<u8> {
     let mut request = Vec::new();
     symbols.iter().for_each(|symbol| put_bytes(&mut request, 4, symbol.as_bytes()));
@@ -76,7 +76,7 @@ fn written(headers: &HeaderMap) -> [&str; 3] {
 }
 
 #[tokio::test]
-async fn every_usual_path_and_compression_is_taken() -> Outcome {
+async fn every_usual_path_and_compression_is_accepted() -> Outcome {
     let receiver = TestReceiver::new();
     for (at_ms, path) in (0..).zip(["/api/v1/write", "/api/v1/push", "/api/v1/receive", "/api/v1/metrics/write"]) {
         let mut request = post(path, &[], snappy(&v1(at_ms)));
@@ -127,7 +127,7 @@ async fn a_request_that_can_never_be_stored_gets_a_4xx() -> Outcome {
 }
 
 #[tokio::test]
-async fn whatever_is_temporary_gets_a_503() {
+async fn a_temporary_error_gets_a_503() {
     let receiver = TestReceiver::new();
     let all_memory = receiver.budget.take(BudgetShare::Ingest, 4 << 20, Duration::ZERO).await.unwrap();
     let (status, headers, _) = receiver.write(&[], snappy(&v1(1))).await;
@@ -157,7 +157,7 @@ async fn credentials_are_required_if_they_are_configured() {
 }
 
 #[tokio::test]
-async fn the_valid_series_beside_an_invalid_one_are_stored_and_the_sender_is_told() {
+async fn the_valid_series_beside_an_invalid_one_are_stored_and_the_error_is_reported() {
     let receiver = TestReceiver::new();
     let (mut request, mut nameless) = (v1(1), Vec::new());
     put_label(&mut nameless, "job", "shop");
@@ -167,7 +167,7 @@ async fn the_valid_series_beside_an_invalid_one_are_stored_and_the_sender_is_tol
     for (encoding, body) in [("zstd", zstd(&request)), ("snappy", snappy(&request))] {
         let (status, headers, text) = receiver.write(&[("content-encoding", encoding)], body).await;
         assert_eq!((status, written(&headers)), (400, ["1", "0", "0"]));
-        assert_eq!(text, "1 samples were stored; 1 skipped as no_metric_name: a series has no label __name__\n");
+        assert_eq!(text, "1 sample was stored; 1 skipped as no_metric_name: a series has no label __name__\n");
     }
     assert_eq!(receiver.intake.got().len(), 1);
     assert_eq!(*receiver.tally.refused.lock().unwrap(), [("no_metric_name", 1)]);

@@ -1,6 +1,7 @@
 //! Repairs JSON text whose strings are not valid Unicode.
 
-/// `text` without a byte order mark, and with U+FFFD for invalid UTF-8 and for escapes of half a surrogate pair. None: longer than `max`.
+/// Removes a byte order mark, and replaces invalid UTF-8 and escapes of unpaired surrogates with U+FFFD. Returns `None`
+/// if the result is longer than `max`.
 pub(super) fn replace_invalid(text: &[u8], max: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     for chunk in text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).utf8_chunks() {
@@ -25,7 +26,7 @@ pub(super) fn replace_invalid(text: &[u8], max: usize) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// The value of the `\uXXXX` at an offset.
+/// Returns the value of the `\uXXXX` escape at an offset.
 fn escape(text: &[u8], at: usize) -> Option<u16> {
     u16::from_str_radix(str::from_utf8(text.get(at..at + 6)?.strip_prefix(b"\\u")?).ok()?, 16).ok()
 }

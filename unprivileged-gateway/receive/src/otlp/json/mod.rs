@@ -1,9 +1,12 @@
-//! OTLP/JSON in, OTLP protobuf out, in one pass.
+//! Converts OTLP/JSON to OTLP protobuf in one pass.
 //!
-//! Serde_json reads the text; the tables of [`schema`] define what each name becomes; bytes go straight into one buffer. Structs in between would
-//! cost up to eighty times the text in memory (`{}` is a record) and a published decoder of that kind was found to lose values silently: a gauge of
-//! "NaN", an enum by name. Limitation: nested lengths are not known beforehand, so each message of 128 bytes or more is moved once, by a byte or two,
-//! when its length is written in front of it.
+//! `serde_json` parses the text, the tables of [`schema`] map each name to a protobuf field, and the output goes
+//! directly into one buffer. Intermediate structs would need up to eighty times the size of the text in memory (`{}` is
+//! a record). A published decoder of that kind also silently loses values, such as a gauge of "NaN" or an enum given by
+//! name.
+//!
+//! Limitation: the lengths of nested messages are not known in advance, so each message is moved once when its length
+//! is inserted before it.
 
 mod characters;
 mod schema;
@@ -18,20 +21,24 @@ use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visito
 use serde_json::value::RawValue;
 use std::fmt;
 
-/// How deep messages may be nested; a record's body is at 4, each list inside it adds 2.
+/// The maximum nesting depth of messages. A record's body is at depth 4, and each list inside it adds 2.
 const NESTING_MAX: u32 = 32;
-/// The most that text can grow: `0,` in an array of fixed 64-bit numbers.
+/// The maximum ratio of protobuf size to JSON size. The worst case is `0,` in an array of fixed 64-bit numbers.
 pub(super) const GROWTH_MAX: u64 = 4;
 
-/// Arrays whose elements are records.
+/// The names of the arrays whose elements are records.
 const RECORDS: [&str; 3] = ["logRecords", "spans", "dataPoints"];
 
-/// The protobuf form of `text`, at most `max` bytes. Text that cannot be read as it is gets a second, slower reading, in which invalid
-/// characters are replaced and unreadable records left out.
+/// Converts `text` to at most `max` bytes of protobuf. Invalid input is parsed again in a slower mode, which replaces
+/// invalid characters and skips invalid records.
 pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
     match read(signal, text, max, None) {
         Err(RequestError::Malformed(_)) => {
-            let too_large = || RequestError::TooLarge(format!("the request is larger than {max} bytes as valid UTF-8"));
+            let too_large = || {
+                RequestError::TooLarge(format!(
+                    "the request is larger than {max} bytes after invalid UTF-8 is replaced"
+                ))
+            };
             read(signal, &characters::replace_invalid(text, max).ok_or_else(too_large)?, max, Some(Repair::default()))
         }
         read => read,
@@ -49,7 +56,9 @@ fn read(
         Signal::Traces => &schema::EXPORT_TRACE_SERVICE_REQUEST,
         Signal::Metrics => &schema::EXPORT_METRICS_SERVICE_REQUEST,
         Signal::Profiles => {
-            return Err(RequestError::Malformed("profiles are not taken as JSON; send application/x-protobuf".into()));
+            return Err(RequestError::Malformed(
+                "JSON is not supported for profiles; send application/x-protobuf".into(),
+            ));
         }
     };
     let mut out = Out { bytes: Vec::with_capacity(text.len().min(max)), max, full: false, repair };
@@ -60,16 +69,16 @@ fn read(
         Err(_) if out.full => {
             Err(RequestError::TooLarge(format!("the request is larger than {max} bytes as protobuf")))
         }
-        Err(error) => Err(RequestError::Malformed(format!("not OTLP/JSON: {error}"))),
+        Err(error) => Err(RequestError::Malformed(format!("invalid OTLP/JSON: {error}"))),
     }
 }
 
-/// The growing request.
+/// The protobuf output.
 struct Out {
     bytes: Vec<u8>,
     max: usize,
     full: bool,
-    /// None: an unreadable record is an error.
+    /// If this is `None`, an invalid record fails the whole request.
     repair: Option<Repair>,
 }
 
@@ -86,7 +95,7 @@ impl Out {
         self.varint(u64::from(field.number) << 3 | wire);
     }
 
-    /// Writes the length of all that came after `start` in front of it.
+    /// Inserts the length of the bytes after `start` before them.
     fn close(&mut self, start: usize) {
         let length = self.bytes.len() - start;
         let mut prefix = [0u8; 10];
@@ -109,7 +118,7 @@ impl Out {
     }
 }
 
-/// True if `key` is the field's name in lowerCamelCase or in snake_case; both forms are legal in protobuf's JSON.
+/// Returns true if `key` is the field's name in lowerCamelCase or snake_case. Protobuf's JSON mapping allows both.
 fn names(field: &Field, key: &str) -> bool {
     if field.name == key {
         return true;
@@ -154,7 +163,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         if self.depth > NESTING_MAX {
-            return Err(A::Error::custom(format!("nested deeper than {NESTING_MAX} messages")));
+            return Err(A::Error::custom(format!("messages are nested deeper than {NESTING_MAX} levels")));
         }
         while let Some(field) = map.next_key_seed(FieldName(self.message))? {
             match field {
@@ -167,7 +176,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
     }
 }
 
-/// Reads a key as the field it names; none if the message has no such field.
+/// Resolves a key to its field, or to `None` if the message has no such field.
 struct FieldName(&'static Message);
 
 impl<'de> DeserializeSeed<'de> for FieldName {
@@ -187,7 +196,7 @@ impl Visitor<'_> for FieldName {
     }
 }
 
-/// Reads the value of a field: one, or an array of them.
+/// Reads the value of a field, which is an array if the field is repeated.
 struct FieldSeed<'a> {
     field: &'static Field,
     out: &'a mut Out,
@@ -282,7 +291,7 @@ impl ValueVisitor<'_> {
     }
 
     fn wrong<E: Error>(&self) -> E {
-        E::custom(format!("the value of {} is not of its type", self.field.name))
+        E::custom(format!("invalid value for {}", self.field.name))
     }
 
     fn varint(self, value: u64) {
@@ -311,7 +320,7 @@ impl ValueVisitor<'_> {
         }
     }
 
-    /// A whole number, however it was written.
+    /// Writes an integer in the field's wire type, whichever JSON notation it had.
     fn integer<E: Error>(self, value: i128) -> Result<(), E> {
         let wrong = self.wrong::<E>();
         macro_rules! fit {
@@ -396,7 +405,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
             self.fixed(value.to_le_bytes());
             return Ok(());
         }
-        // 1e3 is a whole number too; 2^64 is where f64 can no longer be outside all integer types.
+        // 1e3 is an integer too. No integer type holds a value above 2^64.
         if value.fract() == 0.0 && value.abs() <= 18_446_744_073_709_551_616.0 {
             return self.integer(value as i128);
         }
@@ -439,7 +448,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
     }
 }
 
-/// A double as protobuf's JSON writes it in text.
+/// Parses a double that protobuf's JSON mapping has encoded as a string.
 fn double(text: &str) -> Option<f64> {
     match text {
         "NaN" => Some(f64::NAN),
@@ -450,7 +459,8 @@ fn double(text: &str) -> Option<f64> {
     }
 }
 
-/// An id of `length` bytes at the end of 16: from hex, also with dashes or without its leading zeros, or from base64 as protobuf's own JSON.
+/// Parses an ID of `length` bytes into the end of a 16-byte array. It accepts hex, also with dashes or without leading
+/// zeros, and the base64 of protobuf's standard JSON mapping.
 fn id(text: &str, length: usize) -> Option<[u8; 16]> {
     let mut digits = text.chars().filter(|c| *c != '-').map(|c| c.to_digit(16));
     let hex = digits.try_fold((0_u128, 0), |(id, count), digit| Some((id << 4 | u128::from(digit?), count + 1)));

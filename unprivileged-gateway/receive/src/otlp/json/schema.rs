@@ -1,15 +1,15 @@
-//! OTLP's messages as tables: what a JSON name becomes on the wire.
+//! Tables that map the JSON names in OTLP's messages to protobuf fields.
 //!
-//! Source: opentelemetry-proto 1.x, `common`, `resource`, `logs`, `trace`, `metrics`. A test compares it with the descriptors published
-//! with the `opentelemetry-proto` crate. Limitation: a field added upstream is ignored in JSON until its row is added here.
+//! They follow `common`, `resource`, `logs`, `trace` and `metrics` of opentelemetry-proto 1.x. A test compares them
+//! with the descriptors of the `opentelemetry-proto` crate. Limitation: a field that is added upstream is ignored in
+//! JSON until its row is added here.
 
-/// How a value is written.
+/// The type of a field.
 #[derive(Clone, Copy)]
 pub(super) enum Type {
     Text,
-    /// Base64.
     Base64,
-    /// Hex of so many bytes, or empty: trace and span ids (OTLP's exception to the JSON mapping of protobuf).
+    /// A trace ID or span ID of this many bytes, or empty. OTLP encodes it in hex, unlike protobuf's JSON mapping.
     Id(usize),
     Bool,
     Int32,
@@ -21,19 +21,18 @@ pub(super) enum Type {
     Fixed64,
     Sfixed64,
     Double,
-    /// A number or a name.
+    /// An enum, given by number or by name.
     Enum(&'static [&'static str]),
     Message(&'static Message),
 }
 
-/// How often, and whether its default is written.
+/// Whether a field is repeated, and whether its default value is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// A default value is as good as absent.
+    /// The default value is omitted.
     Plain,
-    /// Written even if it is the default: members of a oneof and `optional` fields.
+    /// The default value is written too. This applies to members of a oneof and to `optional` fields.
     Explicit,
-    /// An array.
     Repeated,
 }
 
@@ -67,7 +66,7 @@ const SPAN_ID: Type = Type::Id(8);
 macro_rules! messages {
     ($($name:ident = [$($field:expr),* $(,)?];)*) => {
         $(pub(super) static $name: Message = Message { name: stringify!($name), fields: &[$($field),*] };)*
-        /// All of them, for the test that compares them with the published descriptors.
+        /// All messages, for the test that compares them with the published descriptors.
         #[cfg(test)]
         pub(super) static ALL: &[&Message] = &[$(&$name),*];
     };
@@ -128,7 +127,11 @@ messages! {
     ];
     ARRAY_VALUE = [many("values", 1, Type::Message(&ANY_VALUE))];
     KEY_VALUE_LIST = [many("values", 1, Type::Message(&KEY_VALUE))];
-    KEY_VALUE = [one("key", 1, Type::Text), one("value", 2, Type::Message(&ANY_VALUE)), one("keyStrindex", 3, Type::Int32)];
+    KEY_VALUE = [
+        one("key", 1, Type::Text),
+        one("value", 2, Type::Message(&ANY_VALUE)),
+        one("keyStrindex", 3, Type::Int32),
+    ];
     INSTRUMENTATION_SCOPE = [
         one("name", 1, Type::Text),
         one("version", 2, Type::Text),

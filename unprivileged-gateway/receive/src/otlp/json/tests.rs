@@ -1,4 +1,4 @@
-//! The interpreter against the published descriptors, against another decoder, and against invalid data.
+//! Tests the converter against the published descriptors, another decoder and invalid data.
 
 use super::schema::{ALL, Message as Table, Presence, Type};
 use super::*;
@@ -72,7 +72,7 @@ mod descriptor {
     }
 }
 
-/// `type` of `FieldDescriptorProto`.
+/// Returns the value of `FieldDescriptorProto.type`.
 fn number_of(kind: Type) -> i32 {
     match kind {
         Type::Double => 1,
@@ -148,11 +148,11 @@ fn the_tables_are_the_published_ones() {
     for table in ALL {
         let candidates = messages.get(&flat(table.name));
         let found = candidates.is_some_and(|list| list.iter().any(|message| agrees(table, message, &enums)));
-        assert!(found, "{} differs from what is published: {candidates:?}", table.name);
+        assert!(found, "{} differs from the published descriptor: {candidates:?}", table.name);
     }
 }
 
-/// The first reading, which repairs nothing.
+/// Converts without repairs.
 fn to_protobuf(signal: Signal, text: &[u8], max: usize) -> Result<Vec<u8>, RequestError> {
     read(signal, text, max, None).map(|(bytes, _)| bytes)
 }
@@ -174,7 +174,7 @@ fn metrics_of(metric: &str) -> Result<ExportMetricsServiceRequest, RequestError>
 }
 
 #[test]
-fn another_decoders_json_means_the_same_here() {
+fn json_from_another_encoder_converts_to_the_same_request() {
     for size in [0, 1, 100, 200, 20_000] {
         let request = logs(3, size);
         assert_eq!(logs_of(&serde_json::to_string(&request).unwrap()).unwrap(), request);
@@ -188,14 +188,20 @@ fn another_decoders_json_means_the_same_here() {
 #[test]
 fn values_that_other_decoders_lose_are_kept() {
     let gauge = metrics_of(r#"{"name":"g","gauge":{"dataPoints":[{"asDouble":"NaN"},{"asInt":"0"}]}}"#).unwrap();
-    let Some(Data::Gauge(gauge)) = &gauge.resource_metrics[0].scope_metrics[0].metrics[0].data else { panic!("gauge") };
+    let Some(Data::Gauge(gauge)) = &gauge.resource_metrics[0].scope_metrics[0].metrics[0].data else {
+        panic!("expected a gauge")
+    };
     assert!(matches!(gauge.data_points[0].value, Some(number_data_point::Value::AsDouble(v)) if v.is_nan()));
     assert_eq!(gauge.data_points[1].value, Some(number_data_point::Value::AsInt(0)));
-    let sum = r#"{"sum":{"aggregationTemporality":"AGGREGATION_TEMPORALITY_CUMULATIVE","isMonotonic":true,"dataPoints":[{}]}}"#;
+    let sum = r#"{"sum":{"aggregationTemporality":"AGGREGATION_TEMPORALITY_CUMULATIVE","isMonotonic":true,
+        "dataPoints":[{}]}}"#;
     let sum = metrics_of(sum).unwrap();
-    let Some(Data::Sum(sum)) = &sum.resource_metrics[0].scope_metrics[0].metrics[0].data else { panic!("sum") };
+    let Some(Data::Sum(sum)) = &sum.resource_metrics[0].scope_metrics[0].metrics[0].data else {
+        panic!("expected a sum")
+    };
     assert_eq!((sum.aggregation_temporality, sum.is_monotonic, sum.data_points.len()), (2, true, 1));
-    let histogram = r#"{"histogram":{"dataPoints":[{"count":"6","sum":0,"bucketCounts":["1",0,5],"explicitBounds":[0,"Infinity"],"min":-1.5}]}}"#;
+    let histogram = r#"{"histogram":{"dataPoints":[{"count":"6","sum":0,"bucketCounts":["1",0,5],
+        "explicitBounds":[0,"Infinity"],"min":-1.5}]}}"#;
     let histogram = metrics_of(histogram).unwrap();
     let Some(Data::Histogram(h)) = &histogram.resource_metrics[0].scope_metrics[0].metrics[0].data else { panic!() };
     let point = &h.data_points[0];
@@ -225,9 +231,8 @@ fn every_way_to_write_a_value_is_read() {
     for text in ["+/8=", "-_8", "+/8"] {
         assert_eq!(value(&format!(r#"{{"bytesValue":"{text}"}}"#)), Some(Value::BytesValue(vec![0xfb, 0xff])));
     }
-    assert!(
-        matches!(value(r#"{"arrayValue":{"values":[{},{"intValue":1}]}}"#), Some(Value::ArrayValue(a)) if a.values.len() == 2)
-    );
+    let array = value(r#"{"arrayValue":{"values":[{},{"intValue":1}]}}"#);
+    assert!(matches!(array, Some(Value::ArrayValue(a)) if a.values.len() == 2));
     assert_eq!(value("{}"), None);
     let record = record(
         r#"{"severityNumber":"SEVERITY_NUMBER_WARN","flags":1,"spanId":"","traceId":null,"unknown":{"a":[{"b":null}]},
@@ -293,7 +298,7 @@ fn nesting_and_growth_are_bounded() {
 fn mutated_json_never_panics_and_never_makes_broken_protobuf() {
     let mut random = fastrand::Rng::with_seed(7);
     let whole = serde_json::to_vec(&logs(2, 10)).unwrap();
-    let mut taken = 0;
+    let mut accepted = 0;
     for _ in 0..4000 {
         let mut text = whole.clone();
         for _ in 0..random.usize(1..4) {
@@ -309,9 +314,9 @@ fn mutated_json_never_panics_and_never_makes_broken_protobuf() {
             }
         }
         if let Ok((bytes, _)) = convert(Signal::Logs, &text, MAX) {
-            taken += 1;
+            accepted += 1;
             assert!(ExportLogsServiceRequest::decode(&bytes[..]).is_ok());
         }
     }
-    assert!(taken > 100, "{taken}: the mutations were too coarse to mean anything");
+    assert!(accepted > 100, "only {accepted} inputs were accepted; the mutations are too destructive");
 }

@@ -1,4 +1,4 @@
-//! Every answer of the gRPC listener, seen by tonic's client.
+//! Tests the responses of the gRPC listener with tonic's client.
 
 use super::*;
 use crate::otlp::errors::{RETRY_INFO, RetryInfo, RpcStatus};
@@ -20,7 +20,7 @@ pub(super) async fn channel(to: SocketAddr) -> Result<Channel, tonic::transport:
     Endpoint::from_shared(format!("http://{to}"))?.connect().await
 }
 
-/// One unary call with any messages.
+/// Sends one unary request of any message type.
 pub(super) async fn call<Q, A>(grpc: &mut Grpc<Channel>, path: &'static str, request: Q) -> Result<A, Status>
 where
     Q: Message + 'static,
@@ -28,8 +28,8 @@ where
 {
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let path = ::http::uri::PathAndQuery::from_static(path);
-    let answer = grpc.unary(tonic::Request::new(request), path, ProstCodec::<Q, A>::default()).await?;
-    Ok(answer.into_inner())
+    let reply = grpc.unary(tonic::Request::new(request), path, ProstCodec::<Q, A>::default()).await?;
+    Ok(reply.into_inner())
 }
 
 pub(super) async fn export_logs(
@@ -40,34 +40,34 @@ pub(super) async fn export_logs(
 }
 
 #[tokio::test]
-async fn an_export_is_kept_as_it_came_and_answered_with_an_empty_partial_success() -> Outcome {
+async fn an_export_is_stored_unchanged_and_gets_an_empty_partial_success() -> Outcome {
     let listeners = open_listeners();
     let mut grpc = Grpc::new(channel(listeners.grpc).await?);
-    let answer = export_logs(&mut grpc, logs(3, 20)).await?;
-    assert_eq!(answer.partial_success, Some(Default::default()));
+    let reply = export_logs(&mut grpc, logs(3, 20)).await?;
+    assert_eq!(reply.partial_success, Some(Default::default()));
     let got = listeners.intake.got();
     assert_eq!((got[0].signal, got[0].source, got[0].items), (Signal::Logs, Source::OtlpGrpc, 3));
     assert_eq!((got[0].peer.as_str(), &got[0].body[..]), ("127.0.0.1", &logs(3, 20).encode_to_vec()[..]));
     let _: ExportTraceServiceResponse = call(&mut grpc, TRACES, traces(2)).await?;
     assert_eq!((listeners.intake.got()[1].signal, listeners.intake.got()[1].items), (Signal::Traces, 2));
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
-async fn gzip_zstd_and_large_messages_are_taken() -> Outcome {
+async fn gzip_zstd_and_large_messages_are_accepted() -> Outcome {
     let listeners = open_listeners();
     let mut plain = Grpc::new(channel(listeners.grpc).await?);
-    // 12 MiB: many frames, many steps of the budget.
+    // 12 MiB need many HTTP/2 frames and many reservations.
     export_logs(&mut plain, logs(12_000, 1000)).await?;
-    for packing in [CompressionEncoding::Gzip, CompressionEncoding::Zstd] {
-        let mut grpc = Grpc::new(channel(listeners.grpc).await?).send_compressed(packing);
+    for coding in [CompressionEncoding::Gzip, CompressionEncoding::Zstd] {
+        let mut grpc = Grpc::new(channel(listeners.grpc).await?).send_compressed(coding);
         export_logs(&mut grpc, logs(500, 20)).await?;
     }
     let bodies: Vec<usize> = listeners.intake.got().iter().map(|got| got.body.len()).collect();
     assert_eq!(bodies[0], logs(12_000, 1000).encoded_len());
     assert_eq!(bodies[1..], [logs(500, 20).encoded_len(); 2]);
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
@@ -111,7 +111,9 @@ async fn a_refusal_of_the_intake_carries_retry_info() -> Outcome {
         let listeners = open_listeners();
         listeners.intake.refuse(refusal(class, retry));
         let mut grpc = Grpc::new(channel(listeners.grpc).await?);
-        let Err(status) = export_logs(&mut grpc, logs(4, 5)).await else { return Err("accepted".into()) };
+        let Err(status) = export_logs(&mut grpc, logs(4, 5)).await else {
+            return Err("the request was accepted".into());
+        };
         assert_eq!((status.code(), status.message()), (code, "logs are full: 95 %"));
         match delay {
             None => assert!(status.details().is_empty()),
@@ -141,13 +143,13 @@ async fn a_wrong_credential_is_unauthenticated() -> Outcome {
         }
         let path = ::http::uri::PathAndQuery::from_static(LOGS);
         let codec = ProstCodec::<ExportLogsServiceRequest, ExportLogsServiceResponse>::default();
-        let answer = grpc.unary(request, path, codec).await;
-        assert_eq!(answer.map(|_| ()).map_err(|status| status.code()), expected);
+        let reply = grpc.unary(request, path, codec).await;
+        assert_eq!(reply.map(|_| ()).map_err(|status| status.code()), expected);
     }
     Ok(())
 }
 
-/// One call with hand-made bytes and headers; the gRPC status, wherever it is.
+/// Sends raw bytes and headers. Returns the gRPC status from the headers or trailers, or else the HTTP status.
 pub(super) async fn raw(
     to: SocketAddr,
     headers: &[(&str, &str)],
@@ -187,7 +189,7 @@ async fn broken_framing_is_a_status_and_not_a_closed_connection() -> Outcome {
     let listeners = open_listeners();
     let whole = logs(2, 10).encode_to_vec();
     let gzip_named = [("grpc-encoding", "gzip")];
-    /// Headers, body, gRPC status.
+    /// The headers, the body and the expected gRPC status.
     type Case<'a> = (&'a [(&'a str, &'a str)], Vec<u8>, u16);
     let cases: [Case<'_>; 13] = [
         (&[], framed(0, &whole), 0),
@@ -212,6 +214,6 @@ async fn broken_framing_is_a_status_and_not_a_closed_connection() -> Outcome {
     let (code, _) = raw(listeners.grpc, &[("content-type", "application/grpcx")], framed(0, &whole)).await?;
     assert_eq!(code, 415);
     assert_eq!(listeners.intake.got().len(), 5);
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Decompression bombs, mutations and noise: requests are refused, memory is bounded, and the listeners stay open.
+//! Tests that decompression bombs, mutated requests and random bytes are refused with bounded memory, and that the
+//! listeners stay open.
 
 use super::grpc::{framed, raw};
 use super::*;
@@ -6,14 +7,14 @@ use crate::otlp::errors::RpcStatus;
 use model::otlp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// 8 MiB of zeros, compressed.
+/// Compresses 8 MiB of zeros.
 fn bomb(pack: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
     pack(&vec![0; 8 << 20])
 }
 
 #[tokio::test]
 async fn decompression_bombs_are_refused_in_every_compression() -> Outcome {
-    // A budget that could not hold what the bombs unpack to: they are stopped by their limits, not by the lack of memory.
+    // The bombs must be stopped by `max_request`, not by a lack of memory.
     let config = config::Otlp { max_request: 3 << 20, ..config() };
     let listeners = open_with(config, &[], 16 << 20, FakeIntake::new());
     let mut lying_block = vec![0xff, 0xff, 0xff, 0xff, 0x0f];
@@ -31,19 +32,19 @@ async fn decompression_bombs_are_refused_in_every_compression() -> Outcome {
         ("zstd", wide_window),
     ];
     for (n, (name, body)) in cases.into_iter().enumerate() {
-        let (status, _, answer) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], body)).await?;
-        let status_body = RpcStatus::decode(&answer[..])?;
+        let (status, _, reply) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], body)).await?;
+        let status_body = RpcStatus::decode(&reply[..])?;
         let is_refused = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE].contains(&status);
         assert!(is_refused && status_body.code == 3, "case {n}, {name}: {status}, {status_body:?}");
     }
     let (code, headers) = raw(listeners.grpc, &[("grpc-encoding", "gzip")], framed(1, &bomb(gzip))).await?;
     assert_eq!((code, headers.get("grpc-status-details-bin")), (8, None));
     assert!(listeners.intake.got().is_empty());
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
-/// Changes a few bytes: flips, cuts, doublings, lengths blown up.
+/// Changes, truncates, duplicates or removes a few bytes.
 fn mutate(random: &mut fastrand::Rng, whole: &[u8]) -> Vec<u8> {
     let mut bytes = whole.to_vec();
     for _ in 0..random.usize(1..3) {
@@ -56,7 +57,7 @@ fn mutate(random: &mut fastrand::Rng, whole: &[u8]) -> Vec<u8> {
             1 => bytes[at] ^= 1 << random.u8(..8),
             2 => bytes.truncate(at),
             3 => bytes[at] = 0xff,
-            5..=8 => bytes[at] = bytes[at].wrapping_add(1), // often still a request, with other content
+            5..=8 => bytes[at] = bytes[at].wrapping_add(1), // The result is often still valid.
             4 => {
                 let piece = bytes[at..(at + random.usize(1..20)).min(bytes.len())].to_vec();
                 bytes.splice(at..at, piece);
@@ -83,7 +84,8 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
     for n in 0..2000 {
         let whole = logs(random.usize(..4), random.usize(..40)).encode_to_vec();
         let bytes = mutate(&mut random, &whole);
-        // What another decoder reads is stored unchanged, except for ids of a wrong length; of the rest, what a repair makes readable.
+        // A request that prost decodes is stored unchanged, except for IDs of a wrong length. Any other request is
+        // stored as far as it can be repaired.
         let mut repair = otlp::Repair::default();
         let is_sound = otlp::check(otlp::RequestKind::Logs, &bytes).is_ok_and(|counts| !counts.odd_ids);
         let repaired = otlp::repaired(otlp::RequestKind::Logs, &bytes, 1 << 20, &mut repair).filter(|_| !is_sound);
@@ -103,22 +105,22 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
         fine += usize::from(accepted);
         if let Some(items @ 1..) = expected {
             kept += 1;
-            let last = listeners.intake.got().pop().ok_or("nothing kept")?;
+            let last = listeners.intake.got().pop().ok_or("no request was stored")?;
             assert_eq!((last.items, &last.body[..]), (items, &stored[..]), "case {n}");
         }
     }
     assert_eq!(listeners.intake.got().len(), kept);
-    assert!((200..1800).contains(&fine), "{fine} of 2000 accepted: the mutations say nothing");
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    assert!((200..1800).contains(&fine), "{fine} of 2000 were accepted; the mutations do not test both outcomes");
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
-async fn mutated_compressed_bodies_are_taken_or_refused_cleanly() -> Outcome {
+async fn mutated_compressed_bodies_are_accepted_or_refused_cleanly() -> Outcome {
     let listeners = open_listeners();
     let mut random = fastrand::Rng::with_seed(21);
     let body = logs(20, 30).encode_to_vec();
-    let packings: [(&str, Vec<u8>); 6] = [
+    let encodings: [(&str, Vec<u8>); 6] = [
         ("gzip", gzip(&body)),
         ("zstd", zstd(&body)),
         ("zlib", zlib(&body)),
@@ -127,13 +129,13 @@ async fn mutated_compressed_bodies_are_taken_or_refused_cleanly() -> Outcome {
         ("lz4", lz4(&body)),
     ];
     for n in 0..900 {
-        let (name, whole) = &packings[n % packings.len()];
-        let packed = mutate(&mut random, whole);
-        let (status, ..) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], packed)).await?;
+        let (name, whole) = &encodings[n % encodings.len()];
+        let compressed = mutate(&mut random, whole);
+        let (status, ..) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], compressed)).await?;
         let codes = [StatusCode::OK, StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE];
         assert!(codes.contains(&status), "{name}: {status}");
     }
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 

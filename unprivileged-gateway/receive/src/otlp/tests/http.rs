@@ -1,4 +1,4 @@
-//! Every answer of the HTTP listener.
+//! Tests the responses of the HTTP listener.
 
 use super::*;
 use crate::otlp::errors::{RetryInfo, RpcStatus};
@@ -14,12 +14,12 @@ fn content_type(headers: &HeaderMap) -> &str {
 }
 
 #[tokio::test]
-async fn a_protobuf_export_is_kept_as_it_came_and_answered_with_an_empty_partial_success() -> Outcome {
+async fn a_protobuf_export_is_stored_unchanged_and_gets_an_empty_partial_success() -> Outcome {
     let listeners = open_listeners();
     let body = logs(3, 20).encode_to_vec();
-    let (status, headers, answer) = send(listeners.http, post("/v1/logs", &[], body.clone())).await?;
+    let (status, headers, reply) = send(listeners.http, post("/v1/logs", &[], body.clone())).await?;
     assert_eq!(
-        (status, content_type(&headers), &answer[..]),
+        (status, content_type(&headers), &reply[..]),
         (StatusCode::OK, "application/x-protobuf", &[0x0a, 0][..])
     );
     let got = listeners.intake.got();
@@ -29,19 +29,19 @@ async fn a_protobuf_export_is_kept_as_it_came_and_answered_with_an_empty_partial
     assert_eq!(*listeners.tally.accepted.lock().unwrap(), 3);
     let (status, ..) = send(listeners.http, post("/v1/traces", &[], traces(2).encode_to_vec())).await?;
     assert_eq!((status, listeners.intake.got()[1].items), (StatusCode::OK, 2));
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_json_export_is_kept_as_protobuf_and_answered_in_json() -> Outcome {
+async fn a_json_export_is_stored_as_protobuf_and_gets_a_json_response() -> Outcome {
     let listeners = open_listeners();
     let json = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"timeUnixNano":"5","body":{"stringValue":"hello"},
         "traceId":"000102030405060708090A0B0C0D0E0F"}]}]}]}"#;
     let headers = [("content-type", "application/json; charset=utf-8")];
-    let (status, headers, answer) = send(listeners.http, post("/v1/logs", &headers, json)).await?;
+    let (status, headers, reply) = send(listeners.http, post("/v1/logs", &headers, json)).await?;
     assert_eq!((status, content_type(&headers)), (StatusCode::OK, "application/json"));
-    assert_eq!(&answer[..], br#"{"partialSuccess":{}}"#);
+    assert_eq!(&reply[..], br#"{"partialSuccess":{}}"#);
     let kept = ExportLogsServiceRequest::decode(&listeners.intake.got()[0].body[..])?;
     let record = &kept.resource_logs[0].scope_logs[0].log_records[0];
     assert_eq!((record.time_unix_nano, &record.body, record.trace_id[15]), (5, &text("hello"), 15));
@@ -49,11 +49,11 @@ async fn a_json_export_is_kept_as_protobuf_and_answered_in_json() -> Outcome {
 }
 
 #[tokio::test]
-async fn every_compression_is_unpacked_before_it_is_kept() -> Outcome {
+async fn every_compression_is_decoded_before_the_body_is_stored() -> Outcome {
     let listeners = open_listeners();
     let body = logs(200, 100).encode_to_vec();
     let with_size = |bytes| ::zstd::bulk::compress(bytes, 1);
-    let packed: [(&str, Vec<u8>); 11] = [
+    let compressed: [(&str, Vec<u8>); 11] = [
         ("zstd", with_size(&body)?),
         ("zstd", [with_size(&body[..1000])?, with_size(&body[1000..])?].concat()),
         ("identity", body.clone()),
@@ -64,19 +64,20 @@ async fn every_compression_is_unpacked_before_it_is_kept() -> Outcome {
         ("snappy", snap::raw::Encoder::new().compress_vec(&body)?),
         ("snappy", snappy_stream(&body)),
         ("lz4", lz4(&body)),
-        ("gzip", [gzip(&body[..1000]), gzip(&body[1000..])].concat()), // members in a row are one stream (RFC 1952)
+        // Concatenated members form one stream (RFC 1952).
+        ("gzip", [gzip(&body[..1000]), gzip(&body[1000..])].concat()),
     ];
-    for (n, (name, packed)) in packed.into_iter().enumerate() {
-        let (status, ..) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], packed)).await?;
+    for (n, (name, compressed)) in compressed.into_iter().enumerate() {
+        let (status, ..) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], compressed)).await?;
         assert_eq!(status, StatusCode::OK, "{name}");
         assert_eq!(&listeners.intake.got()[n].body[..], &body[..], "{name}");
     }
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_chunked_body_is_taken_like_any_other() -> Outcome {
+async fn a_chunked_body_is_accepted() -> Outcome {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listeners = open_listeners();
     let body = gzip(&logs(50, 100).encode_to_vec());
@@ -90,9 +91,9 @@ async fn a_chunked_body_is_taken_like_any_other() -> Outcome {
         socket.write_all(b"\r\n").await?;
     }
     socket.write_all(b"0\r\n\r\n").await?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await?;
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    let mut reply = String::new();
+    socket.read_to_string(&mut reply).await?;
+    assert!(reply.starts_with("HTTP/1.1 200 OK\r\n"), "{reply}");
     assert_eq!(listeners.intake.got()[0].items, 50);
     Ok(())
 }
@@ -102,8 +103,8 @@ async fn a_request_without_records_succeeds_and_is_not_stored() -> Outcome {
     let listeners = open_listeners();
     let empty_scope = ExportLogsServiceRequest { resource_logs: vec![ResourceLogs::default()] };
     for body in [Vec::new(), empty_scope.encode_to_vec()] {
-        let (status, _, answer) = send(listeners.http, post("/v1/logs", &[], body)).await?;
-        assert_eq!((status, &answer[..]), (StatusCode::OK, &[0x0a, 0][..]));
+        let (status, _, reply) = send(listeners.http, post("/v1/logs", &[], body)).await?;
+        assert_eq!((status, &reply[..]), (StatusCode::OK, &[0x0a, 0][..]));
     }
     let (status, ..) = send(listeners.http, post("/v1/logs", &[("content-type", "application/json")], "{}")).await?;
     assert_eq!(status, StatusCode::OK);
@@ -112,7 +113,7 @@ async fn a_request_without_records_succeeds_and_is_not_stored() -> Outcome {
 }
 
 #[tokio::test]
-async fn wrong_method_and_wrong_content_type_get_the_texts_that_senders_know() -> Outcome {
+async fn wrong_method_and_wrong_content_type_get_the_standard_messages() -> Outcome {
     let listeners = open_listeners();
     let get = Request::get("/v1/logs").header(header::HOST, "a").body(Full::default())?;
     let (status, headers, body) = send(listeners.http, get).await?;
@@ -175,11 +176,11 @@ async fn an_unreadable_body_is_400_with_a_status_in_the_senders_encoding() -> Ou
 #[tokio::test]
 async fn a_refusal_of_the_intake_becomes_an_http_status() -> Outcome {
     let refusal = |class, retry_after| Refusal { class, reason: "full", message: "logs are full".into(), retry_after };
-    let minute = Some(Duration::from_millis(1500));
+    let delay_hint = Some(Duration::from_millis(1500));
     for (class, retry, status, code, wait) in [
-        (RefusalClass::Exhausted, minute, StatusCode::TOO_MANY_REQUESTS, 8, Some("2")),
+        (RefusalClass::Exhausted, delay_hint, StatusCode::TOO_MANY_REQUESTS, 8, Some("2")),
         (RefusalClass::Exhausted, None, StatusCode::TOO_MANY_REQUESTS, 8, Some("1")),
-        (RefusalClass::Unavailable, minute, StatusCode::SERVICE_UNAVAILABLE, 14, Some("2")),
+        (RefusalClass::Unavailable, delay_hint, StatusCode::SERVICE_UNAVAILABLE, 14, Some("2")),
         (RefusalClass::Invalid, None, StatusCode::BAD_REQUEST, 3, None),
     ] {
         let listeners = open_listeners();
@@ -207,7 +208,7 @@ async fn a_refusal_of_the_intake_becomes_an_http_status() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_page_of_another_host_may_not_send() -> Outcome {
+async fn a_request_from_an_unlisted_origin_is_refused() -> Outcome {
     let listeners = open_with(config(), &["Shop.example", "odd.example:8443"], 64 << 20, FakeIntake::new());
     let body = logs(1, 1).encode_to_vec();
     for origin in
@@ -239,8 +240,8 @@ async fn headers_over_the_limit_are_refused() -> Outcome {
 
 #[tokio::test]
 async fn a_missing_or_wrong_credential_is_refused() -> Outcome {
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("token");
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().join("token");
     std::fs::write(&path, "sesame\n")?;
     let auth = Auth::Bearer(config::SecretSource::File(path.clone()));
     let listeners = open_with(config::Otlp { auth, ..config() }, &[], 64 << 20, FakeIntake::new());
@@ -248,9 +249,9 @@ async fn a_missing_or_wrong_credential_is_refused() -> Outcome {
     for shown in ["", "Bearer sesam", "Bearer sesame2", "Basic sesame", "sesame"] {
         let headers = [("authorization", shown)];
         let headers = if shown.is_empty() { &[][..] } else { &headers[..] };
-        let (status, answer, _) = send(listeners.http, post("/v1/logs", headers, body.clone())).await?;
+        let (status, reply, _) = send(listeners.http, post("/v1/logs", headers, body.clone())).await?;
         assert_eq!(status, StatusCode::UNAUTHORIZED, "{shown}");
-        assert_eq!(answer.get(header::WWW_AUTHENTICATE).map(|value| value.as_bytes()), Some(&b"Bearer"[..]));
+        assert_eq!(reply.get(header::WWW_AUTHENTICATE).map(|value| value.as_bytes()), Some(&b"Bearer"[..]));
     }
     assert!(listeners.intake.got().is_empty());
     for shown in ["Bearer sesame", "bearer sesame"] {
@@ -261,10 +262,10 @@ async fn a_missing_or_wrong_credential_is_refused() -> Outcome {
 }
 
 #[tokio::test]
-async fn profiles_of_sdks_are_kept_as_they_come_where_a_destination_takes_them() -> Outcome {
+async fn sdk_profiles_are_stored_unchanged_if_they_have_a_destination() -> Outcome {
     let listeners = open_listeners();
     let push = || post("/ingest?name=app", &[("content-type", "binary/octet-stream")], "whatever");
-    assert_eq!(send(listeners.http, push()).await?.0, StatusCode::NOT_FOUND, "no destination takes profiles");
+    assert_eq!(send(listeners.http, push()).await?.0, StatusCode::NOT_FOUND, "profiles have no destination");
     let listeners = open_with(config(), &[], 64 << 20, FakeIntake::serving(&[Signal::Profiles]));
     assert_eq!(send(listeners.http, push()).await?.0, StatusCode::OK);
     let got = listeners.intake.got();
@@ -272,7 +273,11 @@ async fn profiles_of_sdks_are_kept_as_they_come_where_a_destination_takes_them()
     for (path, status) in [("/ingest", 400), ("/ingest?name=", 400), ("/ingest?format=pprof", 400)] {
         assert_eq!(send(listeners.http, post(path, &[], "x")).await?.0.as_u16(), status, "{path}");
     }
-    assert_eq!(send(listeners.http, post("/ingest?name=app", &[], "")).await?.0, StatusCode::OK, "nothing to keep");
+    assert_eq!(
+        send(listeners.http, post("/ingest?name=app", &[], "")).await?.0,
+        StatusCode::OK,
+        "an empty body succeeds"
+    );
     assert_eq!(listeners.intake.got().len(), 1);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! How connections end: by age, by a stop, by being slow.
+//! Tests how connections are closed at their maximum age, at shutdown and after timeouts.
 
 use super::grpc::{LOGS, channel, export_logs, framed};
 use super::*;
@@ -15,7 +15,7 @@ fn aged(age: Duration) -> TestReceiver {
 }
 
 #[tokio::test]
-async fn an_old_grpc_connection_finishes_its_calls_and_takes_no_more() -> Outcome {
+async fn an_old_grpc_connection_finishes_its_requests_and_accepts_no_more() -> Outcome {
     let listeners = aged(Duration::from_millis(200));
     listeners.intake.open(false);
     let socket = dial(listeners.grpc).await?;
@@ -29,7 +29,7 @@ async fn an_old_grpc_connection_finishes_its_calls_and_takes_no_more() -> Outcom
     let call = sender.send_request(request()?);
     let call = tokio::spawn(call);
     listeners.intake.offers().wait_for(|offers| *offers == 1).await?;
-    // GOAWAY shows as a sender that is never ready again, while the call continues.
+    // After GOAWAY the sender never becomes ready again, but the open request continues.
     timeout(SOON, async {
         while sender.ready().await.is_ok() && sender.send_request(request().unwrap()).await.is_ok() {}
     })
@@ -44,10 +44,10 @@ async fn an_old_grpc_connection_finishes_its_calls_and_takes_no_more() -> Outcom
     );
     timeout(SOON, driver).await??.ok();
     listeners.tally.open.subscribe().wait_for(|open| *open == 0).await?;
-    // A client with a channel just takes its next call to a new connection.
+    // A client with a channel reconnects for its next request.
     let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     for _ in 0..5 {
-        // The client cancels a call that it had queued on a connection which then closes, and senders retry it.
+        // The client cancels a request that it had queued on a connection which then closes, and senders retry it.
         match export_logs(&mut grpc, logs(1, 1)).await {
             Err(status) if status.code() == tonic::Code::Cancelled => export_logs(&mut grpc, logs(1, 1)).await?,
             result => result?,
@@ -74,7 +74,7 @@ async fn an_old_http_connection_announces_its_close() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_stop_lets_calls_in_flight_finish_and_accepts_no_new_ones() -> Outcome {
+async fn a_stop_lets_requests_in_flight_finish_and_accepts_no_new_ones() -> Outcome {
     let mut listeners = open_listeners();
     listeners.intake.open(false);
     let (grpc_to, http_to) = (listeners.grpc, listeners.http);
@@ -116,31 +116,31 @@ async fn a_slow_request_head_times_out_and_an_idle_connection_does_not() -> Outc
     let mut slow = dial(listeners.http).await?;
     slow.write_all(b"POST /v1/lo").await?;
     listeners.tally.open.subscribe().wait_for(|open| *open == 2).await?;
-    tokio::time::sleep(Duration::from_millis(100)).await; // the first bytes reach the listener
+    tokio::time::sleep(Duration::from_millis(100)).await; // Lets the first bytes reach the listener.
     tokio::time::pause();
     tokio::time::advance(header_timeout::HEAD + Duration::from_millis(1)).await;
     tokio::time::resume();
-    assert_eq!(timeout(SOON, slow.read(&mut [0; 100])).await??, 0, "closed without a word");
+    assert_eq!(timeout(SOON, slow.read(&mut [0; 100])).await??, 0, "closed without a response");
     let body = logs(1, 1).encode_to_vec();
     let head = format!(
         "POST /v1/logs HTTP/1.1\r\nhost: a\r\ncontent-type: application/x-protobuf\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
     idle.write_all(&[head.as_bytes(), &body].concat()).await?;
-    let mut answer = vec![0; 400];
-    let read = idle.read(&mut answer).await?;
-    assert!(answer[..read].starts_with(b"HTTP/1.1 200 OK\r\n"));
+    let mut reply = vec![0; 400];
+    let read = idle.read(&mut reply).await?;
+    assert!(reply[..read].starts_with(b"HTTP/1.1 200 OK\r\n"));
     Ok(())
 }
 
 #[tokio::test]
-async fn a_silent_grpc_connection_is_closed_and_http_1_learns_where_to_go() -> Outcome {
+async fn a_silent_grpc_connection_is_closed_and_http_1_is_referred_to_the_other_port() -> Outcome {
     let listeners = open_listeners();
     let mut silent = dial(listeners.grpc).await?;
     let mut slow_client = dial(listeners.grpc).await?;
     slow_client.write_all(b"PRI * HT").await?;
     listeners.tally.open.subscribe().wait_for(|open| *open == 2).await?;
-    tokio::time::sleep(Duration::from_millis(100)).await; // the first bytes reach the listener
+    tokio::time::sleep(Duration::from_millis(100)).await; // Lets the first bytes reach the listener.
     tokio::time::pause();
     tokio::time::advance(connection::HANDSHAKE + Duration::from_millis(1)).await;
     tokio::time::resume();
@@ -148,9 +148,9 @@ async fn a_silent_grpc_connection_is_closed_and_http_1_learns_where_to_go() -> O
     assert_eq!(timeout(SOON, slow_client.read(&mut [0; 10])).await??, 0);
     let mut lost = dial(listeners.grpc).await?;
     lost.write_all(b"POST /v1/logs HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n").await?;
-    let mut answer = vec![0; 400];
-    let read = timeout(SOON, lost.read(&mut answer)).await??;
-    let answer = String::from_utf8_lossy(&answer[..read]);
-    assert!(answer.starts_with("HTTP/1.1 400 Bad Request\r\n") && answer.contains("4318"), "{answer}");
+    let mut reply = vec![0; 400];
+    let read = timeout(SOON, lost.read(&mut reply)).await??;
+    let reply = String::from_utf8_lossy(&reply[..read]);
+    assert!(reply.starts_with("HTTP/1.1 400 Bad Request\r\n") && reply.contains("4318"), "{reply}");
     Ok(())
 }

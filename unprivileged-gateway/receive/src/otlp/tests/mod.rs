@@ -1,4 +1,4 @@
-//! The listeners against real sockets on loopback, with a fake intake behind them.
+//! Tests the listeners on loopback sockets, with a fake intake.
 
 mod grpc;
 mod hostile;
@@ -36,7 +36,7 @@ use tokio::task::JoinHandle;
 
 pub(crate) type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-/// What the intake was given.
+/// A frame that the intake has accepted.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Got {
     pub(crate) signal: Signal,
@@ -46,7 +46,7 @@ pub(crate) struct Got {
     pub(crate) body: Bytes,
 }
 
-/// An intake that keeps what it gets, can be set to refuse, and can be set to wait.
+/// An intake that records its frames, and can be set to refuse them or to block.
 #[derive(Clone)]
 pub(crate) struct FakeIntake(Arc<Inner>);
 
@@ -54,7 +54,7 @@ struct Inner {
     serves: Vec<Signal>,
     refusal: Mutex<Option<Refusal>>,
     got: Mutex<Vec<Got>>,
-    /// Offers that have come in, answered or not.
+    /// The number of frames offered so far, including those that are still blocked.
     pub(crate) offers: watch::Sender<usize>,
     open: watch::Sender<bool>,
 }
@@ -78,7 +78,7 @@ impl FakeIntake {
         *self.0.refusal.lock().unwrap() = Some(refusal);
     }
 
-    /// From now on every offer waits, until `open(true)`.
+    /// After `open(false)`, every offer blocks until `open(true)`.
     pub(crate) fn open(&self, open: bool) {
         self.0.open.send_replace(open);
     }
@@ -97,14 +97,14 @@ impl Intake for FakeIntake {
         self.0.serves.contains(&signal)
     }
 
-    async fn accept(&self, offered: IncomingFrame) -> Result<(), Refusal> {
+    async fn accept(&self, frame: IncomingFrame) -> Result<(), Refusal> {
         self.0.offers.send_modify(|offers| *offers += 1);
         let mut open = self.0.open.subscribe();
         let _ = open.wait_for(|open| *open).await;
         if let Some(refusal) = self.0.refusal.lock().unwrap().clone() {
             return Err(refusal);
         }
-        let IncomingFrame { signal, source, items, intake_meta, body, .. } = offered;
+        let IncomingFrame { signal, source, items, intake_meta, body, .. } = frame;
         let body = Bytes::from(body.concat());
         self.0.got.lock().unwrap().push(Got { signal, source, items, peer: intake_meta.peer, body });
         Ok(())
@@ -186,7 +186,7 @@ pub(crate) fn open_listeners() -> TestReceiver {
     open_with(config(), &[], 64 << 20, FakeIntake::new())
 }
 
-/// Waits for a state that is signalled by no event of ours (a permit given back); fails rather than hangs.
+/// Polls for a condition that no event signals, such as a released permit. Panics after 5 s.
 pub(crate) async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     for _ in 0..500 {
         if is() {
@@ -194,7 +194,7 @@ pub(crate) async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    panic!("{what}: not within 5 s");
+    panic!("timed out after 5 s waiting until {what}");
 }
 
 fn text(value: &str) -> Option<AnyValue> {
@@ -205,7 +205,7 @@ fn attribute(key: &str, value: &str) -> KeyValue {
     KeyValue { key: key.into(), value: text(value), ..Default::default() }
 }
 
-/// A request of `records` log records, each with a body of `size` bytes.
+/// Builds a request of `records` log records, each with a body of `size` bytes.
 pub(crate) fn logs(records: usize, size: usize) -> ExportLogsServiceRequest {
     let record = |n: usize| LogRecord {
         time_unix_nano: 1_700_000_000_000_000_000 + n as u64,
@@ -238,14 +238,14 @@ pub(crate) fn traces(spans: usize) -> ExportTraceServiceRequest {
     ExportTraceServiceRequest { resource_spans: vec![ResourceSpans { scope_spans: scopes, ..Default::default() }] }
 }
 
-/// A connection that sends immediately what it is given.
+/// Connects with `TCP_NODELAY`.
 pub(crate) async fn dial(to: SocketAddr) -> std::io::Result<TcpStream> {
     let socket = TcpStream::connect(to).await?;
     socket.set_nodelay(true)?;
     Ok(socket)
 }
 
-/// One HTTP/1.1 request on a connection of its own.
+/// Sends one HTTP/1.1 request on a new connection.
 pub(crate) async fn send(
     to: SocketAddr,
     request: Request<Full<Bytes>>,
@@ -263,7 +263,7 @@ pub(crate) async fn read(
     Ok((parts.status, parts.headers, body.collect().await?.to_bytes()))
 }
 
-/// A POST with the content type of protobuf; more headers in `headers`.
+/// Builds a POST request. The content type is protobuf unless `headers` sets another.
 pub(crate) fn post(path: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Request<Full<Bytes>> {
     let mut request = Request::post(path).header(header::HOST, "localhost");
     if !headers.iter().any(|(name, _)| *name == "content-type") {

@@ -1,4 +1,4 @@
-//! Memory is requested before bytes are taken, and given back whatever happens.
+//! Tests that memory is reserved before bytes are read, and is always released.
 
 use super::grpc::{LOGS, channel, export_logs, framed};
 use super::*;
@@ -22,16 +22,16 @@ async fn a_body_announced_as_too_large_is_refused_unread() -> Outcome {
     let listeners = open_listeners();
     let mut socket = dial(listeners.http).await?;
     socket.write_all(head(16 * MIB + 1).as_bytes()).await?;
-    let mut answer = vec![0; 400];
-    let read = socket.read(&mut answer).await?;
-    assert!(answer[..read].starts_with(b"HTTP/1.1 413 Payload Too Large\r\n"));
+    let mut reply = vec![0; 400];
+    let read = socket.read(&mut reply).await?;
+    assert!(reply[..read].starts_with(b"HTTP/1.1 413 Payload Too Large\r\n"));
     let calls = listeners.tally.calls.lock().unwrap().clone();
     assert_eq!((calls[0].code, calls[0].wire_bytes), (413, 0));
     assert_eq!(*listeners.tally.refused.lock().unwrap(), [("too_large", 1)]);
     Ok(())
 }
 
-/// A body of which the first piece is sent and the rest never comes.
+/// A body that sends its first chunk and then stalls forever.
 struct Stalled(Option<Bytes>);
 
 impl ::http_body::Body for Stalled {
@@ -72,9 +72,9 @@ async fn a_message_announced_as_too_large_is_refused_unread() -> Outcome {
     let response = sender.send_request(stalled(prefix)).await?;
     let status = response.headers().get("grpc-status").unwrap();
     assert_eq!(status, "8");
-    assert!(response.headers().get("grpc-status-details-bin").is_none(), "it must not be sent again");
+    assert!(response.headers().get("grpc-status-details-bin").is_none(), "the request must not be retryable");
     assert_eq!(listeners.tally.calls.lock().unwrap()[0].wire_bytes, 5);
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
@@ -88,16 +88,16 @@ async fn a_body_that_turns_out_too_large_is_refused_at_the_limit() -> Outcome {
     for _ in 0..11 {
         socket.write_all(format!("2710\r\n{}\r\n", "\0".repeat(10_000)).as_bytes()).await?;
     }
-    let mut answer = vec![0; 400];
-    let read = socket.read(&mut answer).await?;
-    assert!(answer[..read].starts_with(b"HTTP/1.1 413 Payload Too Large\r\n"));
+    let mut reply = vec![0; 400];
+    let read = socket.read(&mut reply).await?;
+    assert!(reply[..read].starts_with(b"HTTP/1.1 413 Payload Too Large\r\n"));
     // Exactly the limit is fine.
     let padding = 100_000 - logs(1, 99_000).encoded_len();
     let exact = logs(1, 99_000 + padding).encode_to_vec();
     assert_eq!(exact.len(), 100_000);
-    for packed in [false, true] {
+    for compressed in [false, true] {
         let (headers, body) =
-            if packed { (&[("content-encoding", "gzip")][..], gzip(&exact)) } else { (&[][..], exact.clone()) };
+            if compressed { (&[("content-encoding", "gzip")][..], gzip(&exact)) } else { (&[][..], exact.clone()) };
         assert_eq!(send(listeners.http, post("/v1/logs", headers, body)).await?.0, StatusCode::OK);
     }
     let over = logs(1, 99_001 + padding).encode_to_vec();
@@ -108,7 +108,7 @@ async fn a_body_that_turns_out_too_large_is_refused_at_the_limit() -> Outcome {
 }
 
 #[tokio::test]
-async fn without_memory_not_a_byte_is_taken_and_the_sender_is_refused_within_a_second() -> Outcome {
+async fn without_memory_nothing_is_read_and_the_sender_is_refused_within_a_second() -> Outcome {
     let listeners = open_listeners();
     let all = listeners.budget.take(BudgetShare::ReadAhead, listeners.budget.limit(), Duration::ZERO).await?;
     let start = Instant::now();
@@ -116,16 +116,18 @@ async fn without_memory_not_a_byte_is_taken_and_the_sender_is_refused_within_a_s
     let (status, headers, _) = send(listeners.http, post("/v1/logs", &[], body.clone())).await?;
     assert_eq!((status, headers[header::RETRY_AFTER].as_bytes()), (StatusCode::SERVICE_UNAVAILABLE, &b"1"[..]));
     let mut grpc = Grpc::new(channel(listeners.grpc).await?);
-    let Err(status) = export_logs(&mut grpc, logs(100, 100)).await else { return Err("accepted".into()) };
+    let Err(status) = export_logs(&mut grpc, logs(100, 100)).await else {
+        return Err("the request was accepted".into());
+    };
     assert_eq!(status.code(), Code::Unavailable);
-    assert_eq!(RpcStatus::decode(status.details())?.details.len(), 1, "RetryInfo");
+    assert_eq!(RpcStatus::decode(status.details())?.details.len(), 1, "the status carries RetryInfo");
     assert!(start.elapsed() < Duration::from_secs(2), "two refusals took {:?}", start.elapsed());
     assert!(listeners.tally.calls.lock().unwrap().iter().all(|call| call.wire_bytes == 0));
     assert_eq!(*listeners.tally.refused.lock().unwrap(), [("budget", 1); 2]);
     drop(all);
     export_logs(&mut grpc, logs(100, 100)).await?;
     assert_eq!(send(listeners.http, post("/v1/logs", &[], body)).await?.0, StatusCode::OK);
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
@@ -153,13 +155,13 @@ async fn a_blocked_intake_slows_senders_and_memory_stays_bounded() -> Outcome {
         });
     }
     // Requests without memory are refused while the intake is still blocked.
-    let (mut refused, mut accepted, mut most) = (0, 0, 0);
+    let (mut refused, mut accepted, mut peak) = (0, 0, 0);
     while let Ok(Some(call)) = tokio::time::timeout(Duration::from_millis(1500), calls.join_next()).await {
-        assert!(call?.is_err(), "accepted by a shut intake");
+        assert!(call?.is_err(), "a request was accepted while the intake was blocked");
         refused += 1;
-        most = most.max(listeners.budget.used());
+        peak = peak.max(listeners.budget.used());
     }
-    assert!(most <= budget, "{most} bytes held with a budget of {budget}");
+    assert!(peak <= budget, "{peak} bytes held with a budget of {budget}");
     let held = *listeners.intake.offers().borrow();
     assert_eq!(held + refused, 30);
     assert!((3..=16).contains(&held), "{held} requests of half a MiB in a budget of 8 MiB");
@@ -167,15 +169,15 @@ async fn a_blocked_intake_slows_senders_and_memory_stays_bounded() -> Outcome {
     while let Some(call) = calls.join_next().await {
         accepted += usize::from(call?.is_ok());
     }
-    assert_eq!((accepted, listeners.intake.got().len()), (held, held), "nothing is kept whose call was refused");
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    assert_eq!((accepted, listeners.intake.got().len()), (held, held), "refused requests are not stored");
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_midway_takes_its_permits_with_it() -> Outcome {
+async fn the_permits_of_a_disconnected_client_are_released() -> Outcome {
     let listeners = open_listeners();
-    // In the middle of a body.
+    // The clients disconnect in the middle of a body.
     let mut socket = dial(listeners.http).await?;
     socket.write_all(head(MIB).as_bytes()).await?;
     socket.write_all(&vec![0; 300_000]).await?;
@@ -186,8 +188,8 @@ async fn a_client_that_leaves_midway_takes_its_permits_with_it() -> Outcome {
     drop(socket);
     driver.abort();
     call.abort();
-    eventually("permits of half-read bodies given back", || listeners.budget.used() == 0).await;
-    // While the intake has not answered yet.
+    eventually("the permits of half-read bodies are released", || listeners.budget.used() == 0).await;
+    // The clients disconnect while the intake is blocked.
     listeners.intake.open(false);
     let body = logs(10, 1000).encode_to_vec();
     let mut socket = dial(listeners.http).await?;
@@ -202,13 +204,13 @@ async fn a_client_that_leaves_midway_takes_its_permits_with_it() -> Outcome {
     drop(socket);
     driver.abort();
     call.abort();
-    eventually("permits of unanswered calls given back", || listeners.budget.used() == 0).await;
+    eventually("the permits of pending requests are released", || listeners.budget.used() == 0).await;
     listeners.tally.open.subscribe().wait_for(|open| *open == 0).await?;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_body_that_stops_coming_is_given_up() -> Outcome {
+async fn a_stalled_body_times_out() -> Outcome {
     let listeners = open_listeners();
     let mut socket = dial(listeners.http).await?;
     socket.write_all(head(MIB).as_bytes()).await?;
@@ -217,15 +219,15 @@ async fn a_body_that_stops_coming_is_given_up() -> Outcome {
     tokio::time::pause();
     tokio::time::advance(crate::listener::body::BODY_IDLE + Duration::from_millis(1)).await;
     tokio::time::resume();
-    let mut answer = vec![0; 400];
-    let read = socket.read(&mut answer).await?;
-    assert!(answer[..read].starts_with(b"HTTP/1.1 503 Service Unavailable\r\n"));
+    let mut reply = vec![0; 400];
+    let read = socket.read(&mut reply).await?;
+    assert!(reply[..read].starts_with(b"HTTP/1.1 503 Service Unavailable\r\n"));
     assert_eq!(*listeners.tally.refused.lock().unwrap(), [("slow", 1)]);
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
-/// A request that hardly compresses.
+/// Builds a request that hardly compresses.
 fn dense(bytes: usize) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(1);
     let mut request = logs(1, 0);
@@ -242,33 +244,33 @@ async fn decompressed_and_translated_bytes_are_charged_too() -> Outcome {
     let request: ExportLogsServiceRequest = Message::decode(&body[..])?;
     let json = serde_json::to_vec(&request)?;
     let (protobuf, text) = ("application/x-protobuf", "application/json");
-    for (kind, name, packed) in [
+    for (kind, name, compressed) in [
         (protobuf, "gzip", gzip(&body)),
         (protobuf, "zstd", zstd(&body)),
         (protobuf, "lz4", lz4(&body)),
         (text, "identity", json.clone()),
     ] {
-        // Enough memory for the compressed bytes, not for the decompressed ones.
-        let others = listeners.budget.limit() - packed.len() as u64 - MIB;
+        // There is enough memory for the compressed bytes, but not for the decompressed ones.
+        let others = listeners.budget.limit() - compressed.len() as u64 - MIB;
         let others = listeners.budget.take(BudgetShare::ReadAhead, others, Duration::ZERO).await?;
-        let request = || post("/v1/logs", &[("content-type", kind), ("content-encoding", name)], packed.clone());
+        let request = || post("/v1/logs", &[("content-type", kind), ("content-encoding", name)], compressed.clone());
         assert_eq!(send(listeners.http, request()).await?.0, StatusCode::SERVICE_UNAVAILABLE, "{name}");
         drop(others);
         assert_eq!(send(listeners.http, request()).await?.0, StatusCode::OK, "{name}");
     }
     assert_eq!(*listeners.tally.refused.lock().unwrap(), [("budget", 1); 4]);
-    // What waits for the intake is charged at its full size.
+    // A request that waits for the intake is charged at its full size.
     let kinds = [(protobuf, "gzip", gzip(&body)), (text, "gzip", gzip(&json))];
-    for (kind, encoding, packed) in kinds {
+    for (kind, encoding, compressed) in kinds {
         listeners.intake.open(false);
         let before = *listeners.intake.offers().borrow();
-        let request = post("/v1/logs", &[("content-type", kind), ("content-encoding", encoding)], packed);
+        let request = post("/v1/logs", &[("content-type", kind), ("content-encoding", encoding)], compressed);
         let call = tokio::spawn(send(listeners.http, request));
         listeners.intake.offers().wait_for(|offers| *offers > before).await?;
         assert_eq!(listeners.budget.used(), body.len() as u64, "{kind}");
         listeners.intake.open(true);
         assert_eq!(call.await??.0, StatusCode::OK);
     }
-    eventually("permits given back", || listeners.budget.used() == 0).await;
+    eventually("the permits are released", || listeners.budget.used() == 0).await;
     Ok(())
 }

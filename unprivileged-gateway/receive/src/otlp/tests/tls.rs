@@ -1,4 +1,4 @@
-//! The listeners behind TLS: certificates, clients' certificates, renewal.
+//! Tests the listeners with TLS, including client certificates and renewal.
 
 use super::grpc::export_logs;
 use super::*;
@@ -11,32 +11,35 @@ use std::time::Duration;
 use tonic::client::Grpc;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type Ca = CertifiedIssuer<'static, KeyPair>;
 
-fn authority() -> Authority {
+fn new_ca() -> Ca {
     let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// Certificate and key in PEM form.
-fn leaf(authority: &Authority, names: &[&str]) -> (String, String) {
+/// Returns a certificate and its key in PEM form.
+fn leaf(ca: &Ca, names: &[&str]) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-    let certificate = CertificateParams::new(names).unwrap().signed_by(&key, authority).unwrap();
+    let certificate = CertificateParams::new(names).unwrap().signed_by(&key, ca).unwrap();
     (certificate.pem(), key.serialize_pem())
 }
 
-fn write_pair(folder: &Path, pair: &(String, String)) -> config::ServerTls {
-    let files =
-        config::ServerTls { cert_file: folder.join("tls.crt"), key_file: folder.join("tls.key"), client_ca_file: None };
+fn write_pair(directory: &Path, pair: &(String, String)) -> config::ServerTls {
+    let files = config::ServerTls {
+        cert_file: directory.join("tls.crt"),
+        key_file: directory.join("tls.key"),
+        client_ca_file: None,
+    };
     std::fs::write(&files.cert_file, &pair.0).unwrap();
     std::fs::write(&files.key_file, &pair.1).unwrap();
     files
 }
 
-fn client(authority: &Authority, identity: Option<&(String, String)>) -> ClientTlsConfig {
-    let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem())).domain_name("localhost");
+fn client(ca: &Ca, identity: Option<&(String, String)>) -> ClientTlsConfig {
+    let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca.pem())).domain_name("localhost");
     match identity {
         Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
         None => config,
@@ -51,13 +54,13 @@ async fn export(to: SocketAddr, tls: ClientTlsConfig) -> Outcome {
 
 #[tokio::test]
 async fn both_listeners_serve_tls() -> Outcome {
-    let folder = tempfile::tempdir()?;
-    let authority = authority();
-    let tls = Some(write_pair(folder.path(), &leaf(&authority, &["localhost"])));
+    let directory = tempfile::tempdir()?;
+    let ca = new_ca();
+    let tls = Some(write_pair(directory.path(), &leaf(&ca, &["localhost"])));
     let listeners = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, FakeIntake::new());
-    export(listeners.grpc, client(&authority, None)).await?;
+    export(listeners.grpc, client(&ca, None)).await?;
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
+    roots.add(CertificateDer::from_pem_slice(ca.pem().as_bytes())?)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = builder.with_root_certificates(roots).with_no_client_auth();
@@ -73,31 +76,31 @@ async fn both_listeners_serve_tls() -> Outcome {
 
 #[tokio::test]
 async fn without_the_right_client_certificate_a_client_is_refused() -> Outcome {
-    let folder = tempfile::tempdir()?;
-    let (authority, foreign) = (authority(), authority());
-    let mut files = write_pair(folder.path(), &leaf(&authority, &["localhost"]));
-    let ca = folder.path().join("clients.pem");
-    std::fs::write(&ca, authority.pem())?;
-    files.client_ca_file = Some(ca);
+    let directory = tempfile::tempdir()?;
+    let (ca, foreign) = (new_ca(), new_ca());
+    let mut files = write_pair(directory.path(), &leaf(&ca, &["localhost"]));
+    let ca_file = directory.path().join("clients.pem");
+    std::fs::write(&ca_file, ca.pem())?;
+    files.client_ca_file = Some(ca_file);
     let config = config::Otlp { tls: Some(files), auth: Auth::Mtls, ..config() };
     let listeners = open_with(config, &[], 64 << 20, FakeIntake::new());
-    assert!(export(listeners.grpc, client(&authority, None)).await.is_err());
-    assert!(export(listeners.grpc, client(&authority, Some(&leaf(&foreign, &["sender"])))).await.is_err());
+    assert!(export(listeners.grpc, client(&ca, None)).await.is_err());
+    assert!(export(listeners.grpc, client(&ca, Some(&leaf(&foreign, &["sender"])))).await.is_err());
     assert!(listeners.intake.got().is_empty());
-    export(listeners.grpc, client(&authority, Some(&leaf(&authority, &["sender"])))).await?;
+    export(listeners.grpc, client(&ca, Some(&leaf(&ca, &["sender"])))).await?;
     assert_eq!(listeners.intake.got().len(), 1);
     Ok(())
 }
 
 #[tokio::test]
 async fn a_renewed_pair_is_served_and_a_broken_one_is_not() -> Outcome {
-    let folder = tempfile::tempdir()?;
-    let (old, new) = (authority(), authority());
-    let files = write_pair(folder.path(), &leaf(&old, &["localhost"]));
+    let directory = tempfile::tempdir()?;
+    let (old, new) = (new_ca(), new_ca());
+    let files = write_pair(directory.path(), &leaf(&old, &["localhost"]));
     let server = Server::load(&files, &[net::tls::ALPN_HTTP2])?;
     let first = server.current();
     assert!(matches!(server.check(), ReloadOutcome::Unchanged));
-    // The certificate of one pair with the key of another, as seen in the middle of a renewal.
+    // In the middle of a renewal, the certificate is new and the key is still old.
     let pair = leaf(&new, &["localhost"]);
     std::fs::write(&files.cert_file, &pair.0)?;
     let kept = server.check();
@@ -109,7 +112,7 @@ async fn a_renewed_pair_is_served_and_a_broken_one_is_not() -> Outcome {
     std::fs::remove_file(&files.cert_file)?;
     assert!(matches!(server.check(), ReloadOutcome::Kept(TlsError::Read { .. })));
     assert!(Arc::ptr_eq(&first, &server.current()));
-    write_pair(folder.path(), &pair);
+    write_pair(directory.path(), &pair);
     assert!(matches!(server.check(), ReloadOutcome::Renewed));
     assert!(!Arc::ptr_eq(&first, &server.current()));
     PrivateKeyDer::from_pem_slice(pair.1.as_bytes())?;
@@ -118,13 +121,13 @@ async fn a_renewed_pair_is_served_and_a_broken_one_is_not() -> Outcome {
 
 #[tokio::test]
 async fn a_renewed_pair_reaches_new_connections_of_a_running_listener() -> Outcome {
-    let folder = tempfile::tempdir()?;
-    let (old, new) = (authority(), authority());
-    let tls = Some(write_pair(folder.path(), &leaf(&old, &["localhost"])));
+    let directory = tempfile::tempdir()?;
+    let (old, new) = (new_ca(), new_ca());
+    let tls = Some(write_pair(directory.path(), &leaf(&old, &["localhost"])));
     let listeners = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, FakeIntake::new());
     export(listeners.grpc, client(&old, None)).await?;
     assert!(export(listeners.grpc, client(&new, None)).await.is_err());
-    write_pair(folder.path(), &leaf(&new, &["localhost"]));
+    write_pair(directory.path(), &leaf(&new, &["localhost"]));
     tokio::time::pause();
     tokio::time::advance(net::tls::CHECK_EVERY + Duration::from_millis(1)).await;
     tokio::time::resume();
@@ -135,10 +138,10 @@ async fn a_renewed_pair_reaches_new_connections_of_a_running_listener() -> Outco
 }
 
 #[tokio::test]
-async fn a_handshake_that_does_not_come_is_given_up() -> Outcome {
+async fn a_missing_handshake_times_out() -> Outcome {
     use tokio::io::AsyncReadExt;
-    let folder = tempfile::tempdir()?;
-    let tls = Some(write_pair(folder.path(), &leaf(&authority(), &["localhost"])));
+    let directory = tempfile::tempdir()?;
+    let tls = Some(write_pair(directory.path(), &leaf(&new_ca(), &["localhost"])));
     let listeners = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, FakeIntake::new());
     let mut socket = dial(listeners.grpc).await?;
     listeners.tally.open.subscribe().wait_for(|open| *open == 1).await?;

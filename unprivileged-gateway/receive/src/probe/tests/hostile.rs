@@ -1,8 +1,8 @@
-//! A compromised probe, or another program on its socket.
+//! Tests input from a compromised probe, or from another program on its socket.
 
 use super::*;
 use crate::probe::inbox::FrameReader;
-use crate::probe::session::{Disconnect as Over, ProbeContext, run};
+use crate::probe::session::{Disconnect, ProbeContext, run};
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
 
@@ -15,19 +15,19 @@ fn gateway(store: &Store, telemetry: &Telemetry) -> ProbeContext {
         sources: Default::default(),
         window: None,
         limits: Default::default(),
-        lines: nameless(),
+        lines: empty_metadata(),
         warned: Default::default(),
     }
 }
 
-/// What a session responds to these bytes and a closed connection.
-fn answer(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u8]) -> (Over, bool) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");
+/// Runs a session that receives these bytes and then the end of the stream.
+fn run_session(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u8]) -> (Disconnect, bool) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     runtime.block_on(async {
         let (ours, mut theirs) = tokio::io::duplex(bytes.len().max(4096));
         let (_stop, stopped) = watch::channel(false);
-        theirs.write_all(bytes).await.expect("a pipe in memory");
-        theirs.shutdown().await.expect("a pipe in memory");
+        theirs.write_all(bytes).await.expect("the pipe is open");
+        theirs.shutdown().await.expect("the pipe is open");
         let budget = budget.clone();
         let mut gateway = gateway(store, telemetry);
         let session = run(&mut gateway, |from| FrameReader::new(from, budget), ours, stopped);
@@ -48,20 +48,20 @@ fn script() -> Vec<u8> {
         (0, Message::Closed(Closed { file: 3, end: 14, reason: "deleted".into() }), vec![]),
     ];
     for (seq, message, bulk) in messages {
-        ipc::write_frame(&mut out, seq, &message, &bulk).expect("a vector grows");
+        ipc::write_frame(&mut out, seq, &message, &bulk).expect("the frame is encoded");
     }
     out
 }
 
 #[test]
-fn bytes_that_are_not_the_protocol_end_the_connection_and_nothing_else() {
+fn invalid_bytes_only_close_the_connection() {
     let fixture = TestStorage::new();
     let (store, telemetry) = fixture.store(&fixture.storage);
     let budget = Budget::new(16 << 20);
     let honest = script();
     assert_eq!(
-        answer(&store, &telemetry, &budget, &honest),
-        (Over::Gone("the probe closed the connection".into()), true)
+        run_session(&store, &telemetry, &budget, &honest),
+        (Disconnect::Gone("the probe closed the connection".into()), true)
     );
     let config = ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() };
     let strategy = (
@@ -83,8 +83,8 @@ fn bytes_that_are_not_the_protocol_end_the_connection_and_nothing_else() {
             }
             false => noise,
         };
-        let (end, _) = answer(&store, &telemetry, &budget, &bytes);
-        prop_assert!(matches!(end, Over::Gone(_) | Over::Broken(_)), "{end:?}");
+        let (end, _) = run_session(&store, &telemetry, &budget, &bytes);
+        prop_assert!(matches!(end, Disconnect::Gone(_) | Disconnect::Broken(_)), "{end:?}");
         prop_assert_eq!(budget.used(), 0);
     });
     store.close();
@@ -97,9 +97,9 @@ fn frames_out_of_order_and_files_never_announced_are_rejected() {
     let budget = Budget::new(16 << 20);
     let bytes = |frames: &[(u64, Message)]| {
         let mut out = Vec::new();
-        ipc::write_frame(&mut out, 0, &Message::Hello(hello(1)), b"").expect("a vector grows");
+        ipc::write_frame(&mut out, 0, &Message::Hello(hello(1)), b"").expect("the frame is encoded");
         for (seq, message) in frames {
-            ipc::write_frame(&mut out, *seq, message, b"").expect("a vector grows");
+            ipc::write_frame(&mut out, *seq, message, b"").expect("the frame is encoded");
         }
         out
     };
@@ -114,20 +114,20 @@ fn frames_out_of_order_and_files_never_announced_are_rejected() {
         ("second Hello", vec![(0, Message::Hello(hello(1)))]),
     ];
     for (why, frames) in cases {
-        let (end, greeted) = answer(&store, &telemetry, &budget, &bytes(&frames));
-        assert!(greeted && matches!(&end, Over::Broken(text) if text.contains(why)), "{why}: {end:?}");
+        let (end, greeted) = run_session(&store, &telemetry, &budget, &bytes(&frames));
+        assert!(greeted && matches!(&end, Disconnect::Broken(text) if text.contains(why)), "{why}: {end:?}");
     }
     let mut far = bytes(&[(0, open(1, 1))]);
-    ipc::write_frame(&mut far, 1, &wild, b"x\n").expect("a vector grows");
-    assert!(matches!(answer(&store, &telemetry, &budget, &far).0, Over::Broken(_)));
+    ipc::write_frame(&mut far, 1, &wild, b"x\n").expect("the frame is encoded");
+    assert!(matches!(run_session(&store, &telemetry, &budget, &far).0, Disconnect::Broken(_)));
     let mut late = Vec::new();
-    ipc::write_frame(&mut late, 0, &Message::Status(Box::default()), b"").expect("a vector grows");
-    assert!(matches!(answer(&store, &telemetry, &budget, &late), (Over::Broken(_), false)));
+    ipc::write_frame(&mut late, 0, &Message::Status(Box::default()), b"").expect("the frame is encoded");
+    assert!(matches!(run_session(&store, &telemetry, &budget, &late), (Disconnect::Broken(_), false)));
     let mut other = Vec::new();
     let newer = Hello { version: VERSION + 1, ..hello(1) };
-    ipc::write_frame(&mut other, 0, &Message::Hello(newer), b"").expect("a vector grows");
-    let (end, _) = answer(&store, &telemetry, &budget, &other);
-    assert!(matches!(&end, Over::Broken(text) if text.contains("update both")), "{end:?}");
+    ipc::write_frame(&mut other, 0, &Message::Hello(newer), b"").expect("the frame is encoded");
+    let (end, _) = run_session(&store, &telemetry, &budget, &other);
+    assert!(matches!(&end, Disconnect::Broken(text) if text.contains("update both")), "{end:?}");
     store.close();
 }
 
@@ -136,15 +136,15 @@ fn a_probe_that_breaks_the_protocol_is_retried_with_backoff() {
     let (_fixture, mut probe, gateway) = setup();
     let begun = Instant::now();
     for _ in 0..2 {
-        let mut line = probe.accept();
-        line.raw(&[b'?'; 64]);
-        line.hung_up();
+        let mut connection = probe.accept();
+        connection.raw(&[b'?'; 64]);
+        connection.hung_up();
     }
     // The backoff after the first protocol error has passed; a valid probe on the same socket is served.
-    let mut line = probe.greet(1);
-    assert!(begun.elapsed() >= Duration::from_secs(3), "1 s and then 2 s: {:?}", begun.elapsed());
-    line.open(1, 1, 0);
-    line.bytes(1, 1, 0, "x\n");
-    line.until(StreamId::Logs, 1);
+    let mut connection = probe.greet(1);
+    assert!(begun.elapsed() >= Duration::from_secs(3), "the backoff was only {:?}", begun.elapsed());
+    connection.open(1, 1, 0);
+    connection.bytes(1, 1, 0, "x\n");
+    connection.until(StreamId::Logs, 1);
     gateway.end();
 }

@@ -1,4 +1,5 @@
-//! The socket's client against a scripted probe: the test decides every frame, sequence number and protocol error.
+//! Tests the client against a scripted probe, for which the test chooses every frame, sequence number and protocol
+//! error.
 
 mod delivery;
 mod exactly_once;
@@ -25,10 +26,10 @@ use store::enrich::lines::LogFileMetadata;
 use telemetry::Telemetry;
 use tokio::sync::watch;
 
-/// Nothing here takes this long; a test that waits for it has failed.
+/// No passing test takes this long.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A gateway without receivers, web UI and destinations.
+/// The directory of a gateway without receivers, web UI and destinations.
 pub(super) struct TestStorage {
     pub(super) dir: tempfile::TempDir,
     pub(super) storage: PathBuf,
@@ -46,7 +47,7 @@ pub(super) struct Gateway {
 
 impl TestStorage {
     pub(super) fn new() -> TestStorage {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("the directory is created");
         let storage = dir.path().join("storage");
         TestStorage { dir, storage }
     }
@@ -58,14 +59,15 @@ impl TestStorage {
     pub(super) fn store(&self, storage: &Path) -> (Store, Telemetry) {
         let file = self.dir.path().join("gateway.yaml");
         let text = format!(
-            "storage: {{ path: '{}', max: 64MiB }}\nsend:\n  loki: {{ logs: {{ url: 'http://127.0.0.1:9' }} }}\nlocal_view: {{ max: 16MiB }}\n",
+            "storage: {{ path: '{}', max: 64MiB }}\nsend:\n  loki: {{ logs: {{ url: 'http://127.0.0.1:9' }} }}\n\
+             local_view: {{ max: 16MiB }}\n",
             storage.display()
         );
-        std::fs::write(&file, text).expect("a temporary folder takes a file");
+        std::fs::write(&file, text).expect("the configuration is written");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
         let telemetry = Telemetry::new();
-        (Store::open(&loaded.config, telemetry.clone()).expect("the folder opens"), telemetry)
+        (Store::open(&loaded.config, telemetry.clone()).expect("the store opens"), telemetry)
     }
 
     pub(super) fn gateway(&self, storage: &Path) -> Gateway {
@@ -83,12 +85,12 @@ impl TestStorage {
             lines: LogFileMetadata::new(pods.clone(), TIMEOUT),
             stop: stopped,
         };
-        let (probe_state, thread) = setup.start().expect("a thread");
+        let (probe_state, thread) = setup.start().expect("the thread starts");
         Gateway { store, telemetry, probe_state, pods, stop, thread }
     }
 }
 
-/// A folder, a probe that listens in it, and a gateway that connects to it.
+/// Creates a directory, a probe that listens in it, and a gateway that connects to the probe.
 pub(super) fn setup() -> (TestStorage, FakeProbe, Gateway) {
     let fixture = TestStorage::new();
     let probe = FakeProbe::listen(&fixture);
@@ -103,28 +105,28 @@ impl Gateway {
         self.store.close();
     }
 
-    /// Everything in a signal's log: intake metadata and raw bytes.
+    /// Returns the intake metadata and raw bytes of every frame in a signal's WAL.
     pub(super) fn held(&self, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8>)> {
         held(&self.store, signal)
     }
 
-    /// The text of a log file, put together in log order.
+    /// Returns the text of all stored chunks, in WAL order.
     pub(super) fn text(&self) -> String {
         let held = self.held(Signal::Logs);
-        String::from_utf8(held.into_iter().flat_map(|(_, raw)| raw).collect()).expect("text")
+        String::from_utf8(held.into_iter().flat_map(|(_, raw)| raw).collect()).expect("the text is UTF-8")
     }
 }
 
 pub(super) fn held(store: &Store, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8>)> {
-    let mut reader = store.log(signal).expect("served").log.reader(0);
+    let mut reader = store.log(signal).expect("the signal has a WAL").log.reader(0);
     let mut out = Vec::new();
     loop {
-        let batch = reader.read(1 << 20).expect("the log is readable");
+        let batch = reader.read(1 << 20).expect("the WAL is readable");
         if batch.frames.is_empty() {
             return out;
         }
         for frame in batch.frames {
-            let (_, intake_meta, raw) = envelope::decode(&frame.payload).expect("an envelope");
+            let (_, intake_meta, raw) = envelope::decode(&frame.payload).expect("the envelope is valid");
             out.push((intake_meta, raw.to_vec()));
         }
     }
@@ -136,11 +138,10 @@ pub(super) struct FakeProbe {
     pub(super) validator: AckValidator,
 }
 
-/// One connection of it.
 pub(super) struct FakeConnection<'a> {
     stream: UnixStream,
     validator: &'a mut AckValidator,
-    /// What the gateway reported it holds of each stream.
+    /// The gateway's initial acknowledgement for each stream.
     pub(super) holds: [u64; 2],
 }
 
@@ -148,28 +149,28 @@ impl FakeProbe {
     pub(super) fn listen(fixture: &TestStorage) -> FakeProbe {
         let _ = std::fs::remove_file(fixture.socket());
         FakeProbe {
-            listener: UnixListener::bind(fixture.socket()).expect("a socket"),
+            listener: UnixListener::bind(fixture.socket()).expect("the socket is bound"),
             validator: AckValidator::default(),
         }
     }
 
-    /// The next connection, before the handshake.
+    /// Accepts the next connection without a handshake.
     pub(super) fn accept(&mut self) -> FakeConnection<'_> {
-        let (stream, _) = self.listener.accept().expect("the gateway comes");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket takes a timeout");
+        let (stream, _) = self.listener.accept().expect("the gateway connects");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is set");
         self.validator.connected();
         FakeConnection { stream, validator: &mut self.validator, holds: [0; 2] }
     }
 
-    /// The next connection after Hello, with the gateway's first two acknowledgements.
+    /// Accepts the next connection, sends Hello, and reads the gateway's two initial acknowledgements.
     pub(super) fn greet(&mut self, start: u8) -> FakeConnection<'_> {
-        let mut line = self.accept();
-        line.emit(0, &Message::Hello(hello(start)), b"");
+        let mut connection = self.accept();
+        connection.emit(0, &Message::Hello(hello(start)), b"");
         for _ in StreamId::ALL {
-            let (index, seq) = line.durable();
-            line.holds[index as usize] = seq;
+            let (index, seq) = connection.durable();
+            connection.holds[index as usize] = seq;
         }
-        line
+        connection
     }
 }
 
@@ -186,11 +187,11 @@ impl FakeConnection<'_> {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// The next acknowledgement, validated.
+    /// Reads and validates the next acknowledgement.
     pub(super) fn durable(&mut self) -> (StreamId, u64) {
         let mut record = [0; ACK_BYTES];
-        self.stream.read_exact(&mut record).expect("a number comes");
-        self.validator.validate(Ack::from_bytes(record)).expect("a number to believe")
+        self.stream.read_exact(&mut record).expect("an acknowledgement arrives");
+        self.validator.validate(Ack::from_bytes(record)).expect("the acknowledgement is valid")
     }
 
     /// Reads acknowledgements until `index` has reached `seq`.
@@ -243,7 +244,7 @@ pub(super) fn opened(file: u32, id: u8, position: u64) -> Opened {
     }
 }
 
-/// A window of one stack, sampled `count` times, from the second `seq` on.
+/// Builds a window that begins at second `seq` and has one stack with `count` samples.
 pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
     let mut strings = StringTable::default();
     let function = strings.number("main");
@@ -268,7 +269,7 @@ pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
 }
 
 /// The metadata source of a gateway without Kubernetes.
-pub(super) fn nameless() -> LogFileMetadata {
+pub(super) fn empty_metadata() -> LogFileMetadata {
     LogFileMetadata::new(PodIndex::default(), TIMEOUT)
 }
 
@@ -276,7 +277,7 @@ pub(super) fn nameless() -> LogFileMetadata {
 pub(super) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is() {
-        assert!(begun.elapsed() < TIMEOUT, "{what}: it never happened");
+        assert!(begun.elapsed() < TIMEOUT, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

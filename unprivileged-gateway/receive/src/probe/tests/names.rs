@@ -1,4 +1,4 @@
-//! The labels of the probe's frames when a Kubernetes watch runs.
+//! Tests the Kubernetes labels of the probe's frames.
 
 use super::*;
 use pods::chosen::sample_rule;
@@ -12,9 +12,9 @@ fn names(intake_meta: &IntakeMetadata) -> String {
     intake_meta.enrichment.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
 }
 
-fn open(line: &mut FakeConnection<'_>, file: u32, uid: &str) {
+fn open(connection: &mut FakeConnection<'_>, file: u32, uid: &str) {
     let path = format!("shop_cart_{uid}/web/0.log").into_bytes();
-    line.emit(0, &Message::Opened(Opened { path, ..opened(file, file as u8, 0) }), b"");
+    connection.emit(0, &Message::Opened(Opened { path, ..opened(file, file as u8, 0) }), b"");
 }
 
 fn pod(uid: &str) -> Arc<pods::object::Pod> {
@@ -25,19 +25,19 @@ fn pod(uid: &str) -> Arc<pods::object::Pod> {
 }
 
 #[test]
-fn lines_wait_for_a_pod_that_appears_late_and_those_behind_them_keep_their_place() {
+fn lines_wait_for_a_pod_that_appears_late_and_stay_in_order() {
     let (_fixture, mut probe, gateway) = setup();
     gateway.pods.replace_all(Vec::new());
-    let mut line = probe.greet(1);
-    open(&mut line, 1, UID);
-    line.bytes(1, 1, 0, "first\n");
-    line.bytes(2, 1, 6, "second\n");
-    // A window is taken while the line waits, so the gateway has seen both.
-    line.stacks(1, 1);
-    assert_eq!(line.durable(), (StreamId::Profiles, 1));
+    let mut connection = probe.greet(1);
+    open(&mut connection, 1, UID);
+    connection.bytes(1, 1, 0, "first\n");
+    connection.bytes(2, 1, 6, "second\n");
+    // The window is sent after the lines, so its acknowledgement shows that the gateway has read them.
+    connection.stacks(1, 1);
+    assert_eq!(connection.durable(), (StreamId::Profiles, 1));
     assert!(gateway.held(Signal::Logs).is_empty());
     gateway.pods.put(pod(UID));
-    line.until(StreamId::Logs, 2);
+    connection.until(StreamId::Logs, 2);
     let held = gateway.held(Signal::Logs);
     assert_eq!(gateway.text(), "first\nsecond\n");
     let expected = "host.name=machine app=cart container_runtime=containerd k8s.node.name=n1";
@@ -48,31 +48,31 @@ fn lines_wait_for_a_pod_that_appears_late_and_those_behind_them_keep_their_place
 #[test]
 fn without_an_api_server_nothing_waits() {
     let (_fixture, mut probe, gateway) = setup();
-    let mut line = probe.greet(1);
-    open(&mut line, 1, UID);
+    let mut connection = probe.greet(1);
+    open(&mut connection, 1, UID);
     let begun = Instant::now();
-    line.bytes(1, 1, 0, "x\n");
-    line.until(StreamId::Logs, 1);
-    assert!(begun.elapsed() < TIMEOUT, "the line has waited for a pod that cannot come");
+    connection.bytes(1, 1, 0, "x\n");
+    connection.until(StreamId::Logs, 1);
+    assert!(begun.elapsed() < TIMEOUT, "the line waited for metadata although no watch runs");
     assert_eq!(names(&gateway.held(Signal::Logs)[0].0), "host.name=machine");
     gateway.end();
 }
 
 #[test]
-fn stacks_are_called_by_their_container() {
+fn stacks_are_labelled_with_their_container() {
     let (_fixture, mut probe, gateway) = setup();
     gateway.pods.put(pod(UID));
     let mut annotated = sample("other", "10.0.0.2");
     annotated.meta.annotations.insert("profiles.grafana.com/service_name".into(), "checkout".into());
     gateway.pods.put(annotated.into());
-    let mut line = probe.greet(1);
+    let mut connection = probe.greet(1);
     let containers = [(CONTAINER, UID), ("restarted-since", "other"), ("ffffffffffffffff", "unknown")];
     for (seq, (container, uid)) in (1..).zip(containers) {
         let (head, table) = window(seq, 1);
         let head = Stacks { container: container.into(), pod_uid: uid.into(), ..head };
-        line.emit(seq, &Message::Stacks(head), &table.encode());
+        connection.emit(seq, &Message::Stacks(head), &table.encode());
     }
-    line.until(StreamId::Profiles, 3);
+    connection.until(StreamId::Profiles, 3);
     let held: Vec<String> = gateway.held(Signal::Profiles).iter().map(|(intake_meta, _)| names(intake_meta)).collect();
     let pod = format!("pod=cart-{UID}");
     assert_eq!(
@@ -80,7 +80,8 @@ fn stacks_are_called_by_their_container() {
         [
             format!("__name__=process_cpu service_name=ebpf/shop/web node=n1 namespace=shop {pod} container=web"),
             "__name__=process_cpu service_name=checkout node=n1 namespace=shop pod=cart-other container=web".to_owned(),
-            "__name__=process_cpu service_name=ebpf/container/ffffffffffff node=n1 container_id=ffffffffffff pod_uid=unknown"
+            "__name__=process_cpu service_name=ebpf/container/ffffffffffff node=n1 container_id=ffffffffffff \
+             pod_uid=unknown"
                 .to_owned(),
         ]
     );
@@ -93,13 +94,13 @@ fn lines_and_stacks_are_stored_with_the_chosen_labels() {
     let rules = [sample_rule("team.name", &["pod.label.app.kubernetes.io/name"]), sample_rule("node", &["node.name"])];
     gateway.pods.chosen().set_rules(&Arc::from(rules));
     gateway.pods.put(pod(UID));
-    let mut line = probe.greet(1);
-    open(&mut line, 1, UID);
-    line.bytes(1, 1, 0, "x\n");
-    line.until(StreamId::Logs, 1);
+    let mut connection = probe.greet(1);
+    open(&mut connection, 1, UID);
+    connection.bytes(1, 1, 0, "x\n");
+    connection.until(StreamId::Logs, 1);
     let (head, table) = window(1, 1);
-    line.emit(1, &Message::Stacks(Stacks { container: CONTAINER.into(), ..head }), &table.encode());
-    line.until(StreamId::Profiles, 1);
+    connection.emit(1, &Message::Stacks(Stacks { container: CONTAINER.into(), ..head }), &table.encode());
+    connection.until(StreamId::Profiles, 1);
     let labels = gateway.held(Signal::Logs).remove(0).0.file.unwrap().labels;
     assert_eq!(labels, [("team.name".into(), "cart".into()), ("node".into(), "n1".to_owned())]);
     let profile = names(&gateway.held(Signal::Profiles)[0].0);
