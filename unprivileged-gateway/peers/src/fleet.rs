@@ -19,7 +19,7 @@ use wal::NodeId;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// By then the node has a status to report.
 pub(crate) const FIRST_REPORT_AFTER: Duration = Duration::from_secs(2);
-/// As many as a cluster has members by default.
+/// This equals the default maximum number of cluster members.
 const ADDRESSES_MAX: usize = 128;
 
 /// Runs until it is dropped, and follows reloads of `config`.
@@ -31,7 +31,7 @@ pub async fn report(config: Arc<ArcSwap<Config>>, node: NodeId, telemetry: Telem
             let result = post(fleet, &resolver, node, &report).await;
             match &result {
                 Err(error) if !is_failing => {
-                    tracing::warn!(error, "node report failed, will retry: check the section `fleet`")
+                    tracing::warn!(error, "cannot send the node report; retrying; check the `fleet` section")
                 }
                 Ok(()) if is_failing => tracing::info!("node reports succeed again"),
                 _ => {}
@@ -48,7 +48,8 @@ async fn post(fleet: &Fleet, resolver: &DnsResolver, node: NodeId, report: &Node
         .and_then(|url| url.join(&format!("/api/v1/fleet/{node}")))
         .map_err(|e| format!("fleet.url: {e}"))?;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    // Requests name an address, which a gateway accepts as Host without `http.hosts`; its certificate still has to have the name.
+    // Requests use an IP address as Host, which a gateway accepts without `http.hosts`. Its certificate must still
+    // match the name.
     let mut tls = fleet.tls.clone().unwrap_or_default();
     tls.server_name.get_or_insert_with(|| host.to_owned());
     let settings = ConnectSettings { tls: (&tls).into(), ..ConnectSettings::default() };
@@ -56,7 +57,7 @@ async fn post(fleet: &Fleet, resolver: &DnsResolver, node: NodeId, report: &Node
     let token = fleet.bearer_file.as_deref().map(config::secret::read_file).transpose().map_err(|e| e.to_string())?;
     let mut headers = HeaderMap::new();
     if let Some(token) = token {
-        let invalid = |_| "fleet.bearer_file holds characters that no header can carry".to_owned();
+        let invalid = |_| "fleet.bearer_file contains characters that are invalid in an HTTP header".to_owned();
         headers.insert(header::AUTHORIZATION, format!("Bearer {}", token.expose()).parse().map_err(invalid)?);
     }
     let body = bytes::Bytes::from(serde_json::to_vec(report).map_err(|e| e.to_string())?);

@@ -1,7 +1,7 @@
 //! Communication with other gateways.
 //!
-//! [`mod@cluster`] keeps the membership and assigns targets, [`edge`] transfers records over QUIC, [`leave`] hands undelivered records
-//! over at a permanent shutdown.
+//! [`mod@cluster`] maintains the membership and assigns targets, [`edge`] transfers records over QUIC, and [`leave`]
+//! hands undelivered records over at a permanent shutdown.
 
 pub mod cluster;
 pub mod edge;

@@ -1,18 +1,19 @@
 //! Finds the address that this member advertises.
 //!
-//! Connecting a UDP socket sends nothing, but makes the kernel choose the source address. Behind NAT it must be configured.
+//! Connecting a UDP socket sends nothing, but makes the kernel choose the source address. Behind NAT, the address must
+//! be configured.
 
 use super::OpenError;
 use config::Advertise;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Set by Kubernetes' downward API where a chart requests it.
+/// The environment variable in which Kubernetes' downward API provides the pod's address.
 const POD_IP: &str = "POD_IP";
-/// Addresses for documentation (RFC 5737, RFC 3849): unassigned, but covered by the default route.
+/// Documentation addresses (RFC 5737, RFC 3849), which are unassigned but covered by the default route.
 const ANYWHERE: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 
-/// `bound`: what we listen on; `peers`: addresses of others, as far as they are recorded.
+/// `bound` is the listening address, and `peers` are the IP addresses in `cluster.join`.
 pub(super) fn advertised(
     config: &config::Cluster,
     bound: SocketAddr,
@@ -23,26 +24,26 @@ pub(super) fn advertised(
         Advertise::Auto if !bound.ip().is_unspecified() => bound,
         Advertise::Auto => {
             let pod = std::env::var(POD_IP).ok().and_then(|ip| ip.parse().ok());
-            let ways = peers.iter().chain(&ANYWHERE).filter(|ip| bound.is_ipv6() || ip.is_ipv4());
-            let ip = pod.or_else(|| ways.copied().find_map(way_to));
-            let none = || OpenError::Address("this machine has no address but its own loopback".to_owned());
+            let targets = peers.iter().chain(&ANYWHERE).filter(|ip| bound.is_ipv6() || ip.is_ipv4());
+            let ip = pod.or_else(|| targets.copied().find_map(source_address_for));
+            let none = || OpenError::Address("this machine has only loopback addresses".to_owned());
             SocketAddr::new(ip.ok_or_else(none)?, bound.port())
         }
     };
     Ok(address)
 }
 
-/// Whether `at` leads to this member, which listens on `bound` and is known as `advertised`.
+/// Returns whether `at` reaches this member, which listens on `bound` and is known as `advertised`.
 pub(super) fn is_own(at: SocketAddr, bound: SocketAddr, advertised: SocketAddr) -> bool {
-    let is_local = |ip: IpAddr| ip.is_loopback() || way_to(ip) == Some(ip);
+    let is_local = |ip: IpAddr| ip.is_loopback() || source_address_for(ip) == Some(ip);
     at == advertised || at == bound || (at.port() == bound.port() && bound.ip().is_unspecified() && is_local(at.ip()))
 }
 
-/// The address that packets to `there` would come from.
-fn way_to(there: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = if there.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+/// Returns the source address of packets to `target`.
+fn source_address_for(target: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((there, 9)).ok()?;
+    socket.connect((target, 9)).ok()?;
     socket.local_addr().ok().map(|at| at.ip()).filter(|ip| !ip.is_unspecified())
 }
 

@@ -1,28 +1,27 @@
-//! Decides when this member reports its backlog, so that the others know of it if the member ends without notice.
+//! Decides when this member reports its backlog, so that the other members know about it if this one crashes.
 
 use super::HandOverInfo;
 use ::cluster::{BacklogReport, Name};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Interval between reports. A backlog that appears or vanishes is reported sooner.
+/// The interval between reports. A backlog that appears or becomes empty is reported sooner.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
-/// The reports that were sent.
 #[derive(Default)]
 pub(super) struct BacklogReporter {
     number: u64,
-    /// When the last was sent, and whether it had records. None: the next one is due.
+    /// The time of the last report, and whether it had records. If this is `None`, the next report is due.
     last: Option<(Instant, bool)>,
 }
 
 impl BacklogReporter {
-    /// Makes the next report due, for a new member or as the last one.
+    /// Makes the next report due at once, for a new member or before leaving.
     pub(super) fn expedite(&mut self) {
         self.last = None;
     }
 
-    /// The reports to send now, this member's own first. None: nothing is due.
+    /// Returns the reports to send now, with this member's own first, or `None` if nothing is due.
     pub(super) fn take_due(&mut self, info: &HandOverInfo, me: &Name, incarnation: u64) -> Option<Vec<BacklogReport>> {
         let (records, bytes) = (info.backlog)();
         if self.last.is_some_and(|(at, had_records)| at.elapsed() < REPORT_EVERY && had_records == (records > 0)) {

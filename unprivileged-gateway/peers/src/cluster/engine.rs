@@ -1,7 +1,9 @@
-//! The event loop of a member: feeds packets, timers and resolved seeds to the crate `cluster` and performs its actions.
+//! The event loop of a member. It feeds packets, timers and resolved seeds to the `cluster` crate and applies its
+//! effects.
 //!
-//! It decides only whether this member has joined, and whether it is fit to own targets. Exchanges and lookups run
-//! concurrently. It outlasts the rest of the gateway, so that a leaving member meets those that start meanwhile.
+//! The loop itself decides only whether this member has joined, and whether it may own targets. Exchanges and lookups
+//! run concurrently. It stops after the rest of the gateway, so that a leaving member finds members that start
+//! meanwhile.
 
 use super::backlog::BacklogReporter;
 use super::seeds::{Lookup, Seeds};
@@ -18,36 +20,36 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Interval between lookups of `cluster.join`: while this member starts alone or terminates, while no peer is known,
-/// while a peer is missing, and otherwise.
-const LOOK_URGENT: Duration = Duration::from_secs(1);
-const LOOK_ALONE: Duration = Duration::from_secs(3);
-const LOOK_MISSING: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_secs(60);
-/// Maximum number of unknown addresses contacted at a time; those that answer know the others.
+/// The intervals between lookups of `cluster.join`. They apply while this member starts alone or terminates, while no
+/// peer is known, while a peer is missing, and otherwise.
+const LOOKUP_URGENT: Duration = Duration::from_secs(1);
+const LOOKUP_ALONE: Duration = Duration::from_secs(3);
+const LOOKUP_MISSING: Duration = Duration::from_secs(10);
+const LOOKUP_STEADY: Duration = Duration::from_secs(60);
+/// The maximum number of unknown addresses that are contacted at a time. Those that respond know the others.
 const QUERIED_MAX: usize = 8;
-/// Interval of the watchdog's checks, and of those of the backlogs.
-const WATCH: Duration = Duration::from_secs(1);
-/// Time to gossip the terminating state, and then the departure, which is repeated.
+/// The interval at which the watchdog and the backlogs are checked.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for gossiping the terminating state, and then for repeatedly announcing the departure.
 const TERMINATING: Duration = Duration::from_millis(200);
 const ANNOUNCE_LEAVE: Duration = Duration::from_millis(300);
 
 /// The event loop, as prepared by [`Cluster::open`].
 pub struct Engine {
     cluster: Cluster,
-    wire: Arc<GossipTransport>,
+    gossip: Arc<GossipTransport>,
     listener: Option<TcpListener>,
     seeds: Seeds,
-    /// Our own address, as the others know it.
+    /// This member's advertised address.
     addr: SocketAddr,
     calls: JoinSet<(SocketAddr, Result<Vec<u8>, String>)>,
-    looks: JoinSet<Lookup>,
-    next_look: Instant,
-    /// The last lookup got the answers that it needs to say which members to expect.
+    lookups: JoinSet<Lookup>,
+    next_lookup: Instant,
+    /// The last lookup got all responses that are needed to know which members to expect.
     is_lookup_complete: bool,
-    /// Why the Kubernetes API could not be queried, as last logged.
+    /// The error of the Kubernetes API that was logged last.
     api_error: Option<String>,
-    /// A seed was contacted, or there is none: from then on this member knows whether it is alone.
+    /// A seed was contacted or none is configured, so this member knows whether it is alone.
     introduced: bool,
     requested: bool,
     watchdog: Watchdog,
@@ -60,7 +62,7 @@ pub struct Engine {
 impl Engine {
     pub(super) fn new(
         cluster: Cluster,
-        wire: GossipTransport,
+        gossip: GossipTransport,
         listener: Option<TcpListener>,
         seeds: Seeds,
         addr: SocketAddr,
@@ -68,12 +70,12 @@ impl Engine {
         let now = Instant::now();
         Engine {
             cluster,
-            wire: Arc::new(wire),
+            gossip: Arc::new(gossip),
             listener,
             addr,
             calls: JoinSet::new(),
-            looks: JoinSet::new(),
-            next_look: now,
+            lookups: JoinSet::new(),
+            next_lookup: now,
             is_lookup_complete: false,
             api_error: None,
             introduced: seeds.is_empty(),
@@ -87,18 +89,18 @@ impl Engine {
         }
     }
 
-    /// Until `stopped` is true; then this member announces its departure, which takes up to half a second.
+    /// Runs until `stopped` is true, and then announces this member's departure, which takes up to half a second.
     pub async fn run(mut self, mut stopped: watch::Receiver<bool>) {
         let cluster = self.cluster.clone();
         let Some(membership) = &cluster.0.membership else { return };
         tracing::info!("cluster: this member is {} at {}", cluster.0.me, self.addr);
         let mut endpoint = JoinSet::new();
         if let Some(listener) = self.listener.take() {
-            endpoint.spawn(transport::answer(listener, cluster.clone()));
+            endpoint.spawn(transport::serve(listener, cluster.clone()));
         }
         let mut buffer = [0; PACKET_BYTES_MAX + 1];
         while !*stopped.borrow_and_update() {
-            self.carry_out(membership);
+            self.apply_effects(membership);
             self.update_joining(membership);
             self.update_role(membership);
             tokio::select! {
@@ -117,38 +119,40 @@ impl Engine {
         tokio::select! {
             () = membership.wakeup.notified() => {}
             () = sleep_until(wake) => lock(node).tick(origin.elapsed()),
-            (length, from) = self.wire.receive(buffer) => self.cluster.packet(from, &buffer[..length]),
-            Some(Ok((to, answer))) = self.calls.join_next(), if !self.calls.is_empty() => {
-                if let Err(why) = &answer {
+            (length, from) = self.gossip.receive(buffer) => self.cluster.packet(from, &buffer[..length]),
+            Some(Ok((to, response))) = self.calls.join_next(), if !self.calls.is_empty() => {
+                if let Err(why) = &response {
                     tracing::debug!("cluster: exchange with {to} failed: {why}");
                 }
-                lock(node).exchanged(origin.elapsed(), to, answer.as_deref().map_err(Clone::clone));
+                lock(node).exchanged(origin.elapsed(), to, response.as_deref().map_err(Clone::clone));
                 membership.received.send_modify(|count| *count += 1);
             }
-            Some(Ok(found)) = self.looks.join_next(), if !self.looks.is_empty() => self.contact_seeds(membership, found),
-            () = sleep_until(self.next_look), if self.looks.is_empty() && !self.seeds.is_empty() => {
-                self.looks.spawn(self.seeds.clone().find(self.wire.bound(), self.addr));
+            Some(Ok(found)) = self.lookups.join_next(), if !self.lookups.is_empty() => {
+                self.contact_seeds(membership, found);
+            }
+            () = sleep_until(self.next_lookup), if self.lookups.is_empty() && !self.seeds.is_empty() => {
+                self.lookups.spawn(self.seeds.clone().find(self.gossip.bound(), self.addr));
             }
             () = sleep_until(self.next_watch) => {
-                self.next_watch = Instant::now() + WATCH;
+                self.next_watch = Instant::now() + WATCH_INTERVAL;
                 self.report_backlog(membership);
             }
         }
     }
 
-    fn carry_out(&mut self, membership: &Membership) {
+    fn apply_effects(&mut self, membership: &Membership) {
         let mut changed = false;
         loop {
-            let todo = lock(&membership.node).poll();
-            match todo {
+            let effect = lock(&membership.node).poll();
+            match effect {
                 Some(Effect::Send { to, bytes }) => {
-                    if !self.wire.send(to, bytes) {
+                    if !self.gossip.send(to, bytes) {
                         membership.unsent.fetch_add(1, Ordering::Relaxed);
                     }
                 }
                 Some(Effect::Exchange { to, request }) => {
-                    let wire = self.wire.clone();
-                    self.calls.spawn(async move { (to, wire.exchange(to, request).await) });
+                    let gossip = self.gossip.clone();
+                    self.calls.spawn(async move { (to, gossip.exchange(to, request).await) });
                 }
                 Some(Effect::Changed) => changed = true,
                 Some(Effect::Backlogs(reports)) => {
@@ -165,11 +169,11 @@ impl Engine {
             // A new member should know this one's backlog at once.
             self.backlog.expedite();
             self.next_watch = Instant::now();
-            self.look_within(if self.is_alone() { LOOK_ALONE } else { LOOK_MISSING });
+            self.look_up_within(if self.is_alone() { LOOKUP_ALONE } else { LOOKUP_MISSING });
         }
     }
 
-    /// Sends this member's backlog if that is due, and looks for orphans among those of the others.
+    /// Sends this member's backlog report if it is due, and checks the other members' backlogs for orphans.
     fn report_backlog(&mut self, membership: &Membership) {
         let Some(hand_over) = &self.cluster.0.hand_over else { return };
         if membership.has_left.load(Ordering::SeqCst) {
@@ -185,8 +189,8 @@ impl Engine {
         self.cluster.0.table.load().members.len() < 2
     }
 
-    fn look_within(&mut self, time: Duration) {
-        self.next_look = self.next_look.min(Instant::now() + time);
+    fn look_up_within(&mut self, time: Duration) {
+        self.next_lookup = self.next_lookup.min(Instant::now() + time);
     }
 
     /// Contacts every address of `cluster.join` that is not a member.
@@ -197,21 +201,18 @@ impl Engine {
         *lock(&membership.expected) = lookup.expected;
         self.is_lookup_complete = !lookup.is_incomplete;
         if let Some(why) = lookup.api_error.as_ref().filter(|why| self.api_error.as_ref() != Some(why)) {
-            tracing::warn!(
-                why,
-                "cluster.join: the pods cannot be listed, will retry; the other entries are still used"
-            );
+            tracing::warn!(why, "cluster.join: cannot list the pods; retrying, and using the other entries meanwhile");
         }
         self.api_error = lookup.api_error;
         let is_starting = membership.origin.elapsed() < membership.config.join_timeout();
-        let pace = match (table.members.len() < 2, unknown_peers.is_empty()) {
-            (true, true) if lookup.is_only_pod => LOOK,
-            (true, _) if is_starting => LOOK_URGENT,
-            (true, _) => LOOK_ALONE,
-            (false, true) => LOOK,
-            (false, false) => LOOK_MISSING,
+        let interval = match (table.members.len() < 2, unknown_peers.is_empty()) {
+            (true, true) if lookup.is_only_pod => LOOKUP_STEADY,
+            (true, _) if is_starting => LOOKUP_URGENT,
+            (true, _) => LOOKUP_ALONE,
+            (false, true) => LOOKUP_STEADY,
+            (false, false) => LOOKUP_MISSING,
         };
-        self.next_look = Instant::now() + pace;
+        self.next_lookup = Instant::now() + interval;
         self.requested = true;
         if !unknown_peers.is_empty() {
             fastrand::shuffle(&mut unknown_peers);
@@ -220,7 +221,8 @@ impl Engine {
         }
     }
 
-    /// The join is over when a member that stays is met, when no other is expected, or at `cluster.join_timeout`.
+    /// Joining ends when a member is found that is not terminating, when no other member is expected, or after
+    /// `cluster.join_timeout`.
     fn update_joining(&self, membership: &Membership) {
         if !membership.joining.load(Ordering::SeqCst) {
             return;
@@ -233,21 +235,22 @@ impl Engine {
         let is_late = !is_joined && membership.origin.elapsed() >= limit;
         if is_late {
             tracing::warn!(
-                "cluster: no other member has answered within {}; this one is ready alone, and keeps looking",
+                "cluster: no other member responded within {}; becoming ready alone and continuing to look for members",
                 model::quantity::print_duration(limit)
             );
         }
         membership.joining.store(!is_joined && !is_late, Ordering::SeqCst);
     }
 
-    /// Participant while the configuration is served, the others know of us, and the scrape loop keeps up.
+    /// This member is a participant while its configuration is served, the others know about it, and the scrape loop
+    /// keeps up.
     fn update_role(&mut self, membership: &Membership) {
         self.introduced |= !self.is_alone() || (self.requested && self.calls.is_empty());
-        let behind = lock(&self.cluster.0.rounds).iter().any(|(_, is_behind)| is_behind(Instant::now()));
-        let unfit = self.watchdog.look(Instant::now(), behind);
+        let behind = lock(&self.cluster.0.registries).iter().any(|(_, is_behind)| is_behind(Instant::now()));
+        let unfit = self.watchdog.update(Instant::now(), behind);
         let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit;
         if membership.terminating.load(Ordering::SeqCst) {
-            self.look_within(LOOK_URGENT);
+            self.look_up_within(LOOKUP_URGENT);
             return self.enter(membership, MemberState::Terminating);
         }
         self.enter(membership, if fit { MemberState::Participant } else { MemberState::Viewer });
@@ -257,7 +260,7 @@ impl Engine {
         if self.state != state {
             (self.state, self.state_since) = (state, Instant::now());
             lock(&membership.node).set_state(membership.origin.elapsed(), state);
-            self.carry_out(membership);
+            self.apply_effects(membership);
         }
     }
 
@@ -274,9 +277,9 @@ impl Engine {
 
     async fn run_for(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1], time: Duration) {
         let end = Instant::now() + time;
-        self.carry_out(membership);
+        self.apply_effects(membership);
         while timeout_at(end, self.step(membership, buffer)).await.is_ok() {
-            self.carry_out(membership);
+            self.apply_effects(membership);
         }
     }
 }

@@ -1,21 +1,20 @@
-//! Recent changes of membership, for the web UI and the log.
+//! Records recent changes of membership for the web UI and the process log.
 //!
-//! A member that vanishes after announcing its departure is recorded as having left.
+//! A member that disappears after announcing its departure is recorded as having left.
 
 use ::cluster::{Member, MemberState, Name};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Events that are kept.
 const EVENTS_MAX: usize = 200;
 
 /// One change of membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
-    /// When this gateway learnt of it. Unit: Unix milliseconds.
+    /// The time at which this gateway learnt of the change, in Unix milliseconds.
     pub at_ms: u64,
     pub member: Name,
-    /// `joined`, `left`, `lost`, or its new state.
+    /// The change is `joined`, `left`, `lost`, or the member's new state.
     pub what: &'static str,
 }
 
@@ -43,7 +42,7 @@ impl EventLog {
     fn note(&mut self, at_ms: u64, member: &Name, what: &'static str) {
         match what {
             "lost" => {
-                tracing::warn!(%member, "cluster: {member} is unreachable, reassigning its targets")
+                tracing::warn!(%member, "cluster: {member} is unreachable; reassigning its targets")
             }
             _ => tracing::info!(%member, "cluster: {member} {what}"),
         }
@@ -53,7 +52,7 @@ impl EventLog {
         self.0.push_back(Event { at_ms, member: member.clone(), what });
     }
 
-    /// The newest first.
+    /// Returns the events, newest first.
     pub(super) fn events(&self) -> Vec<Event> {
         self.0.iter().rev().cloned().collect()
     }

@@ -1,8 +1,10 @@
-//! Cluster membership over the network; the decisions are those of the crate `cluster`.
+//! Runs the membership protocol of the `cluster` crate over the network.
 //!
-//! [`transport`] carries gossip, [`seeds`] resolves `join`, [`engine`] is the event loop. The scrape loop queries [`Cluster`] for
-//! owners when targets or members change. Limitation: a crashed member's targets are not scraped for some seconds, and after a change a
-//! target may be scraped twice.
+//! [`transport`] carries gossip, [`seeds`] resolves `join`, and [`engine`] is the event loop. The scrape loop queries
+//! [`Cluster`] for owners when targets or members change.
+//!
+//! Limitation: a crashed member's targets are not scraped for some seconds, and after a change a target may be scraped
+//! twice.
 
 mod address;
 mod backlog;
@@ -37,49 +39,49 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// A mistake of a peer's configuration is reported again after this time, as long as it lasts.
+/// The interval at which the warning about a misconfigured peer is repeated.
 const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
 
-/// Why this gateway does not join a cluster. The process ends.
+/// The reason why this gateway cannot join a cluster. The process then exits.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error(transparent)]
     Bind(#[from] BindError),
     #[error("cluster.key_file: {0}")]
     Key(#[from] SecretError),
-    #[error("cluster.key_file: the key is shorter than {min} bytes; `openssl rand -hex 32` makes a good one")]
+    #[error("cluster.key_file: the key is shorter than {min} bytes; create one with `openssl rand -hex 32`")]
     ShortKey { min: usize },
-    #[error("http.tls, which members use between them (cluster.transport: http): {0}")]
+    #[error("http.tls, which is also used for gossip (cluster.transport: http): {0}")]
     Tls(#[from] ClientTlsError),
-    #[error("cluster.advertise: {0}; write the address under which the others reach this machine")]
+    #[error("cluster.advertise: {0}; set it to the address at which other members reach this machine")]
     Address(String),
-    #[error("the cluster cannot be joined: {0}")]
+    #[error("cannot join the cluster: {0}")]
     Other(String),
 }
 
-/// The cluster's members, and the targets that this node owns. Cheap to clone.
+/// The cluster's members, and the targets that this node owns. It is cheap to clone.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
 struct Inner {
     me: Name,
-    /// None: a standalone gateway.
+    /// This is `None` on a standalone gateway.
     membership: Option<Membership>,
     table: ArcSwap<MembershipTable>,
     changes: watch::Sender<u64>,
     event_log: Mutex<EventLog>,
     /// The registries of clustered jobs, each with a check whether its scrape loop is behind.
-    rounds: Mutex<Vec<(JobRegistry, IsBehind)>>,
-    /// None: a standalone gateway.
+    registries: Mutex<Vec<(JobRegistry, IsBehind)>>,
+    /// This is `None` on a standalone gateway.
     hand_over: Option<HandOverInfo>,
 }
 
-/// What this member offers to leaving members, and what it would leave behind itself.
+/// This member's hand-over port, its list of orphaned WALs, and its own backlog.
 pub struct HandOverInfo {
-    /// UDP port of the hand-over listener; 0: there is none.
+    /// The UDP port of the hand-over listener, or 0 if there is none.
     pub port: u16,
     pub orphans: OrphanedLogs,
-    /// The records and stored bytes that would wait on this member's volume if it ended now.
+    /// Returns the records and stored bytes that would remain on this member's volume if it exited now.
     pub backlog: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
 }
 
@@ -87,24 +89,24 @@ pub struct HandOverInfo {
 struct Membership {
     config: config::Cluster,
     node: Mutex<Node>,
-    /// The node was used outside the engine: there may be something to do.
+    /// Wakes the engine after the node was used elsewhere and may have new effects.
     wakeup: Notify,
-    /// Counts answers of exchanges, for a task that waits for one.
+    /// Counts finished exchanges, so that a task can wait for one.
     received: watch::Sender<u64>,
     origin: Instant,
-    /// The configuration is served: from now on this member may own something.
+    /// The configuration is served, so this member may own targets.
     serving: AtomicBool,
-    /// The process is about to end: this member owns nothing, and takes over from no other.
+    /// The process is shutting down, so this member owns no targets and accepts no hand-overs.
     terminating: AtomicBool,
-    /// The departure is announced, so the node lists no other member any more.
+    /// The departure has been announced, so the node no longer lists other members.
     has_left: AtomicBool,
-    /// This member is not ready, because it has yet to meet the others. Once false, it stays false.
+    /// This member is not ready because it has not found the others yet. Once false, it stays false.
     joining: AtomicBool,
-    /// Addresses of `cluster.join` at which another member should answer, as of the last lookup.
+    /// The addresses of `cluster.join` at which another member is expected, as of the last lookup.
     expected: Mutex<BTreeSet<SocketAddr>>,
-    /// Exchanges of ours under way.
+    /// The number of outgoing exchanges in progress.
     calls: AtomicUsize,
-    /// Datagrams that could not be sent.
+    /// The number of datagrams that could not be sent.
     unsent: AtomicU64,
     updates: Histogram,
     last_warned: Mutex<BTreeMap<&'static str, Instant>>,
@@ -118,13 +120,13 @@ struct MembershipTable {
     idle: Option<InactiveReason>,
 }
 
-/// Why this member takes no clustered target.
+/// The reason why this member scrapes no clustered targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum InactiveReason {
-    /// Starting, stopping, or deactivated by its own watchdog.
+    /// The member is starting or stopping, or its watchdog has deactivated it.
     NotReady,
-    /// Fewer members than `cluster.wait_for_size`.
-    Waiting { there: usize },
+    /// The cluster has fewer members than `cluster.wait_for_size`.
+    Waiting { present: usize },
     /// An older member has the same name.
     Conflict(SocketAddr),
 }
@@ -135,24 +137,24 @@ impl MembershipTable {
         let names: Vec<Name> = at_work.map(|member| member.info.name.clone()).collect();
         let same = before.ring.participants() == names;
         let ring = if same { before.ring.clone() } else { Arc::new(Ring::new(names)) };
-        let apart = members.iter().any(|member| member.is_self && member.info.state != MemberState::Participant);
-        let there = members.iter().filter(|member| member.info.state != MemberState::Terminating).count();
+        let is_inactive = members.iter().any(|member| member.is_self && member.info.state != MemberState::Participant);
+        let present = members.iter().filter(|member| member.info.state != MemberState::Terminating).count();
         let idle = match conflict {
             Some(other) => Some(InactiveReason::Conflict(other)),
-            None if there < size as usize => Some(InactiveReason::Waiting { there }),
-            None => apart.then_some(InactiveReason::NotReady),
+            None if present < size as usize => Some(InactiveReason::Waiting { present }),
+            None => is_inactive.then_some(InactiveReason::NotReady),
         };
         MembershipTable { members, ring, idle }
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic inside ends the engine, not the web UI, which shows the last state.
+    // A panic under the lock stops the engine, but the web UI keeps showing the last state.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cluster {
-    /// A standalone gateway: it owns every target. `http`: the address of its web UI.
+    /// Creates the state of a standalone gateway, which owns every target. `http` is the address of its web UI.
     pub fn alone(name: &str, http: SocketAddr) -> Cluster {
         let state = MemberState::Participant;
         let info =
@@ -173,13 +175,13 @@ impl Cluster {
             table: ArcSwap::from_pointee(table),
             changes: watch::Sender::new(0),
             event_log: Mutex::default(),
-            rounds: Mutex::default(),
+            registries: Mutex::default(),
             hand_over,
         }))
     }
 
-    /// Binds the cluster port, if there is one; [`Engine::run`] then runs the protocol. `http`: the address of the web UI. Must run inside a tokio
-    /// runtime.
+    /// Binds the cluster port if clustering is enabled. [`Engine::run`] then runs the protocol. `http` is the address
+    /// of the web UI. It must run inside a tokio runtime.
     pub fn open(
         config: &Config,
         http: SocketAddr,
@@ -207,7 +209,7 @@ impl Cluster {
             hand_over: undelivered.as_ref().map_or(0, |undelivered| undelivered.port),
             state: MemberState::Viewer,
             incarnation: telemetry::unix_ms(),
-            config_hash: shared_out(config),
+            config_hash: scrape_config_hash(config),
         };
         let settings = Settings { name: cluster.name.clone(), key, ..Settings::default() };
         let node = Node::new(settings, info.clone(), randomness()?, Duration::ZERO);
@@ -233,12 +235,12 @@ impl Cluster {
         Ok((cluster, Some(engine)))
     }
 
-    /// A gateway without a cluster.
+    /// Returns true for a standalone gateway.
     pub fn is_alone(&self) -> bool {
         self.0.membership.is_none()
     }
 
-    /// The configuration is served: this member may take its share.
+    /// Lets this member own targets. It is called once the configuration is served.
     pub fn activate(&self) {
         if let Some(membership) = &self.0.membership {
             membership.serving.store(true, Ordering::SeqCst);
@@ -246,7 +248,7 @@ impl Cluster {
         }
     }
 
-    /// The process is about to end: this member gives up its targets, and looks for new members more often.
+    /// Gives up this member's targets at shutdown, and looks for new members more often.
     pub fn deactivate(&self) {
         if let Some(membership) = &self.0.membership {
             membership.terminating.store(true, Ordering::SeqCst);
@@ -254,45 +256,47 @@ impl Cluster {
         }
     }
 
-    /// Whether another member would scrape the targets that this one gives up.
+    /// Returns whether another member would scrape the targets that this one gives up.
     pub fn has_other_participant(&self) -> bool {
         self.0.table.load().ring.participants().iter().any(|name| *name != self.0.me)
     }
 
-    /// Whether another member is about to end, and may hand its backlog over.
+    /// Returns whether another member is shutting down and may hand its backlog over.
     pub fn is_member_leaving(&self) -> bool {
         self.0.table.load().members.iter().any(|it| !it.is_self && it.info.state == MemberState::Terminating)
     }
 
-    /// The incarnation that the other members know; 0 for a standalone gateway.
+    /// Returns the incarnation that the other members know, or 0 for a standalone gateway.
     pub fn incarnation(&self) -> u64 {
         let table = self.0.table.load();
         table.members.iter().find(|member| member.is_self).map_or(0, |member| member.info.incarnation)
     }
 
-    /// Members that can take over a backlog: participants first, in an order that differs for each leaving node.
+    /// Returns the members that can take over a backlog. Participants come first, in an order that differs for each
+    /// leaving node.
     pub fn successors(&self) -> Vec<(String, SocketAddr)> {
         let table = self.0.table.load();
         let takes = |member: &&Member| {
             !member.is_self && member.info.hand_over != 0 && member.info.state != MemberState::Terminating
         };
         let mut all: Vec<&MemberInfo> = table.members.iter().filter(takes).map(|member| &member.info).collect();
-        let lot = |name: &str| xxhash_rust::xxh3::xxh3_64(format!("{} {name}", self.0.me).as_bytes());
-        all.sort_by_cached_key(|info| (info.state != MemberState::Participant, lot(&info.name)));
+        let rank = |name: &str| xxhash_rust::xxh3::xxh3_64(format!("{} {name}", self.0.me).as_bytes());
+        all.sort_by_cached_key(|info| (info.state != MemberState::Participant, rank(&info.name)));
         all.iter().map(|info| (info.name.to_string(), SocketAddr::new(info.addr.ip(), info.hand_over))).collect()
     }
 
-    /// True if peers may connect to the HTTP port.
+    /// Returns true if gossip uses the HTTP port.
     pub fn over_http(&self) -> bool {
         self.0.membership.as_ref().is_some_and(|membership| membership.config.transport == Transport::Http)
     }
 
-    /// Handles a datagram sent as the body of a POST. None: this transport is not in use.
+    /// Handles a datagram sent as the body of a POST. Returns `None` if this transport is not in use.
     pub fn posted_packet(&self, from: SocketAddr, bytes: &[u8]) -> Option<()> {
         self.over_http().then(|| self.packet(from, bytes))
     }
 
-    /// Handles an exchange request sent as the body of a POST. None: this transport is not in use, or the request is refused.
+    /// Handles an exchange request sent as the body of a POST. Returns `None` if this transport is not in use or the
+    /// request is refused.
     pub fn posted_exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
         if self.over_http() { self.exchange(from, request) } else { None }
     }
@@ -305,15 +309,15 @@ impl Cluster {
         membership.wakeup.notify_one();
     }
 
-    /// None: refused, and the other side gets no reason.
+    /// Returns `None` if the request is refused. The peer gets no reason.
     fn exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
         let membership = self.0.membership.as_ref()?;
-        let answer = lock(&membership.node).exchange(membership.origin.elapsed(), from, request);
+        let response = lock(&membership.node).exchange(membership.origin.elapsed(), from, request);
         membership.wakeup.notify_one();
-        answer.map_err(|why| membership.refused(from, why)).ok()
+        response.map_err(|why| membership.refused(from, why)).ok()
     }
 
-    /// Reads the node's members again, after it reported that they have changed.
+    /// Reloads the node's members after it has reported a change.
     fn refresh(&self) {
         let Some(membership) = &self.0.membership else { return };
         if membership.has_left.load(Ordering::SeqCst) {
@@ -335,7 +339,8 @@ impl Cluster {
         {
             let me = &self.0.me;
             tracing::error!(
-                "{other} is called {me} too, and was first: this gateway scrapes no clustered target; give each its own `node.name`"
+                "the older member at {other} is also named {me}, so this gateway scrapes no clustered targets; give \
+                 each gateway a unique `node.name`"
             );
         }
         let moved = !Arc::ptr_eq(&before.ring, &table.ring) || before.idle.is_some() != table.idle.is_some();
@@ -349,7 +354,7 @@ impl Cluster {
 
 impl TargetOwnership for Cluster {
     fn watch(&self, targets: JobRegistry, is_behind: IsBehind) {
-        lock(&self.0.rounds).push((targets, is_behind));
+        lock(&self.0.registries).push((targets, is_behind));
     }
 
     fn owns(&self, key: u64) -> bool {
@@ -365,32 +370,33 @@ impl TargetOwnership for Cluster {
 impl Membership {
     /// Logs a refused message, with a rate limit.
     fn refused(&self, from: SocketAddr, why: Refused) {
-        let mistake = matches!(why, Refused::Cluster | Refused::Unsealed | Refused::Seal | Refused::Full);
+        let is_misconfigured = matches!(why, Refused::Cluster | Refused::Unsealed | Refused::Seal | Refused::Full);
         let now = Instant::now();
         let mut last_warned = lock(&self.last_warned);
-        if mistake && last_warned.get(why.reason()).is_none_or(|last| now - *last >= REPEAT_WARNING_AFTER) {
+        if is_misconfigured && last_warned.get(why.reason()).is_none_or(|last| now - *last >= REPEAT_WARNING_AFTER) {
             last_warned.insert(why.reason(), now);
-            tracing::warn!("gossip of {} is refused: {why}", from.ip());
+            tracing::warn!("refused gossip from {}: {why}", from.ip());
         } else {
-            tracing::debug!("gossip of {} is refused: {why}", from.ip());
+            tracing::debug!("refused gossip from {}: {why}", from.ip());
         }
     }
 }
 
-/// Detects members with different scrape configurations: a target that only one of them knows may have no owner.
-fn shared_out(config: &Config) -> u64 {
+/// Hashes the scrape configuration to detect members that differ. A target that only one of them knows may have no
+/// owner.
+fn scrape_config_hash(config: &Config) -> u64 {
     let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
     let text = serde_json::to_vec(&(&config.scrape, pull)).unwrap_or_default();
     xxhash_rust::xxh3::xxh3_64(&text)
 }
 
-/// The system's own generator: session numbers must not be guessed.
+/// Returns the system's random number generator, because session numbers must be unpredictable.
 fn randomness() -> Result<impl FnMut() -> u64 + Send + 'static, OpenError> {
     let source = rustls::crypto::ring::default_provider().secure_random;
-    source.fill(&mut [0; 8]).map_err(|_| OpenError::Other("the system gives no random numbers".to_owned()))?;
+    source.fill(&mut [0; 8]).map_err(|_| OpenError::Other("the system's random number generator failed".to_owned()))?;
     Ok(move || {
         let mut bytes = [0; 8];
-        source.fill(&mut bytes).expect("the system's generator worked at the start, and never stops");
+        source.fill(&mut bytes).expect("the random number generator worked at startup");
         u64::from_le_bytes(bytes)
     })
 }

@@ -1,7 +1,7 @@
 //! Looks up the addresses behind `cluster.join`, in DNS and in the Kubernetes API.
 //!
-//! Nothing is cached, since pods come and go. The entries are looked up concurrently, so that one that gets no answer
-//! does not hide the others.
+//! Nothing is cached, because pods come and go. The entries are looked up concurrently, so that one that times out does
+//! not hide the others.
 
 use super::address;
 use config::{Config, Kubernetes, Seed, SeedKind};
@@ -15,13 +15,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
-/// Most addresses from one entry; a name with more does not belong to a cluster.
+/// The maximum number of addresses from one entry. A name with more does not belong to a cluster.
 const FOUND_MAX: usize = 1024;
 
-/// The lines of `cluster.join`. Cheap to clone.
+/// The entries of `cluster.join`. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct Seeds {
-    lines: Arc<[Seed]>,
+    entries: Arc<[Seed]>,
     names: DnsResolver,
     kubernetes: Arc<Kubernetes>,
 }
@@ -29,39 +29,41 @@ pub(super) struct Seeds {
 /// The result of one lookup of all entries, without this member's own addresses.
 #[derive(Debug, Default)]
 pub(super) struct Lookup {
-    /// Every address at which a member may be.
+    /// All addresses at which a member may be running.
     pub(super) addresses: BTreeSet<SocketAddr>,
-    /// Those at which one should answer. If the API has answered, these are its running pods, since DNS may be stale.
+    /// The addresses at which a member is expected. If the API has responded, these are its running pods, because DNS
+    /// may be stale.
     pub(super) expected: BTreeSet<SocketAddr>,
-    /// An entry got no answer and nothing makes up for it, so more members may exist.
+    /// An entry could not be resolved and no other source replaces it, so more members may exist.
     pub(super) is_incomplete: bool,
     /// The API lists no other pod, and one that is created later will find this one.
     pub(super) is_only_pod: bool,
-    /// Why the API could not be queried.
+    /// The error of the Kubernetes API.
     pub(super) api_error: Option<String>,
 }
 
 impl Seeds {
-    /// `gateway check` has already refused invalid entries.
+    /// Skips invalid entries, which validation of the configuration has already rejected.
     pub(super) fn new(config: &Config) -> Seeds {
         let join = config.cluster.iter().flat_map(|cluster| &cluster.join);
         Seeds {
-            lines: join.filter_map(|line| Seed::parse(line).ok()).collect(),
+            entries: join.filter_map(|line| Seed::parse(line).ok()).collect(),
             names: DnsResolver::system(),
             kubernetes: Arc::new(config.kubernetes.clone().unwrap_or_default()),
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
+        self.entries.is_empty()
     }
 
-    /// The entries that are IP addresses.
+    /// Returns the entries that are IP addresses.
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
-        self.lines.iter().filter_map(|seed| seed.host.parse().ok()).collect()
+        self.entries.iter().filter_map(|seed| seed.host.parse().ok()).collect()
     }
 
-    /// This member listens on `bound` and is known as `advertised`. Its port is used where an entry names none.
+    /// Looks up all entries. This member listens on `bound` and is known as `advertised`. Its port is the default for
+    /// entries without one.
     pub(super) async fn find(self, bound: SocketAddr, advertised: SocketAddr) -> Lookup {
         let (pods, names) = tokio::join!(self.find_pods(bound.port()), self.find_names(bound.port()));
         let mut lookup = match pods {
@@ -81,23 +83,23 @@ impl Seeds {
         lookup
     }
 
-    /// None: no entry names pods.
+    /// Returns `None` if no entry selects pods.
     async fn find_pods(&self, port: u16) -> Result<Option<Lookup>, String> {
         let list = |(seed, (namespace, selector)): (&Seed, (&str, &str))| {
             let (port, namespace, selector) = (seed.port.unwrap_or(port), namespace.to_owned(), selector.to_owned());
             async move {
                 let pods = timeout(LOOKUP_MAX, list_peer_pods(&self.kubernetes, &namespace, &selector)).await;
-                let late = |_| format!("the API did not answer within {} s", LOOKUP_MAX.as_secs());
+                let late = |_| format!("the Kubernetes API did not respond within {} s", LOOKUP_MAX.as_secs());
                 Ok::<_, String>((port, pods.map_err(late)??))
             }
         };
-        let queries: Vec<_> = self.lines.iter().filter_map(|seed| Some(list((seed, seed.pods()?)))).collect();
+        let queries: Vec<_> = self.entries.iter().filter_map(|seed| Some(list((seed, seed.pods()?)))).collect();
         if queries.is_empty() {
             return Ok(None);
         }
         let mut lookup = Lookup { is_only_pod: true, ..Lookup::default() };
-        for answer in join_all(queries).await {
-            let (port, pods) = answer?;
+        for result in join_all(queries).await {
+            let (port, pods) = result?;
             lookup.is_only_pod &= pods.is_empty();
             for pod in pods {
                 let at = pod.address.map(|ip| SocketAddr::new(ip, port));
@@ -108,19 +110,19 @@ impl Seeds {
         Ok(Some(lookup))
     }
 
-    /// A name that DNS does not know stands for no member.
+    /// Resolves the DNS entries. A name that does not exist yields no addresses.
     async fn find_names(&self, port: u16) -> Lookup {
         let mut queries = Vec::new();
-        for seed in self.lines.iter().filter(|seed| seed.kind != SeedKind::Pods) {
+        for seed in self.entries.iter().filter(|seed| seed.kind != SeedKind::Pods) {
             queries.push(timeout(LOOKUP_MAX, self.resolve(seed, port)));
         }
         let mut lookup = Lookup::default();
-        for answer in join_all(queries).await {
-            match answer {
+        for result in join_all(queries).await {
+            match result {
                 Ok(Ok(addresses)) => lookup.addresses.extend(addresses.into_iter().take(FOUND_MAX)),
                 Ok(Err(why)) => tracing::debug!("cluster.join: {why}"),
                 Err(_) => {
-                    tracing::debug!("cluster.join: DNS did not answer within {} s", LOOKUP_MAX.as_secs());
+                    tracing::debug!("cluster.join: DNS did not respond within {} s", LOOKUP_MAX.as_secs());
                     lookup.is_incomplete = true;
                 }
             }

@@ -16,14 +16,14 @@ use std::time::Duration;
 use telemetry::cluster::{ClusterSnapshot, OrphanedLog};
 use tokio::time::{Instant, timeout_at};
 
-/// Timeout for the other members' views.
+/// The timeout for fetching the other members' views.
 const COMPARE_MAX: Duration = Duration::from_millis(2500);
-/// Most targets listed by one owner query.
+/// The maximum number of targets that one owner query lists.
 const MATCHES_MAX: usize = 100;
-/// Most orphaned WALs that the notice names.
+/// The maximum number of orphaned WALs that the notice lists.
 const ORPHANS_NAMED_MAX: usize = 10;
 
-/// One member, as Alloy's API has it.
+/// A member in the format of Alloy's API.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Peer {
     pub name: Name,
@@ -33,48 +33,48 @@ pub struct Peer {
     pub state: &'static str,
 }
 
-/// One member, and all that is known of it.
+/// A member with all its details.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
     #[serde(flatten)]
     pub peer: Peer,
-    /// Address of its web UI.
+    /// The address of the member's web UI.
     pub http: SocketAddr,
     pub rtt_ms: Option<f64>,
     pub incarnation: u64,
-    /// Clustered targets that are its own, of those that this node knows.
+    /// The number of clustered targets that the member owns, among those that this node knows.
     pub owned_targets: usize,
-    /// Of the ring, 0 to 1.
+    /// The member's share of the hash ring, from 0 to 1.
     pub share: f64,
-    /// False: its scrape configuration differs from this node's.
+    /// Whether the member's scrape configuration equals this node's.
     pub same_work: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct RingInfo {
     pub tokens: usize,
-    /// 16 hex digits; equal where the participants are.
+    /// A hash of 16 hex digits, which is equal on members that see the same participants.
     pub version_hash: String,
 }
 
-/// `/api/v0/web/cluster`.
+/// The response of `/api/v0/web/cluster`.
 #[derive(Clone, Debug, Serialize)]
 pub struct ClusterStatus {
     pub peers: Vec<Row>,
     pub ring: RingInfo,
     #[serde(rename = "self")]
     pub me: Name,
-    /// Clustered targets that this node knows.
+    /// The number of clustered targets that this node knows.
     pub targets: usize,
-    /// False: a standalone gateway.
+    /// This is false on a standalone gateway.
     pub enabled: bool,
-    /// `cluster.name`.
+    /// The value of `cluster.name`.
     pub name: String,
     /// A warning for the operator.
     pub notice: Option<String>,
-    /// The newest first.
+    /// The recent changes of membership, newest first.
     pub events: Vec<Event>,
-    /// Logs that members have left behind, as far as this one knows.
+    /// The orphaned WALs that this member knows about.
     pub orphans: Vec<OrphanedLog>,
 }
 
@@ -82,29 +82,30 @@ pub struct ClusterStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PeerViewDiff {
     pub of: Name,
-    /// False: it did not answer in time; the lists are empty then.
+    /// Whether the member responded in time. If not, the lists are empty.
     pub answered: bool,
-    /// Members that this node has and it has not.
+    /// The members that only this node knows.
     pub misses: Vec<Name>,
-    /// Members that it has and this node has not.
+    /// The members that only the other member knows.
     pub adds: Vec<Name>,
-    /// Members whose state it sees differently: name, state in its view, state in ours.
+    /// The members on whose state the two disagree, each with its name, the state in the other view and the state in
+    /// ours.
     pub differs: Vec<(Name, &'static str, &'static str)>,
 }
 
-/// The owners of the targets with some labels.
+/// The owners of the targets that match a set of labels.
 #[derive(Clone, Debug, Serialize)]
 pub struct Owners {
     pub matches: Vec<Match>,
-    /// All matches, including those not listed.
+    /// The number of all matches, including those that are not listed.
     pub total: usize,
-    /// Where nothing matches: who would own a target whose labels, `__address__` included, are exactly these.
+    /// If nothing matches, the member that would own a target with exactly these labels, including `__address__`.
     pub would: Option<Name>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Match {
-    /// None: every member scrapes it, or none does now.
+    /// This is `None` if every member scrapes the target, or if none currently does.
     pub owner: Option<Name>,
     pub clustered: bool,
     pub job: Arc<str>,
@@ -118,7 +119,7 @@ fn peer(member: &Member) -> Peer {
 }
 
 impl Cluster {
-    /// None: a standalone gateway.
+    /// Returns `None` for a standalone gateway.
     pub fn look(&self) -> Option<ClusterSnapshot> {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
@@ -134,7 +135,7 @@ impl Cluster {
             unsent: membership.unsent.load(Ordering::Relaxed),
             streams: membership.calls.load(Ordering::Relaxed) as u64,
             updates: membership.updates.clone(),
-            observers: lock(&self.0.rounds).len() as u64,
+            observers: lock(&self.0.registries).len() as u64,
             size_wanted: membership.config.wait_for_size.into(),
             at_work: table.idle.is_none(),
             orphans: self.orphans(),
@@ -145,7 +146,7 @@ impl Cluster {
         self.members().iter().map(peer).collect()
     }
 
-    /// The members, with current round-trip times.
+    /// Returns the members with their current round-trip times.
     fn members(&self) -> Vec<Member> {
         match &self.0.membership {
             Some(membership) => lock(&membership.node).members(),
@@ -153,7 +154,7 @@ impl Cluster {
         }
     }
 
-    /// Iterates over all known targets: call it where blocking is allowed.
+    /// Iterates over all known targets, so it must be called where blocking is allowed.
     pub fn shown(&self) -> ClusterStatus {
         let table = self.0.table.load_full();
         let (members, ring) = (self.members(), &*table.ring);
@@ -194,22 +195,22 @@ impl Cluster {
     }
 
     fn each_target(&self, mut look: impl FnMut(&Job, &Target)) {
-        let registries: Vec<_> = lock(&self.0.rounds).iter().map(|(registry, _)| registry.clone()).collect();
+        let registries: Vec<_> = lock(&self.0.registries).iter().map(|(registry, _)| registry.clone()).collect();
         for job in registries.iter().flat_map(|registry| registry.jobs().into_values()) {
             job.targets.iter().for_each(|target| look(&job, target));
         }
     }
 
-    /// Why this member is not ready. A roll-out that went on now could stop the only member that knows the others.
+    /// Returns why this member is not ready. If a roll-out continued now, it could stop the only member that knows the
+    /// others.
     pub fn awaited(&self) -> Option<String> {
         let membership = self.0.membership.as_ref().filter(|membership| membership.joining.load(Ordering::SeqCst))?;
         let limit = model::quantity::print_duration(membership.config.join_timeout());
-        Some(format!(
-            "joining: no other member of the cluster is met yet; this lasts at most {limit} (cluster.join_timeout)"
-        ))
+        Some(format!("joining: waiting for other members of the cluster for at most {limit} (cluster.join_timeout)"))
     }
 
-    /// What an operator should know about the cluster. The member stays ready: OTLP intake is not sharded.
+    /// Returns a warning about the cluster for the operator. The member stays ready, because OTLP intake is not
+    /// sharded.
     pub fn notice(&self) -> Option<String> {
         [self.targets_notice(), self.orphans_notice()]
             .into_iter()
@@ -219,45 +220,50 @@ impl Cluster {
 
     fn orphans_notice(&self) -> Option<String> {
         let orphans = Some(self.orphans()).filter(|orphans| !orphans.is_empty())?;
-        let describe = |orphan: &OrphanedLog| format!("{} ({} records)", orphan.node, orphan.records);
+        let describe = |orphan: &OrphanedLog| {
+            format!("{} ({} {})", orphan.node, orphan.records, if orphan.records == 1 { "record" } else { "records" })
+        };
         let mut named: Vec<String> = orphans.iter().take(ORPHANS_NAMED_MAX).map(describe).collect();
         if orphans.len() > named.len() {
             named.push(format!("and {} more", orphans.len() - named.len()));
         }
         Some(format!(
-            "undelivered records wait on the volume of a member that is gone, until one of that name starts there again: {}",
+            "undelivered records remain on the volumes of departed members until a member with the same name starts \
+             on them: {}",
             named.join(", ")
         ))
     }
 
-    /// Why this member scrapes no clustered targets, or may scrape the wrong ones.
+    /// Returns why this member scrapes no clustered targets, or may scrape the wrong ones.
     fn targets_notice(&self) -> Option<String> {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
-        let there = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
-        let absent = lock(&membership.expected).iter().filter(|at| !there(at)).count();
+        let present = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
+        let absent = lock(&membership.expected).iter().filter(|at| !present(at)).count();
         match &table.idle {
             Some(InactiveReason::Conflict(other)) => Some(format!(
-                "{other} is called {} too: this gateway scrapes no clustered target; give each its own node.name",
+                "the member at {other} is also named {}, so this gateway scrapes no clustered targets; give each \
+                 gateway a unique node.name",
                 self.0.me
             )),
-            Some(InactiveReason::Waiting { there }) => Some(format!(
-                "{there} of {} members are there: clustered targets wait (cluster.wait_for_size)",
+            Some(InactiveReason::Waiting { present }) => Some(format!(
+                "the cluster has {present} of {} required members, so clustered targets are not scraped \
+                 (cluster.wait_for_size)",
                 membership.config.wait_for_size
             )),
             _ if table.members.len() < 2 && absent > 0 => {
                 Some(format!("alone in the cluster, but {absent} more expected (cluster.join)"))
             }
-            Some(InactiveReason::NotReady) => Some("this member takes no clustered targets at the moment".to_owned()),
+            Some(InactiveReason::NotReady) => Some("this member currently scrapes no clustered targets".to_owned()),
             None if absent > 0 => Some(format!(
-                "{absent} of the addresses behind cluster.join did not answer: if a gateway runs there, the network between is cut, \
-                 and both sides scrape every target"
+                "{absent} of the addresses behind cluster.join did not respond; if a gateway runs there, the network \
+                 is partitioned, and both sides scrape every target"
             )),
             None => None,
         }
     }
 
-    /// The owners of the targets that carry these labels (and may carry more).
+    /// Returns the owners of the targets that have at least these labels.
     pub fn owners(&self, labels: &Labels) -> Owners {
         let table = self.0.table.load_full();
         let owner = |key| table.ring.owner(key).map(Name::from);
@@ -282,7 +288,7 @@ impl Cluster {
         Owners { matches, total, would }
     }
 
-    /// Queries the views of all members concurrently. Takes as long as the slowest, at most [`COMPARE_MAX`].
+    /// Queries the views of all members concurrently, and waits for at most [`COMPARE_MAX`].
     pub async fn compare(&self) -> Vec<PeerViewDiff> {
         let Some(membership) = &self.0.membership else { return Vec::new() };
         let mut received = membership.received.subscribe();
@@ -291,7 +297,7 @@ impl Cluster {
         membership.wakeup.notify_one();
         loop {
             let peer_views = self.peer_views(membership, requested);
-            let all = peer_views.iter().all(|opinion| opinion.answered);
+            let all = peer_views.iter().all(|view| view.answered);
             if all || !matches!(timeout_at(end, received.changed()).await, Ok(Ok(()))) {
                 return peer_views;
             }

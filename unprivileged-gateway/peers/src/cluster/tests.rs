@@ -1,5 +1,4 @@
-//! Scenario: members on loopback join and leave, with a thousand targets.
-//! Guarantee: every target has one owner once the members agree.
+//! Tests that each of a thousand targets has one owner while members on loopback join and leave.
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
@@ -9,7 +8,7 @@ use model::labels::Labels;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Far more than any test needs; it ends one that is stuck.
+/// This is far longer than any test needs, and ends a test that is stuck.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const TARGETS: usize = 1000;
 
@@ -20,8 +19,8 @@ struct TestMember {
 }
 
 fn config(name: &str, more: &str) -> Config {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("gateway.yaml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("gateway.yaml");
     let text = format!(
         "node: {{ name: {name} }}\nstorage: {{ path: /nowhere }}\nreceive: {{ otlp: {{}} }}\nlocal_view: {{}}\n\
          cluster: {{ listen: '127.0.0.1:0', name: c1{more} }}\n"
@@ -56,7 +55,7 @@ impl TestMember {
         self.cluster.peers().iter().find(|peer| peer.is_self).unwrap().addr
     }
 
-    /// Waits until this member sees so many participants.
+    /// Waits until this member sees the given number of participants.
     async fn sees(&self, participants: usize) {
         let mut changes = self.cluster.changes();
         let seen = async {
@@ -64,7 +63,8 @@ impl TestMember {
                 changes.changed().await.unwrap();
             }
         };
-        let late = || panic!("{} does not see {participants}: {:?}", self.cluster.0.me, self.cluster.peers());
+        let late =
+            || panic!("{} does not see {participants} participants: {:?}", self.cluster.0.me, self.cluster.peers());
         timeout(TIMEOUT, seen).await.unwrap_or_else(|_| late());
     }
 }
@@ -98,13 +98,13 @@ async fn every_target_has_one_owner_as_members_change() {
 }
 
 #[tokio::test]
-async fn no_member_works_before_enough_are_there() {
+async fn no_member_owns_targets_below_the_required_size() {
     let first = start_member("n1", &[], ", wait_for_size: 2");
     first.sees(1).await;
     assert!(!first.cluster.owns(7));
     assert_eq!(
         first.cluster.notice().as_deref(),
-        Some("1 of 2 members are there: clustered targets wait (cluster.wait_for_size)")
+        Some("the cluster has 1 of 2 required members, so clustered targets are not scraped (cluster.wait_for_size)")
     );
     let second = start_member("n2", &[&first], ", wait_for_size: 2");
     first.sees(2).await;
@@ -113,11 +113,11 @@ async fn no_member_works_before_enough_are_there() {
 }
 
 #[tokio::test]
-async fn of_two_with_one_name_the_older_works_and_the_newer_gives_the_reason_it_does_not() {
+async fn the_newer_of_two_members_with_one_name_owns_nothing_and_reports_why() {
     let older = start_member("n1", &[], "");
     older.sees(1).await;
     let newer = start_member("n1", &[&older], "");
-    let message = format!("{} is called n1 too", older.address());
+    let message = format!("the member at {} is also named n1", older.address());
     let mut changes = newer.cluster.changes();
     let notified = async {
         while !newer.cluster.notice().is_some_and(|notice| notice.starts_with(&message)) {

@@ -1,8 +1,8 @@
 //! Carries gossip as datagrams and short streams on one port, or as POST requests to `http.listen`.
 //!
-//! An exchange is one request and one response of at most [`EXCHANGE_BYTES_MAX`] within [`CALL_MAX`]; their number is limited. Messages
-//! are sealed, so the transport need not be encrypted. On a stream each side sends a length (u32, little-endian) and as many bytes
-//! (`docs/wire.md`).
+//! An exchange is one request and one response of at most [`EXCHANGE_BYTES_MAX`] within [`EXCHANGE_TIMEOUT`]. The
+//! number of concurrent exchanges is limited. Messages are sealed, so the transport need not be encrypted. On a stream,
+//! each side sends a little-endian u32 length and then that many bytes (`docs/wire.md`).
 
 use super::{Cluster, OpenError};
 use ::cluster::{EXCHANGE_BYTES_MAX, PACKET_BYTES_MAX};
@@ -21,114 +21,117 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Paths of `transport: http`, on `http.listen`.
+/// The paths that `transport: http` uses on `http.listen`.
 pub const PACKET_PATH: &str = "/api/v1/cluster/packet";
 pub const EXCHANGE_PATH: &str = "/api/v1/cluster/exchange";
 
-/// Timeout of a whole exchange, on both sides.
-const CALL_MAX: Duration = Duration::from_secs(2);
-/// Calls under way, each direction.
-const CALLS_MAX: usize = 64;
-/// Datagrams under way as POSTs; more are lost, as datagrams are.
+/// The timeout of a whole exchange, on both sides.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of concurrent exchanges in each direction.
+const EXCHANGES_MAX: usize = 64;
+/// The maximum number of concurrent POST requests that carry datagrams. Further datagrams are dropped.
 const POSTS_MAX: usize = 128;
-/// Pause after a socket failed: an immediate retry does not help when descriptors are exhausted.
+/// The delay after a socket error. An immediate retry does not help when file descriptors are exhausted.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Tries to find a port that is free for UDP and TCP, where the configuration leaves it to the system.
+/// The number of attempts to find a port that is free for both UDP and TCP, if the configured port is 0.
 const PORT_TRIES: usize = 16;
 
 /// Sends and receives gossip.
 pub(super) struct GossipTransport {
-    kind: Kind,
+    kind: Backend,
     bound: SocketAddr,
     calls: Semaphore,
 }
 
-enum Kind {
+enum Backend {
     Sockets(UdpSocket),
     Http { client: Arc<HttpClient>, scheme: &'static str, posts: Arc<Semaphore> },
 }
 
 impl GossipTransport {
-    /// Binds the ports. `http` and `tls`: address and TLS settings of the HTTP listener.
+    /// Binds the ports. `http` and `tls` are the address and the TLS settings of the HTTP listener.
     pub(super) fn open(
         config: &config::Cluster,
         http: SocketAddr,
         tls: Option<&ServerTls>,
     ) -> Result<(GossipTransport, Option<TcpListener>), OpenError> {
-        let calls = Semaphore::new(CALLS_MAX);
+        let calls = Semaphore::new(EXCHANGES_MAX);
         if config.transport == Transport::Http {
             let scheme = if tls.is_some() { "https" } else { "http" };
             let client = Arc::new(http_client(tls).ready_for(&format!("{scheme}://"))?);
-            let kind = Kind::Http { client, scheme, posts: Arc::new(Semaphore::new(POSTS_MAX)) };
+            let kind = Backend::Http { client, scheme, posts: Arc::new(Semaphore::new(POSTS_MAX)) };
             return Ok((GossipTransport { kind, bound: http, calls }, None));
         }
-        let (udp, tcp) = both(config.listen)?;
+        let (udp, tcp) = bind_udp_and_tcp(config.listen)?;
         let bound = tcp.local_addr().map_err(|e| OpenError::Other(e.to_string()))?;
-        Ok((GossipTransport { kind: Kind::Sockets(udp), bound, calls }, Some(tcp)))
+        Ok((GossipTransport { kind: Backend::Sockets(udp), bound, calls }, Some(tcp)))
     }
 
-    /// The bound address.
     pub(super) fn bound(&self) -> SocketAddr {
         self.bound
     }
 
-    /// Never waits. False: it was not sent.
+    /// Sends a datagram without waiting. Returns false if it was not sent.
     pub(super) fn send(&self, to: SocketAddr, bytes: Vec<u8>) -> bool {
         match &self.kind {
-            Kind::Sockets(udp) => {
+            Backend::Sockets(udp) => {
                 let to = if self.bound.is_ipv6() { to_v6_mapped(to) } else { to };
                 udp.try_send_to(&bytes, to).is_ok()
             }
-            Kind::Http { client, scheme, posts } => {
-                let Ok(place) = posts.clone().try_acquire_owned() else { return false };
+            Backend::Http { client, scheme, posts } => {
+                let Ok(permit) = posts.clone().try_acquire_owned() else { return false };
                 let (client, url) = (client.clone(), format!("{scheme}://{to}{PACKET_PATH}"));
                 tokio::spawn(async move {
                     if let Err(error) = client.post(&url, Default::default(), bytes.into()).await {
                         tracing::trace!("a packet to {to} was lost: {error}");
                     }
-                    drop(place);
+                    drop(permit);
                 });
                 true
             }
         }
     }
 
-    /// The next datagram, cut at one byte over what is allowed, so that the node sees that it is too long.
+    /// Receives the next datagram. The buffer has one extra byte, so that the node detects an oversized one.
     pub(super) async fn receive(&self, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) -> (usize, SocketAddr) {
-        let Kind::Sockets(udp) = &self.kind else { return std::future::pending().await };
+        let Backend::Sockets(udp) = &self.kind else { return std::future::pending().await };
         loop {
             match udp.recv_from(buffer).await {
                 Ok(received) => return received,
                 Err(error) => {
-                    tracing::debug!(%error, "cluster.listen: a datagram could not be read");
+                    tracing::debug!(%error, "cluster.listen: cannot read a datagram");
                     sleep(PAUSE).await;
                 }
             }
         }
     }
 
-    /// One exchange, without retry. Errors: why there was no answer, for users.
+    /// Performs one exchange without retries. The error is a message for users.
     pub(super) async fn exchange(&self, to: SocketAddr, request: Vec<u8>) -> Result<Vec<u8>, String> {
         let requested = async {
-            let _place = self.calls.acquire().await.map_err(|e| e.to_string())?;
+            let _permit = self.calls.acquire().await.map_err(|e| e.to_string())?;
             match &self.kind {
-                Kind::Sockets(_) => exchange_tcp(to, &request).await.map_err(|e| match e.kind() {
+                Backend::Sockets(_) => exchange_tcp(to, &request).await.map_err(|e| match e.kind() {
                     io::ErrorKind::UnexpectedEof => {
-                        "it closed the connection: another cluster name or key? Its log has the reason".to_owned()
+                        "the peer closed the connection; check that the cluster name and key match, and see the \
+                         peer's log"
+                            .to_owned()
                     }
                     _ => e.to_string(),
                 }),
-                Kind::Http { client, scheme, .. } => {
+                Backend::Http { client, scheme, .. } => {
                     post(client, format!("{scheme}://{to}{EXCHANGE_PATH}"), request).await
                 }
             }
         };
-        timeout(CALL_MAX, requested).await.unwrap_or_else(|_| Err(format!("no answer within {} s", CALL_MAX.as_secs())))
+        timeout(EXCHANGE_TIMEOUT, requested)
+            .await
+            .unwrap_or_else(|_| Err(format!("no response within {} s", EXCHANGE_TIMEOUT.as_secs())))
     }
 }
 
 /// Binds UDP and TCP on the same port.
-fn both(listen: SocketAddr) -> Result<(UdpSocket, TcpListener), BindError> {
+fn bind_udp_and_tcp(listen: SocketAddr) -> Result<(UdpSocket, TcpListener), BindError> {
     let failed = |address| move |source| BindError::Failed { key: "cluster.listen", address, source };
     let mut tries = 0;
     loop {
@@ -163,7 +166,7 @@ async fn exchange_tcp(to: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// Gossip is sealed with the cluster key, so the peer's certificate is not verified: it seldom names a pod's address.
-/// With `client_ca_file` a member presents its server certificate. An interceptor learns only sizes and times.
+/// With `client_ca_file`, a member presents its server certificate. An interceptor learns only sizes and times.
 fn http_client(files: Option<&ServerTls>) -> HttpClient {
     let (cert, key) =
         files.map(|files| (Pem::File(files.cert_file.clone()), Pem::File(files.key_file.clone()))).unzip();
@@ -172,7 +175,7 @@ fn http_client(files: Option<&ServerTls>) -> HttpClient {
         // This is shorter than the peer's idle timeout.
         idle_max: Duration::from_secs(5),
         response_bytes_max: EXCHANGE_BYTES_MAX + 1,
-        ..ClientOptions::with_timeout(CALL_MAX)
+        ..ClientOptions::with_timeout(EXCHANGE_TIMEOUT)
     };
     HttpClient::new(ConnectSettings { tls, ..ConnectSettings::default() }, options)
 }
@@ -180,10 +183,10 @@ fn http_client(files: Option<&ServerTls>) -> HttpClient {
 async fn post(client: &HttpClient, url: String, request: Vec<u8>) -> Result<Vec<u8>, String> {
     let reply = client.post(&url, Default::default(), request.into()).await.map_err(|failure| failure.text)?;
     if !(200..300).contains(&reply.status) {
-        return Err(format!("it answers HTTP {}; its log has the reason", reply.status));
+        return Err(format!("the peer returned HTTP {}; see its log for the reason", reply.status));
     }
     if reply.body.len() > EXCHANGE_BYTES_MAX {
-        return Err("its answer is longer than any of ours".to_owned());
+        return Err("the peer's response exceeds the maximum size".to_owned());
     }
     Ok(reply.body)
 }
@@ -199,7 +202,7 @@ async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     if length > EXCHANGE_BYTES_MAX {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("{length} bytes are announced; no member sends so much"),
+            format!("the announced length of {length} bytes exceeds the maximum"),
         ));
     }
     let mut bytes = Vec::new();
@@ -207,37 +210,39 @@ async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     if bytes.len() < length { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(bytes) }
 }
 
-/// Serves the exchanges of other members; never returns.
-pub(super) async fn answer(listener: TcpListener, cluster: Cluster) {
-    let places = Arc::new(Semaphore::new(CALLS_MAX));
+/// Serves the exchanges of other members. It never returns.
+pub(super) async fn serve(listener: TcpListener, cluster: Cluster) {
+    let permits = Arc::new(Semaphore::new(EXCHANGES_MAX));
     let mut calls = JoinSet::new();
     loop {
         let accepted = listener.accept().await;
         while calls.try_join_next().is_some() {}
-        match (accepted, places.clone().try_acquire_owned()) {
-            (Ok((stream, from)), Ok(place)) => {
+        match (accepted, permits.clone().try_acquire_owned()) {
+            (Ok((stream, from)), Ok(permit)) => {
                 let cluster = cluster.clone();
                 calls.spawn(async move {
-                    if let Ok(Err(error)) = timeout(CALL_MAX, one(stream, from, &cluster)).await {
+                    if let Ok(Err(error)) = timeout(EXCHANGE_TIMEOUT, serve_exchange(stream, from, &cluster)).await {
                         tracing::debug!(%error, %from, "a cluster exchange was interrupted");
                     }
-                    drop(place);
+                    drop(permit);
                 });
             }
-            (Ok((_, from)), Err(_)) => tracing::debug!(%from, "rejected: {CALLS_MAX} calls of the cluster are open"),
+            (Ok((_, from)), Err(_)) => {
+                tracing::debug!(%from, "refusing a connection: {EXCHANGES_MAX} cluster exchanges are already open")
+            }
             (Err(error), _) => {
-                tracing::warn!(%error, "cluster.listen: a connection could not be accepted");
+                tracing::warn!(%error, "cluster.listen: cannot accept a connection");
                 sleep(PAUSE).await;
             }
         }
     }
 }
 
-async fn one(mut stream: TcpStream, from: SocketAddr, cluster: &Cluster) -> io::Result<()> {
+async fn serve_exchange(mut stream: TcpStream, from: SocketAddr, cluster: &Cluster) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let request = read(&mut stream).await?;
     match cluster.exchange(from, &request) {
-        Some(answer) => write(&mut stream, &answer).await,
+        Some(response) => write(&mut stream, &response).await,
         None => Ok(()),
     }
 }
@@ -247,7 +252,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_frame_comes_back_as_it_was_and_a_longer_one_is_refused_unread() {
+    async fn a_frame_round_trips_and_an_oversized_one_is_refused_unread() {
         let (mut near, mut far) = tokio::io::duplex(64);
         let sent = vec![7; 1000];
         let (wrote, got) = tokio::join!(write(&mut near, &sent), read(&mut far));

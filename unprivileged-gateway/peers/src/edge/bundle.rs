@@ -1,53 +1,56 @@
-//! Bundles: several frames compressed together for a slow network path.
+//! Compresses several frames together for a slow network path.
 //!
-//! Frames are decompressed and written into one zstd frame, so text that repeats between requests is sent once. Bundles are independent
-//! of each other; the layout is in `docs/wire.md`. The first frame arrives only with the last.
+//! Frames are decompressed and written into one zstd frame, so text that repeats between requests is sent once. Bundles
+//! are independent of each other, and their layout is in `docs/wire.md`. The first frame of a bundle is delayed until
+//! the last one has arrived.
 
 use super::wire::{BUNDLE_BYTES_MAX, Bundle, Frame, HEAD_BYTES, Message, MessageHeader};
 use bytes::{Buf, Bytes};
 use model::Malformed;
 
-/// Size of a frame in a bundle, excluding its payload. Unit: bytes.
+/// The size of a frame in a bundle, excluding its payload.
 const FRAME_OVERHEAD_BYTES: usize = 64;
-/// A bundle that holds so much is full: more would save little, and its first frame would wait longer. Unit: bytes.
-const FULL: usize = 1 << 20;
-/// zstd's own default. The next levels take four times as long for a twentieth less.
+/// A bundle is full at this size. A larger one would save little and delay its first frame.
+const FULL_BYTES: usize = 1 << 20;
+/// This is zstd's default. The next levels take four times as long for 5 % less output.
 const LEVEL: i32 = 3;
 
 /// A bundle that is being filled.
 #[derive(Debug)]
 pub(super) struct BundleBuilder {
     content: Vec<u8>,
-    most: usize,
+    max_bytes: usize,
 }
 
 impl BundleBuilder {
-    /// `most`: what the other side takes at most, in bytes.
-    pub(super) fn new(most: usize) -> BundleBuilder {
-        BundleBuilder { content: Vec::new(), most: most.min(BUNDLE_BYTES_MAX) }
+    /// `max_bytes` is the maximum content size that the receiver accepts.
+    pub(super) fn new(max_bytes: usize) -> BundleBuilder {
+        BundleBuilder { content: Vec::new(), max_bytes: max_bytes.min(BUNDLE_BYTES_MAX) }
     }
 
-    /// Whether a payload of so many bytes fits into a bundle that is empty.
-    pub(super) fn takes(&self, raw: usize) -> bool {
-        raw.saturating_add(FRAME_OVERHEAD_BYTES) <= self.most
+    /// Returns whether a payload of `raw` bytes fits into an empty bundle.
+    pub(super) fn fits(&self, raw: usize) -> bool {
+        raw.saturating_add(FRAME_OVERHEAD_BYTES) <= self.max_bytes
     }
 
-    /// Whether it must be sent before such a payload is added.
+    /// Returns whether the bundle must be sent before a payload of `raw` bytes is added.
     pub(super) fn is_full_for(&self, raw: usize) -> bool {
-        !self.content.is_empty() && self.content.len() + raw + FRAME_OVERHEAD_BYTES > self.most.min(FULL)
+        !self.content.is_empty() && self.content.len() + raw + FRAME_OVERHEAD_BYTES > self.max_bytes.min(FULL_BYTES)
     }
 
-    /// `raw`: the uncompressed payload.
+    /// Adds a frame with its uncompressed payload.
     pub(super) fn add(&mut self, frame: Frame, raw: &[u8]) {
         let raw_len = raw.len() as u32;
         self.content.extend(Message::Frame(Frame { raw_len, ..frame }).bytes(raw.len()));
         self.content.extend(raw);
     }
 
-    /// Empties it. None: compressed together they take as many bytes as `apart`, or so few that the other side would refuse it.
-    pub(super) fn compress(&mut self, apart: usize) -> Option<(Bundle, Bytes)> {
+    /// Compresses and empties the bundle. Returns `None` if the result is not smaller than `unbundled_bytes`, or if the
+    /// receiver would refuse its compression ratio.
+    pub(super) fn compress(&mut self, unbundled_bytes: usize) -> Option<(Bundle, Bytes)> {
         let content = std::mem::take(&mut self.content);
-        let compressed = zstd::bulk::compress(&content, LEVEL).ok().filter(|compressed| compressed.len() < apart)?;
+        let compressed =
+            zstd::bulk::compress(&content, LEVEL).ok().filter(|compressed| compressed.len() < unbundled_bytes)?;
         let bundle = Bundle { content: content.len() as u32 };
         bundle.is_likely(compressed.len()).then(|| (bundle, compressed.into()))
     }
@@ -58,30 +61,31 @@ impl BundleBuilder {
 pub(super) struct BundleReader(Bytes);
 
 impl BundleReader {
-    /// Errors: it does not match its header. Takes as much memory as [`Bundle::content`] declares, and no more.
+    /// Fails if the content does not match the header. It allocates no more memory than [`Bundle::content`] declares.
     pub(super) fn new(bundle: Bundle, compressed: &[u8]) -> Result<BundleReader, Malformed> {
         let content = bundle.content as usize;
         match zstd::bulk::decompress(compressed, content) {
             Ok(opened) if opened.len() == content => Ok(BundleReader(opened.into())),
-            _ => bad("it cannot be decompressed to the length that it declares"),
+            _ => bad("cannot decompress to the declared length"),
         }
     }
 
-    /// The next frame, with its uncompressed payload; None after the last. Errors: the content is not a whole frame.
+    /// Returns the next frame with its uncompressed payload, or `None` after the last. Fails if the content is not a
+    /// complete frame.
     pub(super) fn next(&mut self) -> Result<Option<(Frame, Bytes)>, Malformed> {
         let Some(head) = self.0.first_chunk::<HEAD_BYTES>() else {
-            return if self.0.is_empty() { Ok(None) } else { bad("it ends within a frame") };
+            return if self.0.is_empty() { Ok(None) } else { bad("truncated frame") };
         };
         let head = MessageHeader::read(head)?;
         if self.0.len() - HEAD_BYTES < head.body + head.bulk {
-            return bad("it ends within a frame");
+            return bad("truncated frame");
         }
         self.0.advance(HEAD_BYTES);
         match head.message(&self.0.split_to(head.body))? {
             Message::Frame(frame) if frame.raw_len as usize == head.bulk => {
                 Ok(Some((frame, self.0.split_to(head.bulk))))
             }
-            _ => bad("it holds something that is no whole frame"),
+            _ => bad("expected a complete frame"),
         }
     }
 }
@@ -109,49 +113,50 @@ mod tests {
 
     #[test]
     fn frames_read_back_in_order_and_compress_better_together() {
-        let mut packer = BundleBuilder::new(BUNDLE_BYTES_MAX);
-        let mut apart = 0;
+        let mut bundle_builder = BundleBuilder::new(BUNDLE_BYTES_MAX);
+        let mut unbundled_bytes = 0;
         for seq in 0..50 {
-            apart += lz4_flex::block::compress(&raw(seq)).len();
-            packer.add(frame(seq, if seq % 2 == 0 { Codec::Lz4 } else { Codec::Raw }), &raw(seq));
+            unbundled_bytes += lz4_flex::block::compress(&raw(seq)).len();
+            bundle_builder.add(frame(seq, if seq % 2 == 0 { Codec::Lz4 } else { Codec::Raw }), &raw(seq));
         }
-        let (bundle, compressed) = packer.compress(apart).expect("it pays");
-        assert!(compressed.len() * 3 < apart, "{} of {apart}", compressed.len());
-        let out = all(BundleReader::new(bundle, &compressed).expect("it opens")).expect("frames");
+        let (bundle, compressed) = bundle_builder.compress(unbundled_bytes).expect("the bundle is smaller");
+        assert!(compressed.len() * 3 < unbundled_bytes, "{} of {unbundled_bytes}", compressed.len());
+        let out = all(BundleReader::new(bundle, &compressed).expect("the bundle decompresses"))
+            .expect("the frames are valid");
         assert_eq!(out.len(), 50);
         for (seq, (frame_header, payload)) in (0..).zip(&out) {
             let codec = if seq % 2 == 0 { Codec::Lz4 } else { Codec::Raw };
             assert_eq!(*frame_header, Frame { raw_len: raw(seq).len() as u32, ..frame(seq, codec) });
             assert_eq!(*payload, raw(seq));
         }
-        assert!(!packer.is_full_for(FULL), "it is empty again");
+        assert!(!bundle_builder.is_full_for(FULL_BYTES), "the builder is empty again");
     }
 
     #[test]
     fn a_builder_reports_when_it_is_full_and_when_a_frame_never_fits() {
-        let mut packer = BundleBuilder::new(10_000);
-        assert!(packer.takes(9_000) && !packer.takes(10_000) && !packer.is_full_for(9_000));
-        packer.add(frame(1, Codec::Raw), &[7; 6_000]);
-        assert!(packer.is_full_for(6_000) && !packer.is_full_for(3_000));
-        // A compression ratio that the receiver would refuse: it is sent unbundled.
+        let mut bundle_builder = BundleBuilder::new(10_000);
+        assert!(bundle_builder.fits(9_000) && !bundle_builder.fits(10_000) && !bundle_builder.is_full_for(9_000));
+        bundle_builder.add(frame(1, Codec::Raw), &[7; 6_000]);
+        assert!(bundle_builder.is_full_for(6_000) && !bundle_builder.is_full_for(3_000));
+        // The receiver would refuse this compression ratio, so the frame is sent unbundled.
         assert!(
-            BundleBuilder::new(usize::MAX).takes(BUNDLE_BYTES_MAX / 2)
-                && !BundleBuilder::new(usize::MAX).takes(BUNDLE_BYTES_MAX)
+            BundleBuilder::new(usize::MAX).fits(BUNDLE_BYTES_MAX / 2)
+                && !BundleBuilder::new(usize::MAX).fits(BUNDLE_BYTES_MAX)
         );
-        let mut packer = BundleBuilder::new(usize::MAX);
-        packer.add(frame(1, Codec::Lz4), &vec![7; 1 << 20]);
-        assert_eq!(packer.compress(usize::MAX), None);
+        let mut bundle_builder = BundleBuilder::new(usize::MAX);
+        bundle_builder.add(frame(1, Codec::Lz4), &vec![7; 1 << 20]);
+        assert_eq!(bundle_builder.compress(usize::MAX), None);
         // Random bytes do not compress.
         let noise: Vec<u8> =
             (0..500u32).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes()).collect();
-        packer.add(frame(1, Codec::Raw), &noise);
-        assert_eq!(packer.compress(noise.len()), None);
+        bundle_builder.add(frame(1, Codec::Raw), &noise);
+        assert_eq!(bundle_builder.compress(noise.len()), None);
     }
 
     #[test]
     fn an_inconsistent_bundle_is_refused() {
         let open = |content: &[u8], reports: usize| {
-            let compressed = zstd::bulk::compress(content, LEVEL).expect("it compresses");
+            let compressed = zstd::bulk::compress(content, LEVEL).expect("compression succeeds");
             BundleReader::new(Bundle { content: reports as u32 }, &compressed).and_then(all)
         };
         let payload = raw(1);
@@ -161,7 +166,10 @@ mod tests {
         ]
         .concat();
         assert_eq!(open(&good, good.len()).map(|frames| frames.len()), Ok(1));
-        assert!(open(&good, good.len() - 1).is_err() && open(&good, good.len() + 1).is_err(), "another length");
+        assert!(
+            open(&good, good.len() - 1).is_err() && open(&good, good.len() + 1).is_err(),
+            "a wrong length is refused"
+        );
         for cut in 1..good.len() {
             assert!(open(&good[..cut], cut).is_err(), "cut at {cut}");
         }

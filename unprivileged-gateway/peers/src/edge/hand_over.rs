@@ -1,7 +1,8 @@
 //! Transfers a leaving gateway's undelivered records to another member.
 //!
-//! [`wal::HandOverReader`] reads the frames and tracks acknowledgements. The successor authenticates and reports what it already has; its side is
-//! in `receive/`, and `leave/` chooses it. One connection carries all signals of a shard.
+//! [`wal::HandOverReader`] reads the frames and tracks acknowledgements. The successor authenticates and reports which
+//! frames it already has. Its side is in `receive/`, and `leave/` chooses it. One connection carries all signals of a
+//! shard.
 
 use super::cluster_auth::{self, ANY_NAME, ClusterAuth, HandOverRole};
 use super::message_reader::{MessageReader, ReceivedMessage};
@@ -26,18 +27,18 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOverReader, Log, NodeId};
 
-/// Timeout for a member to accept the connection.
+/// The timeout for a member to accept the connection.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
-/// Timeout for closing the connection.
+/// The timeout for closing the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Rule under which frames are done that a destination with `intake: false` never had to take.
+/// The drop rule for frames that a destination with `intake: false` was never meant to get.
 const INTAKE_OFF: &str = "intake_off";
 const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// An authenticated member that is ready to take over.
 pub struct SuccessorConnection {
     shards: Vec<ShardConnection>,
-    /// Its node name.
+    /// The successor's node name.
     pub name: String,
 }
 
@@ -46,21 +47,20 @@ struct ShardConnection {
     endpoint: Endpoint,
     connection: Connection,
     control: SendStream,
-    /// Kept open: closing it would end the connection.
-    _answers: MessageReader<RecvStream>,
-    /// By signal: everything of our log below this number is there.
+    /// This stream is kept open, because closing it would end the connection.
+    _responses: MessageReader<RecvStream>,
+    /// For each signal, the number below which the successor has all frames of our WAL.
     held: [u64; Signal::ALL.len() + 1],
     successor: String,
 }
 
-/// The node id under which a successor stores our frames. It differs from our own id, which a `send.edge` to the same member may use, and whose
-/// numbers prove nothing about other destinations.
+/// Returns the node ID under which a successor stores our frames. It differs from our own ID, which a `send.edge` to
+/// the same member may use with sequence numbers that prove nothing about other destinations.
 fn hand_over_id(node: NodeId) -> NodeId {
     NodeId(xxhash_rust::xxh3::xxh3_128(&[&node.0[..], b" hands over"].concat()).to_le_bytes())
 }
 
 impl SuccessorConnection {
-    /// Errors: a message with the reason.
     pub async fn connect(
         at: SocketAddr,
         cluster_auth: &ClusterAuth,
@@ -72,42 +72,44 @@ impl SuccessorConnection {
         Ok(SuccessorConnection { name: shards[0].successor.clone(), shards })
     }
 
-    /// Marks what the successor already has as delivered. Call it before anything of it is sent elsewhere. Gives the records. Errors: a sentence.
-    pub fn apply_known(&self, store: &Store, what: HandOverScope) -> Result<u64, String> {
+    /// Marks the frames that the successor already has as delivered, and returns their number of records. It must be
+    /// called before any of them is sent elsewhere.
+    pub fn apply_known(&self, store: &Store, scope: HandOverScope) -> Result<u64, String> {
         let apply = |(source, to): (LogSource<'_>, &ShardConnection)| {
             source.advance_cursors(source.transfer().skip_to(to.held[usize::from(source.number())]))
         };
-        self.log_sources(store, what).into_iter().map(apply).sum()
+        self.log_sources(store, scope).into_iter().map(apply).sum()
     }
 
-    /// Hands over the backlog, each WAL separately. Safe to cancel: acknowledged frames are marked as delivered. Returns the outcome and, if data
-    /// remains, the reason.
-    pub async fn transfer(&self, store: &Store, what: HandOverScope) -> (HandOverOutcome, String) {
-        let log_sources = self.log_sources(store, what);
-        let results = join_all(log_sources.iter().map(|(log_source, to)| clear(log_source, &to.connection))).await;
-        let (mut gave, mut why) = (HandOverOutcome::All, Vec::new());
+    /// Hands over the backlog of each WAL. It is cancel safe, because acknowledged frames are marked as delivered.
+    /// Returns the outcome and, if data remains, the reason.
+    pub async fn transfer(&self, store: &Store, scope: HandOverScope) -> (HandOverOutcome, String) {
+        let log_sources = self.log_sources(store, scope);
+        let results =
+            join_all(log_sources.iter().map(|(log_source, to)| transfer_wal(log_source, &to.connection))).await;
+        let (mut outcome, mut why) = (HandOverOutcome::All, Vec::new());
         for ((log_source, _), result) in log_sources.iter().zip(results) {
-            let Err(End { broken, text }) = result else { continue };
+            let Err(TransferError { broken, text }) = result else { continue };
             why.push(format!("{}: {text}", log_source.log().name()));
-            gave = if broken || gave == HandOverOutcome::Broken {
+            outcome = if broken || outcome == HandOverOutcome::Broken {
                 HandOverOutcome::Broken
             } else {
                 HandOverOutcome::Refused
             };
         }
-        (gave, why.join("; "))
+        (outcome, why.join("; "))
     }
 
-    /// Reports what stays on this volume, and closes.
+    /// Reports the backlog that remains on this volume, and closes the connections.
     pub async fn finish(self, mut remains: Option<UndeliveredRest>) {
         join_all(self.shards.into_iter().map(|shard| shard.finish(remains.take()))).await;
     }
 
-    /// Each WAL with its connection.
-    fn log_sources<'a>(&self, store: &'a Store, what: HandOverScope) -> Vec<(LogSource<'a>, &ShardConnection)> {
+    /// Returns each WAL with its connection.
+    fn log_sources<'a>(&self, store: &'a Store, scope: HandOverScope) -> Vec<(LogSource<'a>, &ShardConnection)> {
         let of_shard = |to: &'_ ShardConnection| {
             let (shard, quarantine) = (to.shard, LogSource::Quarantine(store.quarantine().log()));
-            let quarantine = (what == HandOverScope::Quarantine && shard == 0).then_some(quarantine);
+            let quarantine = (scope == HandOverScope::Quarantine && shard == 0).then_some(quarantine);
             store.logs().filter(move |log| log.shard == shard).map(LogSource::Of).chain(quarantine)
         };
         self.shards.iter().flat_map(|to| of_shard(to).map(move |source| (source, to))).collect()
@@ -130,13 +132,13 @@ impl ShardConnection {
         let runtime = Arc::new(quinn::TokioRuntime);
         let endpoint =
             Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime).map_err(|e| e.to_string())?;
-        let meeting = async {
+        let handshake = async {
             let connection = endpoint.connect_with(config, at, ANY_NAME).map_err(|e| e.to_string())?;
             let connection = connection.await.map_err(|e| e.to_string())?;
             ShardConnection::introduce(endpoint, connection, cluster_auth, (store, shard), name).await
         };
-        let late = |_| format!("no answer within {} s", WELCOME_MAX.as_secs());
-        timeout(WELCOME_MAX, meeting).await.map_err(late)?
+        let late = |_| format!("no response within {} s", WELCOME_MAX.as_secs());
+        timeout(WELCOME_MAX, handshake).await.map_err(late)?
     }
 
     async fn introduce(
@@ -148,31 +150,42 @@ impl ShardConnection {
     ) -> Result<ShardConnection, String> {
         let node = hand_over_id(store.folder().node().of_shard(shard));
         let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
-        let key_proof =
-            cluster_auth.prove_key(&connection, HandOverRole::LeavingNode, node).ok_or("the session gives no proof")?;
+        let key_proof = cluster_auth
+            .prove_key(&connection, HandOverRole::LeavingNode, node)
+            .ok_or("the TLS session exports no keying material")?;
         let hello = Hello { version: VERSION, node, epoch: store.folder().epoch(), name: name.to_owned() };
         let reported = [Message::Hello(hello).bytes(0), Message::KeyProof(key_proof).bytes(0)].concat();
         control.write_all(&reported).await.map_err(|e| e.to_string())?;
-        let mut answers = MessageReader::new(from, None);
-        let welcome = match next(&mut answers).await? {
+        let mut responses = MessageReader::new(from, None);
+        let welcome = match next(&mut responses).await? {
             Message::Welcome(welcome) => welcome,
-            Message::Refused(refused) => return Err(format!("it refuses: {}", refused.why)),
-            _ => return Err("it did not send Welcome".to_owned()),
+            Message::Refused(refused) => return Err(format!("the peer refused the connection: {}", refused.why)),
+            _ => return Err("the peer did not send Welcome".to_owned()),
         };
-        let Message::KeyProof(theirs) = next(&mut answers).await? else { return Err("it gave no proof".to_owned()) };
+        let Message::KeyProof(theirs) = next(&mut responses).await? else {
+            return Err("the peer did not send a key proof".to_owned());
+        };
         cluster_auth
             .verify_peer(&connection, (HandOverRole::Successor, node), &theirs)
             .map_err(|(_, why)| why.to_owned())?;
         let mut held = [0; Signal::ALL.len() + 1];
         for _ in 0..held.len() {
-            let Message::Held(reported) = next(&mut answers).await? else {
-                return Err("it did not report what it has".into());
+            let Message::Held(reported) = next(&mut responses).await? else {
+                return Err("the peer did not report its stored positions".into());
             };
             if let Some(held) = held.get_mut(usize::from(reported.signal)) {
                 *held = reported.upto;
             }
         }
-        Ok(ShardConnection { shard, endpoint, connection, control, _answers: answers, held, successor: welcome.name })
+        Ok(ShardConnection {
+            shard,
+            endpoint,
+            connection,
+            control,
+            _responses: responses,
+            held,
+            successor: welcome.name,
+        })
     }
 
     async fn finish(mut self, remains: Option<UndeliveredRest>) {
@@ -181,7 +194,7 @@ impl ShardConnection {
                 let _ = self.control.write_all(&Message::Remains(remains).bytes(0)).await;
             }
             drop(self.control.finish());
-            // The successor closes after reading that; if we closed first, it might never read it.
+            // The successor closes after reading the report. If we closed first, it might never read it.
             self.connection.closed().await;
         };
         let _ = timeout(CLOSE_TIMEOUT, reported).await;
@@ -192,28 +205,28 @@ impl ShardConnection {
 
 async fn next(inbox: &mut MessageReader<RecvStream>) -> Result<Message, String> {
     let arrived = inbox.next().await.map_err(|fault| fault.to_string())?;
-    arrived.map(|arrived| arrived.message).ok_or_else(|| "it closed the connection".to_owned())
+    arrived.map(|arrived| arrived.message).ok_or_else(|| "the peer closed the connection".to_owned())
 }
 
-/// Why not all was handed over.
-struct End {
-    /// The other side may have more than it could acknowledge.
+/// The reason why a WAL was not handed over completely.
+struct TransferError {
+    /// The successor may have stored more than it has acknowledged.
     broken: bool,
     text: String,
 }
 
-fn broken(text: impl ToString) -> End {
-    End { broken: true, text: text.to_string() }
+fn broken(text: impl ToString) -> TransferError {
+    TransferError { broken: true, text: text.to_string() }
 }
 
-fn refused(text: impl ToString) -> End {
-    End { broken: false, text: text.to_string() }
+fn refused(text: impl ToString) -> TransferError {
+    TransferError { broken: false, text: text.to_string() }
 }
 
 /// How much a member hands over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOverScope {
-    /// The destinations' backlog. The rest stays on the persistent disk.
+    /// Only the destinations' backlog. The quarantine stays on the persistent disk.
     Waiting,
     /// The backlog and the quarantine.
     Quarantine,
@@ -268,17 +281,17 @@ impl LogSource<'_> {
 struct HandOverStream<'a> {
     log_source: &'a LogSource<'a>,
     transfer: RefCell<HandOverReader>,
-    /// Something was acknowledged.
+    /// Signals a new acknowledgement.
     acked: Notify,
 }
 
-/// Until nothing waits: a stream for the frames of each start, as on the edge protocol.
-async fn clear(log_source: &LogSource<'_>, connection: &Connection) -> Result<(), End> {
+/// Transfers the whole backlog of a WAL, with one stream for each epoch as in the edge protocol.
+async fn transfer_wal(log_source: &LogSource<'_>, connection: &Connection) -> Result<(), TransferError> {
     let transfer = log_source.transfer();
     let waiting: Vec<String> = transfer.destinations().map(ToString::to_string).collect();
     if waiting.len() > DESTINATIONS_MAX {
         return Err(refused(format!(
-            "it has {} destinations, and {DESTINATIONS_MAX} can be handed over",
+            "the WAL has {} destinations, but at most {DESTINATIONS_MAX} can be handed over",
             waiting.len()
         )));
     }
@@ -292,19 +305,19 @@ async fn clear(log_source: &LogSource<'_>, connection: &Connection) -> Result<()
             let last = at + 1 == waiting.len();
             reported.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
         }
-        let (written, answered) =
+        let (written, read_result) =
             tokio::join!(in_flight.write(out, reported), in_flight.read(MessageReader::new(from, None)));
         // The peer's reason is more useful than the stream's error.
-        answered.and(written)?;
+        read_result.and(written)?;
         if in_flight.transfer.borrow().unacked_count() > 0 {
-            return Err(broken("it ended before all was confirmed"));
+            return Err(broken("the stream ended before all frames were acknowledged"));
         }
     }
 }
 
 impl HandOverStream<'_> {
-    async fn write(&self, mut out: SendStream, opening: Vec<u8>) -> Result<(), End> {
-        let gone = |e: quinn::WriteError| broken(format!("the connection is over: {e}"));
+    async fn write(&self, mut out: SendStream, opening: Vec<u8>) -> Result<(), TransferError> {
+        let gone = |e: quinn::WriteError| broken(format!("the connection was lost: {e}"));
         out.write_all(&opening).await.map_err(gone)?;
         loop {
             let load = self.transfer.borrow_mut().next_item().map_err(refused)?;
@@ -320,10 +333,10 @@ impl HandOverStream<'_> {
                     out.write_all(&frame_header.bytes(payload.len())).await.map_err(gone)?;
                     out.write_chunk(payload).await.map_err(gone)?;
                 }
-                // If the successor is gone, the stream reports it; otherwise it acknowledges.
+                // The successor either acknowledges or stops the stream.
                 HandOverItem::Wait => tokio::select! {
                     () = self.acked.notified() => {}
-                    _ = out.stopped() => return Err(broken("it takes no more")),
+                    _ = out.stopped() => return Err(broken("the peer stopped the stream")),
                 },
                 HandOverItem::End => {
                     let _ = out.finish();
@@ -333,8 +346,8 @@ impl HandOverStream<'_> {
         }
     }
 
-    /// Until the peer has finished a stream.
-    async fn read(&self, mut inbox: MessageReader<RecvStream>) -> Result<(), End> {
+    /// Applies acknowledgements until the peer finishes the stream.
+    async fn read(&self, mut inbox: MessageReader<RecvStream>) -> Result<(), TransferError> {
         loop {
             match inbox.next().await {
                 Ok(Some(ReceivedMessage { message: Message::Durable(Ack { upto }), .. })) => {
@@ -345,7 +358,7 @@ impl HandOverStream<'_> {
                 Ok(Some(ReceivedMessage { message: Message::Refused(Refused { why, .. }), .. })) => {
                     return Err(refused(why));
                 }
-                Ok(Some(_)) => return Err(broken("it sent an unexpected message")),
+                Ok(Some(_)) => return Err(broken("the peer sent an unexpected message")),
                 Ok(None) => return Ok(()),
                 Err(fault) => return Err(broken(fault)),
             }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long a partly received message may stall.
 const STALL_MAX: Duration = Duration::from_secs(30);
-/// Timeout of one request for memory; it is then queued again.
+/// The timeout of one request for memory, after which the request is queued again.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A message with its payload.
@@ -20,73 +20,78 @@ const SPACE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct ReceivedMessage {
     pub(super) message: Message,
     pub(super) payload: Bytes,
-    /// Held as long as the payload is, or what it becomes.
+    /// The permit is held as long as the payload or its decompressed form.
     pub(super) permit: Option<Permit>,
 }
 
-/// Why nothing more can be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadFailure {
     #[error("{0}")]
     Gone(String),
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// It will never fit.
+    /// The message can never fit into the memory budget.
     #[error("{why}")]
     TooLarge { message: Box<Message>, why: String },
 }
 
-enum Part {
+enum ReadState {
     Head,
     Body(MessageHeader),
-    /// The message is read, and so many bytes follow.
+    /// The message is read, and a payload of this many bytes follows.
     Bulk(Message, usize),
 }
 
-/// One stream, from its reader's side.
 pub(super) struct MessageReader<R> {
     from: R,
-    /// None: nothing follows a message here.
+    /// This is `None` on streams whose messages have no payload.
     budget: Option<Budget>,
     permit: Option<Permit>,
-    part: Part,
+    part: ReadState,
     bytes: BytesMut,
-    moved: Instant,
+    progressed_at: Instant,
 }
 
 impl<R: AsyncRead + Unpin> MessageReader<R> {
     pub(super) fn new(from: R, budget: Option<Budget>) -> MessageReader<R> {
-        MessageReader { from, budget, permit: None, part: Part::Head, bytes: BytesMut::new(), moved: Instant::now() }
+        MessageReader {
+            from,
+            budget,
+            permit: None,
+            part: ReadState::Head,
+            bytes: BytesMut::new(),
+            progressed_at: Instant::now(),
+        }
     }
 
-    /// The next message; none when the stream has ended between two. Safe to cancel.
+    /// Reads the next message, or returns `None` if the stream ends between two messages. It is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<ReceivedMessage>, ReadFailure> {
         loop {
             match &self.part {
-                Part::Head => {
+                ReadState::Head => {
                     if !self.fill(HEAD_BYTES).await? {
                         return Ok(None);
                     }
                     let mut head = [0; HEAD_BYTES];
                     head.copy_from_slice(&self.bytes.split_to(HEAD_BYTES));
-                    self.part = Part::Body(MessageHeader::read(&head)?);
+                    self.part = ReadState::Body(MessageHeader::read(&head)?);
                 }
-                Part::Body(head) => {
+                ReadState::Body(head) => {
                     let head = *head;
                     self.fill(head.body).await?;
                     let message = head.message(&self.bytes.split_to(head.body))?;
-                    self.part = Part::Bulk(message, head.bulk);
+                    self.part = ReadState::Bulk(message, head.bulk);
                 }
-                Part::Bulk(message, bulk) => {
+                ReadState::Bulk(message, bulk) => {
                     let bulk = *bulk;
-                    // A bundle is briefly in memory twice: compressed and decompressed.
+                    // A bundle is briefly in memory twice, compressed and decompressed.
                     let open = if let Message::Bundle(bundle) = message { bundle.content as usize } else { 0 };
                     self.reserve_memory(bulk, open).await?;
                     self.fill(bulk).await?;
                     let payload = self.bytes.split_to(bulk).freeze();
                     self.bytes = BytesMut::new();
                     let permit = self.permit.take();
-                    if let Part::Bulk(message, _) = std::mem::replace(&mut self.part, Part::Head) {
+                    if let ReadState::Bulk(message, _) = std::mem::replace(&mut self.part, ReadState::Head) {
                         return Ok(Some(ReceivedMessage { message, payload, permit }));
                     }
                 }
@@ -100,7 +105,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 0 => Ok(()),
                 _ => Err(ReadFailure::Malformed(Malformed {
                     part: "message of the edge protocol",
-                    what: "a frame, backwards",
+                    what: "unexpected payload on this stream",
                     at: 0,
                 })),
             };
@@ -109,11 +114,11 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
             (self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest)), (bulk + open) as u64);
         while permit.bytes() < wanted {
             match permit.grow(wanted - permit.bytes(), SPACE_TIMEOUT).await {
-                Ok(()) => self.moved = Instant::now(),
+                Ok(()) => self.progressed_at = Instant::now(),
                 // The stream's window is full by now, so the sender waits too.
                 Err(BudgetExceeded::Busy { .. }) => {}
                 Err(short @ BudgetExceeded::Never { .. }) => {
-                    let Part::Bulk(message, _) = &self.part else { return Ok(()) };
+                    let ReadState::Bulk(message, _) = &self.part else { return Ok(()) };
                     return Err(ReadFailure::TooLarge { message: Box::new(message.clone()), why: short.to_string() });
                 }
             }
@@ -121,22 +126,24 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         Ok(())
     }
 
-    /// Reads until `wanted` bytes are here. False: the stream ended before the first of them, in front of a message.
+    /// Reads until `wanted` bytes are buffered. Returns false if the stream ends between two messages.
     async fn fill(&mut self, wanted: usize) -> Result<bool, ReadFailure> {
         self.bytes.reserve(wanted.saturating_sub(self.bytes.len()));
         while self.bytes.len() < wanted {
-            let idle = matches!(self.part, Part::Head) && self.bytes.is_empty();
+            let idle = matches!(self.part, ReadState::Head) && self.bytes.is_empty();
             let space = wanted - self.bytes.len();
             let mut into = (&mut self.bytes).limit(space);
             let reading = self.from.read_buf(&mut into);
             let read = match idle {
                 true => reading.await,
-                false => match timeout_at(self.moved + STALL_MAX, reading).await {
+                false => match timeout_at(self.progressed_at + STALL_MAX, reading).await {
                     Ok(read) => read,
-                    Err(_) => return Err(ReadFailure::Gone(format!("a message stopped halfway for {STALL_MAX:?}"))),
+                    Err(_) => {
+                        return Err(ReadFailure::Gone(format!("a partly received message stalled for {STALL_MAX:?}")));
+                    }
                 },
             };
-            self.moved = Instant::now();
+            self.progressed_at = Instant::now();
             match read {
                 Ok(0) if idle => return Ok(false),
                 Ok(0) => return Err(ReadFailure::Gone("the stream ended within a message".into())),
@@ -168,7 +175,7 @@ mod tests {
         let mut read = Vec::new();
         for byte in bytes {
             there.write_all(&[byte]).await.expect("the write succeeds");
-            // Cancelled after every poll that finds nothing.
+            // The future is cancelled after every poll that finds no data.
             while let Some(Ok(Some(arrived))) = futures_util::FutureExt::now_or_never(inbox.next()) {
                 read.push(arrived.payload);
             }
@@ -181,14 +188,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_payload_waits_for_memory_and_one_that_never_fits_is_reported() {
         let budget = Budget::new(1 << 20);
-        let held = budget.take(BudgetShare::ReadAhead, 1 << 20, SPACE_TIMEOUT).await.expect("it is empty");
+        let held = budget.take(BudgetShare::ReadAhead, 1 << 20, SPACE_TIMEOUT).await.expect("the budget is unused");
         let (mut there, here) = tokio::io::duplex(1 << 22);
         let mut inbox = MessageReader::new(here, Some(budget.clone()));
         there.write_all(&frame(&[7; 1000])).await.expect("the write succeeds");
         assert!(tokio::time::timeout(Duration::from_secs(25), inbox.next()).await.is_err(), "the budget is exhausted");
         assert_eq!(budget.used(), 1 << 20);
         drop(held);
-        let arrived = inbox.next().await.expect("it is whole").expect("it is there");
+        let arrived = inbox.next().await.expect("the read succeeds").expect("a message arrives");
         assert_eq!((arrived.payload.len(), budget.used()), (1000, 1000));
         drop(arrived);
         there.write_all(&frame(&vec![7; (1 << 20) + 1])).await.expect("the write succeeds");
@@ -197,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn half_a_message_is_not_waited_for_for_ever() {
+    async fn a_stalled_message_times_out() {
         let (mut there, here) = tokio::io::duplex(1 << 16);
         let mut inbox = MessageReader::new(here, None);
         there.write_all(&Message::Durable(Ack { upto: 3 }).bytes(0)[..9]).await.expect("the write succeeds");

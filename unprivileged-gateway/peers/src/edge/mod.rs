@@ -1,10 +1,11 @@
-//! The protocol between gateways: an edge sends its WAL frames to a core over QUIC.
+//! The protocol with which an edge sends its WAL frames to a core over QUIC.
 //!
-//! [`send`] sends frames in order with their sequence numbers; [`receive`] syncs, acknowledges and discards duplicates. Invariant: the
-//! edge's cursor passes acknowledged frames only. [`wire`] has the messages (`docs/wire.md`).
+//! [`send`] sends frames in order with their sequence numbers. [`receive`] syncs and acknowledges them, and discards
+//! duplicates. [`wire`] has the messages (`docs/wire.md`). Invariant: the edge's cursor passes only acknowledged
+//! frames.
 //!
-//! Limitation: duplicates are detected per core. An edge whose core is gone for a minute moves to another one, which may receive the frames in flight
-//! again; they are counted.
+//! Limitation: duplicates are detected per core. If its core is unreachable for a minute, an edge moves to another one,
+//! which may receive the frames in flight again. These are counted.
 
 mod bundle;
 mod cluster_auth;
@@ -19,7 +20,7 @@ pub mod wire;
 
 pub use cluster_auth::ClusterAuth;
 
-/// Until the flag turns true. The sender outlives the receivers.
+/// Waits until the flag is true. Its sender outlives the receivers.
 async fn until_set(flag: &mut tokio::sync::watch::Receiver<bool>) {
     let _ = flag.wait_for(|until_set| *until_set).await;
 }

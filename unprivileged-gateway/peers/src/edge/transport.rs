@@ -1,7 +1,7 @@
-//! QUIC settings of the edge protocol: small windows, few streams, no early data, no migration.
+//! The QUIC settings of the edge protocol: small windows, few streams, no early data and no migration.
 //!
-//! Each bounds what a peer can make us hold. The stateless-reset key is derived from the TLS key, so edges notice a restarted core
-//! immediately. An edge whose address changes reconnects after [`SILENCE_MAX`].
+//! They bound the memory that a peer can tie up. The stateless-reset key is derived from the TLS key, so edges notice a
+//! restarted core immediately. An edge whose address changes reconnects after [`SILENCE_MAX`].
 
 use config::Congestion;
 use quinn::congestion::{BbrConfig, CubicConfig};
@@ -14,24 +14,24 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A connection on which nothing was received for this long is over.
+/// The idle timeout of a connection.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The edge sends a keep-alive at least this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
-/// One stream per signal, one for control, and spares for streams that are just ending.
+/// This allows one stream per signal, one for control, and spares for streams that are ending.
 pub(super) const STREAMS_MAX: u32 = 8;
-/// What one stream, and one connection, may have in flight before the receiver reads it. Unit: bytes.
+/// The receive windows of one stream and of one connection, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
 pub(super) const CONNECTION_WINDOW: u32 = 16 << 20;
-/// The same for answers, which are a few bytes each.
-const ANSWERS_WINDOW: u32 = 64 << 10;
-/// What an edge hands to the connection before it reads more from its log. Unit: bytes.
+/// The receive window for the core's responses, which have a few bytes each.
+const RESPONSE_WINDOW: u32 = 64 << 10;
+/// The maximum number of unacknowledged bytes that an edge's connection buffers.
 const SEND_WINDOW: u64 = 8 << 20;
-/// Handshakes that may wait, and what may be buffered for them.
+/// The maximum number of pending handshakes, and the limits of their buffers.
 const PENDING_MAX: usize = 256;
 const PENDING_BYTES: u64 = 16 << 10;
 const PENDING_BYTES_TOTAL: u64 = 1 << 20;
-/// Requested of the kernel for each socket; it gives what `net.core.rmem_max` and `wmem_max` allow. Unit: bytes.
+/// The requested buffer size of each socket. The kernel caps it at `net.core.rmem_max` and `wmem_max`.
 const SOCKET_BYTES: usize = 4 << 20;
 const CONNECTION_ID_BYTES: usize = 8;
 
@@ -45,15 +45,15 @@ fn common() -> TransportConfig {
     transport
 }
 
-/// For the core. Errors: the TLS configuration has no suite that QUIC can begin with.
+/// Builds the core's configuration. Fails if TLS has no cipher suite for QUIC's initial packets.
 pub(super) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoInitialCipherSuite> {
     let mut transport = common();
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
-        .send_window(ANSWERS_WINDOW.into());
-    // Early data is off: rustls gives out no ticket for it by default (`max_early_data_size` is 0).
+        .send_window(RESPONSE_WINDOW.into());
+    // Early data is off, because rustls issues no ticket for it by default (`max_early_data_size` is 0).
     let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
     config
         .transport_config(Arc::new(transport))
@@ -64,13 +64,13 @@ pub(super) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoI
     Ok(config)
 }
 
-/// For the edge, which sends the bulk data.
+/// Builds the configuration of the edge, which sends the bulk data.
 pub(super) fn client(tls: rustls::ClientConfig, congestion: Congestion) -> Result<ClientConfig, NoInitialCipherSuite> {
     let mut transport = common();
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
-        .stream_receive_window(VarInt::from_u32(ANSWERS_WINDOW))
-        .receive_window(VarInt::from_u32(ANSWERS_WINDOW * STREAMS_MAX))
+        .stream_receive_window(VarInt::from_u32(RESPONSE_WINDOW))
+        .receive_window(VarInt::from_u32(RESPONSE_WINDOW * STREAMS_MAX))
         .send_window(SEND_WINDOW)
         .keep_alive_interval(Some(KEEP_ALIVE))
         .congestion_controller_factory(match congestion {
@@ -82,14 +82,15 @@ pub(super) fn client(tls: rustls::ClientConfig, congestion: Congestion) -> Resul
     Ok(config)
 }
 
-/// Random connection ids. Unlike the library's own they are not signed with a key of this process, so the next process responds to them.
+/// Generates random connection IDs. Unlike quinn's own, they are not signed with a key of this process, so a restarted
+/// process responds to them.
 struct RandomIds(SystemRandom);
 
 impl ConnectionIdGenerator for RandomIds {
     fn generate_cid(&mut self) -> ConnectionId {
         let mut id = [0; CONNECTION_ID_BYTES];
         if self.0.fill(&mut id).is_err() {
-            // Fallback: a guessable id still distinguishes connections.
+            // A predictable ID still distinguishes connections.
             fastrand::fill(&mut id);
         }
         ConnectionId::new(&id)
@@ -104,7 +105,7 @@ impl ConnectionIdGenerator for RandomIds {
     }
 }
 
-/// The endpoint of a core. `secret`: the bytes of its private key's file.
+/// Builds the endpoint configuration of a core. `secret` is the content of its private key file.
 pub(super) fn listening(secret: &[u8]) -> EndpointConfig {
     let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"bulkhead hop: stateless reset");
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref())));
@@ -112,7 +113,8 @@ pub(super) fn listening(secret: &[u8]) -> EndpointConfig {
     config
 }
 
-/// A UDP socket with the largest buffers that the kernel allows: at the default size a burst of one stream is lost.
+/// Binds a UDP socket with the largest buffers that the kernel allows. At the default size, a burst of one stream is
+/// lost.
 pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     use nix::sys::socket::{setsockopt, sockopt};
     let socket = UdpSocket::bind(address)?;

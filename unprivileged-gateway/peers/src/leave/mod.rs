@@ -1,8 +1,10 @@
-//! Hands undelivered records to another member when a gateway ends permanently.
+//! Hands undelivered records to another member when a gateway shuts down permanently.
 //!
-//! [`LeaveReason::find`] distinguishes that from a restart. The transfer records each successor on disk ([`HandOverFile`]) before it sends; after an
-//! interruption [`reconcile_after_restart`] queries them, so nothing is sent twice. The decisions are those of [`LeavePlan`] and [`ReturnPlan`]. If
-//! that successor is gone, the last second before a crash is delivered twice.
+//! [`LeaveReason::find`] distinguishes that from a restart. Each successor is recorded on disk ([`HandOverFile`])
+//! before anything is sent to it. After an interruption, [`reconcile_after_restart`] queries the successors, so nothing
+//! is sent twice. [`LeavePlan`] and [`ReturnPlan`] make the decisions.
+//!
+//! Limitation: if a successor is unreachable after a crash, the last second of the hand-over is delivered twice.
 
 mod orphans;
 
@@ -25,23 +27,23 @@ use store::{Store, VIEW};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// A member that leaves is gone within this time after its listeners close: Kubernetes kills after thirty seconds.
+/// A leaving member exits within this time after its listeners close, because Kubernetes kills it after 30 s.
 pub const GRACE: Duration = Duration::from_secs(25);
-/// How long the API server may take to report how many replicas are wanted.
+/// The timeout for querying the desired number of replicas from the API server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Name of the hand-over record below `storage.path`: one address and name per line.
-const NOTE: &str = "handed-over";
-/// How long a start may wait for all recorded successors together, and for its own disk.
+/// The name of the hand-over record in `storage.path`. Each line has an address and a name.
+const RECORD_FILE: &str = "handed-over";
+/// The total time that startup may wait for the recorded successors and for the local disk.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why this shutdown is permanent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveReason {
-    /// `gateway leave`.
+    /// An operator ran `gateway leave`.
     Requested,
-    /// `storage.ephemeral`.
+    /// `storage.ephemeral` is set.
     Ephemeral,
-    /// The StatefulSet wants fewer replicas than would keep this one.
+    /// The StatefulSet was scaled down below this replica's ordinal.
     ScaledDown { wanted: u32 },
 }
 
@@ -49,50 +51,47 @@ impl std::fmt::Display for LeaveReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             LeaveReason::Requested => f.write_str("`gateway leave` was run"),
-            LeaveReason::Ephemeral => f.write_str("its disk does not outlive it (storage.ephemeral)"),
-            LeaveReason::ScaledDown { wanted } => write!(f, "its StatefulSet wants {wanted} replicas"),
+            LeaveReason::Ephemeral => f.write_str("its storage is ephemeral (storage.ephemeral)"),
+            LeaveReason::ScaledDown { wanted } => write!(f, "its StatefulSet was scaled down to {wanted}"),
         }
     }
 }
 
 impl LeaveReason {
-    /// None: this is a restart, and everything stays where it is.
+    /// Returns `None` for a restart, in which case nothing is handed over.
     pub async fn find(config: &Config, requested: bool) -> Option<LeaveReason> {
         if requested || config.storage.ephemeral {
             return Some(if requested { LeaveReason::Requested } else { LeaveReason::Ephemeral });
         }
         config.cluster.as_ref().filter(|cluster| cluster.enabled)?;
         let replica = tokio::time::timeout(QUERY_TIMEOUT, kubernetes::fetch_replica_info(config)).await;
-        match replica.unwrap_or_else(|_| Err(format!("no answer within {} s", QUERY_TIMEOUT.as_secs()))) {
+        match replica.unwrap_or_else(|_| Err(format!("no response within {} s", QUERY_TIMEOUT.as_secs()))) {
             Ok(Some(replica)) if replica.ordinal >= replica.wanted => {
                 Some(LeaveReason::ScaledDown { wanted: replica.wanted })
             }
             Ok(_) => None,
             Err(why) => {
-                tracing::warn!(
-                    why,
-                    "the StatefulSet could not be queried whether this replica is still wanted: taken for a restart"
-                );
+                tracing::warn!(why, "cannot query whether the StatefulSet was scaled down; assuming a restart");
                 None
             }
         }
     }
 
-    /// The possible successors, marked if they are about to leave too.
+    /// Returns the possible successors, marked if they are about to leave too.
     fn rank_successors(self, others: Vec<(String, SocketAddr)>) -> Vec<::cluster::Successor> {
-        let goes_too = |name: &str| match self {
+        let is_leaving_too = |name: &str| match self {
             LeaveReason::ScaledDown { wanted } => {
                 kubernetes::ordinal(name).is_some_and(|(_, ordinal)| ordinal >= wanted)
             }
             LeaveReason::Requested | LeaveReason::Ephemeral => false,
         };
         let successor =
-            |(name, at): (String, _)| ::cluster::Successor { is_leaving: goes_too(&name), name: name.into(), at };
+            |(name, at): (String, _)| ::cluster::Successor { is_leaving: is_leaving_too(&name), name: name.into(), at };
         others.into_iter().map(successor).collect()
     }
 }
 
-/// Triggered by `gateway leave`. Cheap to clone.
+/// The signal that `gateway leave` triggers. It is cheap to clone.
 #[derive(Clone, Default)]
 pub struct LeaveSignal(Arc<Notify>);
 
@@ -110,11 +109,11 @@ impl LeaveSignal {
 pub struct HandOverListener;
 
 impl HandOverListener {
-    /// Binds the port. Must run inside a tokio runtime. Errors: a message.
+    /// Binds the port. It must run inside a tokio runtime.
     pub fn open(
         config: &Config,
         cluster_auth: &ClusterAuth,
-        hop: &Parts<'_>,
+        parts: &Parts<'_>,
     ) -> Result<(Listener, HandOverInfo), String> {
         let cluster = config.cluster.clone().unwrap_or_default();
         let ip = match cluster.transport {
@@ -123,10 +122,10 @@ impl HandOverListener {
         };
         let orphans = OrphanedLogs::open(&config.storage.path, cluster.orphaned_after);
         let at = SocketAddr::new(ip, cluster.hand_over_port);
-        let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), hop)?;
+        let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), parts)?;
         let port = listener.local_addr().map_or(0, |at| at.port());
-        let (store, is_ephemeral) = (hop.store.clone(), config.storage.ephemeral);
-        // Nothing waits for a member on a disk that ends with it.
+        let (store, is_ephemeral) = (parts.store.clone(), config.storage.ephemeral);
+        // An ephemeral disk is deleted with the member, so it never holds an orphaned backlog.
         let backlog = move || match is_ephemeral {
             true => (0, 0),
             false => {
@@ -138,22 +137,22 @@ impl HandOverListener {
     }
 }
 
-/// A member that leaves permanently. Nothing is taken in or sent any more.
+/// A member that leaves permanently. Its receivers and delivery loops have already stopped.
 pub struct LeavingNode<'a> {
     pub config: &'a Config,
     pub store: &'a Store,
     pub cluster_auth: &'a ClusterAuth,
-    /// Its engine must still run, so that members that start from now on are found.
+    /// The cluster's engine must still run, so that members that start from now on are found.
     pub cluster: &'a Cluster,
     pub reason: LeaveReason,
 }
 
-/// The next start on this volume needs the hand-over record.
+/// Whether the next start on this volume needs the hand-over record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepHandOverFile(bool);
 
 impl LeavingNode<'_> {
-    /// Hands over what waits, and logs what became of it. Errors: records are lost with the disk; a sentence.
+    /// Hands over the backlog and logs the result. Fails if records will be lost with an ephemeral disk.
     pub async fn leave(&self, until: Instant) -> Result<KeepHandOverFile, String> {
         let (UndeliveredRest { records, bytes, .. }, unsure) = self.hand_over(until).await;
         check_undelivered(self.config, self.store)?;
@@ -162,7 +161,7 @@ impl LeavingNode<'_> {
             tracing::error!(
                 records,
                 bytes,
-                "not everything could be handed over: the rest stays in {path} until a gateway starts there again"
+                "the hand-over is incomplete; the remaining records stay in {path} until a gateway starts on it again"
             );
         }
         Ok(unsure)
@@ -194,20 +193,20 @@ impl LeavingNode<'_> {
                                 before.finish(None).await;
                             }
                         }
-                        Err(why) => tracing::warn!("{} at {} takes nothing: {why}", next.name, next.at),
+                        Err(why) => tracing::warn!("cannot hand over to {} at {}: {why}", next.name, next.at),
                     }
                 }
                 LeaveStep::Note(note) => {
                     let written = hand_over_file.write(&note);
                     if let Err(error) = &written {
-                        tracing::warn!(%error, "{} cannot be written", hand_over_file.0.display());
+                        tracing::warn!(%error, "cannot write {}", hand_over_file.0.display());
                     }
                     leaving.record_saved(begun.elapsed(), written.is_ok());
                 }
                 LeaveStep::Give => {
                     let Some(successor) = &successor else { return (rest, KeepHandOverFile(true)) };
-                    if let Some(gave) = self.give(successor, until).await {
-                        leaving.finished_attempt(begun.elapsed(), gave);
+                    if let Some(outcome) = self.give(successor, until).await {
+                        leaving.finished_attempt(begun.elapsed(), outcome);
                     }
                     let (before, rest) = (rest.records, waiting(self.store).records);
                     tracing::info!(records = before.saturating_sub(rest), rest, "handed over to {}", successor.name);
@@ -217,7 +216,7 @@ impl LeavingNode<'_> {
                         let seconds = until.duration_since(Instant::now()).as_secs();
                         tracing::info!(
                             records = rest.records,
-                            "no member can take over now; looking for one for {seconds} s"
+                            "no member can take over the backlog; waiting up to {seconds} s for one"
                         );
                     }
                     // The plan has no I/O of its own, so it is offered the current members again after each pause.
@@ -235,25 +234,25 @@ impl LeavingNode<'_> {
         }
     }
 
-    /// None: the deadline passed first.
+    /// Returns `None` if the deadline passes first.
     async fn give(&self, successor: &SuccessorConnection, until: Instant) -> Option<HandOverOutcome> {
-        let what = what(self.config);
-        let (gave, why) = match successor.apply_known(self.store, what) {
-            Ok(_) => timeout_at(until, successor.transfer(self.store, what)).await.ok()?,
+        let scope = hand_over_scope(self.config);
+        let (outcome, why) = match successor.apply_known(self.store, scope) {
+            Ok(_) => timeout_at(until, successor.transfer(self.store, scope)).await.ok()?,
             Err(why) => (HandOverOutcome::Refused, why),
         };
-        if gave != HandOverOutcome::All {
-            tracing::warn!("{} did not take everything: {why}", successor.name);
+        if outcome != HandOverOutcome::All {
+            tracing::warn!("the hand-over to {} is incomplete: {why}", successor.name);
         }
-        Some(gave)
+        Some(outcome)
     }
 }
 
-fn what(config: &Config) -> HandOverScope {
+fn hand_over_scope(config: &Config) -> HandOverScope {
     if config.storage.ephemeral { HandOverScope::Quarantine } else { HandOverScope::Waiting }
 }
 
-/// Errors: the disk is ephemeral and holds records that no other member has.
+/// Fails if the disk is ephemeral and holds records that no other member has.
 pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverFile, String> {
     let UndeliveredRest { records, bytes, .. } = waiting(store);
     let kept = store.quarantine().kept();
@@ -261,12 +260,13 @@ pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverF
         return Ok(KeepHandOverFile(false));
     }
     Err(format!(
-        "lost with the disk under {} (storage.ephemeral): {records} records ({bytes} bytes) that no member has taken over, and {kept} in quarantine",
+        "records that were not handed over are lost with {} (storage.ephemeral): {records} in the backlog ({bytes} \
+         bytes) and {kept} in quarantine",
         config.storage.path.display()
     ))
 }
 
-/// The backlog: records and stored bytes of each signal's slowest destination.
+/// Returns the backlog, which is the sum over the slowest destination of each WAL.
 fn waiting(store: &Store) -> UndeliveredRest {
     store.logs().fold(UndeliveredRest { records: 0, bytes: 0, life: 0 }, |sum, log| {
         let slow = log.log.stats().destinations.into_iter().filter(|d| d.id.kind() != VIEW.0).map(|d| d.waiting);
@@ -280,14 +280,14 @@ struct HandOverFile(PathBuf);
 
 impl HandOverFile {
     fn of(config: &Config) -> HandOverFile {
-        HandOverFile(config.storage.path.join(NOTE))
+        HandOverFile(config.storage.path.join(RECORD_FILE))
     }
 
     fn read(&self) -> HandOverRecord {
         HandOverRecord::read(&std::fs::read_to_string(&self.0).unwrap_or_default())
     }
 
-    /// Replaces the file atomically; synced when it returns.
+    /// Replaces the file atomically, and syncs it before returning.
     fn write(&self, note: &HandOverRecord) -> io::Result<()> {
         use io::Write as _;
         let fresh = self.0.with_extension("new");
@@ -295,7 +295,7 @@ impl HandOverFile {
         file.write_all(note.text().as_bytes())?;
         file.sync_all()?;
         std::fs::rename(&fresh, &self.0)?;
-        self.0.parent().map_or(Ok(()), |folder| std::fs::File::open(folder)?.sync_all())
+        self.0.parent().map_or(Ok(()), |directory| std::fs::File::open(directory)?.sync_all())
     }
 
     fn remove(&self) {
@@ -304,7 +304,8 @@ impl HandOverFile {
     }
 }
 
-/// After a start, before anything is sent: marks as delivered what a successor took before the restart. Does nothing without a hand-over record.
+/// Marks the frames that a successor accepted before the restart as delivered. It must run at startup before anything
+/// is sent, and does nothing without a hand-over record.
 pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_auth: &ClusterAuth) {
     let (hand_over_file, until) = (HandOverFile::of(config), Instant::now() + RECONCILE_TIMEOUT);
     let mut returning = ReturnPlan::new(hand_over_file.read());
@@ -314,12 +315,17 @@ pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_aut
                 let late = |_| Err("timed out".to_owned());
                 match timeout_at(until, query(at, config, store, cluster_auth)).await.unwrap_or_else(late) {
                     Ok((successor, records)) => {
-                        tracing::info!(successor, records, "queried the successor of this node; it keeps what it has")
+                        tracing::info!(
+                            successor,
+                            records,
+                            "queried this node's successor; the records that it has are marked as delivered"
+                        )
                     }
                     Err(why) => tracing::warn!(
                         %at,
                         why,
-                        "{name}, which had taken over from this node, cannot be reached: records of its last second may be sent twice"
+                        "cannot reach this node's successor {name}; records from the last second of the hand-over may \
+                         be sent twice"
                     ),
                 }
             }
@@ -337,12 +343,14 @@ async fn query(
     cluster_auth: &ClusterAuth,
 ) -> Result<(String, u64), String> {
     let successor = SuccessorConnection::connect(at, cluster_auth, store, &config.node.name).await?;
-    let settled = successor.apply_known(store, what(config)).map(|records| (successor.name.clone(), records));
+    let settled =
+        successor.apply_known(store, hand_over_scope(config)).map(|records| (successor.name.clone(), records));
     successor.finish(None).await;
     settled
 }
 
-/// After the last commit: once the cursors are on the disk the record is not needed, unless a successor may have more.
+/// Removes the hand-over record after the last commit, unless cursors are unsynced or a successor may have
+/// unacknowledged frames.
 pub fn remove_hand_over_file(config: &Config, store: &Store, KeepHandOverFile(unsure): KeepHandOverFile) {
     if !unsure && store.logs().all(|log| !log.log.pending().cursors) {
         HandOverFile::of(config).remove();

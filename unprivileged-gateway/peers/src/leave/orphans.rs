@@ -1,6 +1,6 @@
 //! Persists and logs the other members' backlogs and orphaned WALs ([`cluster::OrphanedLogs`]).
 //!
-//! If the file cannot be written, the list ends with the process, and the other members pass it on again.
+//! If the file cannot be written, the list is lost at exit, and the other members relay it again.
 
 use crate::edge::wire::UndeliveredRest;
 use ::cluster::{BacklogReport, KnownBacklog, Member};
@@ -11,29 +11,29 @@ use std::time::{Duration, Instant};
 use telemetry::cluster::OrphanedLog;
 use telemetry::unix_ms;
 
-/// Name of the file below `storage.path`.
+/// The name of the file in `storage.path`.
 const FILE: &str = "backlogs.json";
-/// The file of earlier versions. They would show every line of the new one as an orphan.
+/// The file of earlier versions. They would show every entry of the new file as an orphan.
 const DECLARED_FILE: &str = "orphans.json";
-/// The figures of members that are present change all the time, and are written this often at most.
+/// The minimum interval between writes of the backlogs of live members, which change constantly.
 const SAVE_EVERY: Duration = Duration::from_secs(30);
 
-/// A line of the file.
+/// An entry of the file.
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct StoredBacklog {
     #[serde(flatten)]
     backlog: OrphanedLog,
     /// See [`BacklogReport::incarnation`].
     #[serde(default)]
     life: u64,
-    /// None in [`DECLARED_FILE`].
+    /// This is `None` in [`DECLARED_FILE`].
     number: Option<u64>,
     #[serde(default)]
     is_orphaned: bool,
 }
 
-impl From<Line> for KnownBacklog {
-    fn from(Line { backlog, life, number, is_orphaned }: Line) -> KnownBacklog {
+impl From<StoredBacklog> for KnownBacklog {
+    fn from(StoredBacklog { backlog, life, number, is_orphaned }: StoredBacklog) -> KnownBacklog {
         let OrphanedLog { node, records, bytes, since_ms } = backlog;
         let number = number.unwrap_or(BacklogReport::DECLARED);
         let report = BacklogReport { member: node.into(), incarnation: life, number, records, bytes };
@@ -41,15 +41,15 @@ impl From<Line> for KnownBacklog {
     }
 }
 
-impl From<&KnownBacklog> for Line {
-    fn from(KnownBacklog { report, since_ms, is_orphaned }: &KnownBacklog) -> Line {
+impl From<&KnownBacklog> for StoredBacklog {
+    fn from(KnownBacklog { report, since_ms, is_orphaned }: &KnownBacklog) -> StoredBacklog {
         let (node, records, bytes) = (report.member.to_string(), report.records, report.bytes);
         let backlog = OrphanedLog { node, records, bytes, since_ms: *since_ms };
-        Line { backlog, life: report.incarnation, number: Some(report.number), is_orphaned: *is_orphaned }
+        StoredBacklog { backlog, life: report.incarnation, number: Some(report.number), is_orphaned: *is_orphaned }
     }
 }
 
-/// The list. Cheap to clone.
+/// The known backlogs of other members. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct OrphanedLogs(Arc<Inner>);
 
@@ -64,15 +64,15 @@ struct Inner {
 #[derive(Debug)]
 struct State {
     list: ::cluster::OrphanedLogs,
-    /// What was last written, or tried, and when.
+    /// The content and time of the last attempt to write the file.
     saved: Vec<KnownBacklog>,
     saved_at: Instant,
 }
 
 impl OrphanedLogs {
-    /// `storage`: the folder. A list that cannot be read is begun again.
+    /// Loads the list from the storage directory. An unreadable file counts as empty.
     pub fn open(storage: &Path, orphaned_after: Duration) -> OrphanedLogs {
-        let read = |name| serde_json::from_slice::<Vec<Line>>(&std::fs::read(storage.join(name)).ok()?).ok();
+        let read = |name| serde_json::from_slice::<Vec<StoredBacklog>>(&std::fs::read(storage.join(name)).ok()?).ok();
         let lines = [FILE, DECLARED_FILE].into_iter().filter_map(read).flatten();
         let list = ::cluster::OrphanedLogs::restore(lines.map(KnownBacklog::from));
         let origin = Instant::now();
@@ -84,7 +84,7 @@ impl OrphanedLogs {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A member declares what it leaves behind.
+    /// Records the backlog that a leaving member has declared.
     pub fn note(&self, node: &str, UndeliveredRest { records, bytes, life }: UndeliveredRest) {
         let number = BacklogReport::DECLARED;
         self.lock().list.declare(BacklogReport { member: node.into(), incarnation: life, number, records, bytes });
@@ -105,7 +105,7 @@ impl OrphanedLogs {
         self.lock().list.take_relayed()
     }
 
-    /// Logs new orphans, and writes the file if the missed members have changed or it is due.
+    /// Logs new orphans, and writes the file if the missing members have changed or a write is due.
     pub(crate) fn tick(&self) {
         let mut state = self.lock();
         let orphaned = state.list.tick(self.0.origin.elapsed(), unix_ms(), self.0.orphaned_after);
@@ -114,7 +114,8 @@ impl OrphanedLogs {
                 node = &*member,
                 records,
                 bytes,
-                "a member is gone with undelivered records: they are on its volume until a member of that name starts there again"
+                "a member has left with undelivered records; they remain on its volume until a member with the same \
+                 name starts on it"
             );
         }
         let is_missed = |known: &&KnownBacklog| known.since_ms != 0;
@@ -126,22 +127,22 @@ impl OrphanedLogs {
     }
 
     pub fn all(&self) -> Vec<OrphanedLog> {
-        self.lock().list.orphans().map(|known| Line::from(known).backlog).collect()
+        self.lock().list.orphans().map(|known| StoredBacklog::from(known).backlog).collect()
     }
 
-    /// Best effort: a failing disk is reported by the WAL.
+    /// Writes the file. A failure is only logged, because the WAL reports a failing disk.
     pub(crate) fn save(&self) {
         let mut state = self.lock();
         if state.list.known().eq(&state.saved) {
             return;
         }
         (state.saved, state.saved_at) = (state.list.known().cloned().collect(), Instant::now());
-        let text = serde_json::to_vec_pretty(&state.saved.iter().map(Line::from).collect::<Vec<_>>());
+        let text = serde_json::to_vec_pretty(&state.saved.iter().map(StoredBacklog::from).collect::<Vec<_>>());
         let (file, fresh) = (&self.0.file, self.0.file.with_extension("new"));
         match std::fs::write(&fresh, text.unwrap_or_default()).and_then(|()| std::fs::rename(&fresh, file)) {
-            // Its lines are in the new file now.
+            // The old file's entries are now in the new file.
             Ok(()) => drop(std::fs::remove_file(file.with_file_name(DECLARED_FILE))),
-            Err(error) => tracing::warn!(%error, file = %file.display(), "the list of backlogs could not be written"),
+            Err(error) => tracing::warn!(%error, file = %file.display(), "cannot write the list of backlogs"),
         }
     }
 }
@@ -152,31 +153,32 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn listed(folder: &Path, orphaned_after: Duration) -> Vec<(String, u64, u64)> {
-        let orphans = OrphanedLogs::open(folder, orphaned_after);
+    fn listed(directory: &Path, orphaned_after: Duration) -> Vec<(String, u64, u64)> {
+        let orphans = OrphanedLogs::open(directory, orphaned_after);
         orphans.tick();
         orphans.all().into_iter().map(|orphan| (orphan.node, orphan.records, orphan.bytes)).collect()
     }
 
     #[test]
     fn declared_and_reported_backlogs_survive_a_restart() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let orphans = OrphanedLogs::open(folder.path(), HOUR);
+        let directory = tempfile::tempdir().expect("the directory is created");
+        let orphans = OrphanedLogs::open(directory.path(), HOUR);
         orphans.receive(vec![BacklogReport { member: "b".into(), incarnation: 1, number: 1, records: 2, bytes: 3 }]);
         orphans.note("a", UndeliveredRest { records: 7, bytes: 900, life: 40 });
         let both = [("a".to_owned(), 7, 900), ("b".to_owned(), 2, 3)];
-        assert_eq!(listed(folder.path(), HOUR), both[..1]);
-        assert_eq!(listed(folder.path(), Duration::ZERO), both);
-        assert_eq!(listed(folder.path(), HOUR), both, "an orphan stays one");
+        assert_eq!(listed(directory.path(), HOUR), both[..1]);
+        assert_eq!(listed(directory.path(), Duration::ZERO), both);
+        assert_eq!(listed(directory.path(), HOUR), both, "an orphan remains an orphan");
     }
 
     #[test]
     fn the_list_of_an_earlier_version_is_taken_over() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let old = folder.path().join(DECLARED_FILE);
-        std::fs::write(&old, r#"[{"node":"a","records":7,"bytes":900,"since_ms":5,"life":40}]"#).expect("written");
+        let directory = tempfile::tempdir().expect("the directory is created");
+        let old = directory.path().join(DECLARED_FILE);
+        std::fs::write(&old, r#"[{"node":"a","records":7,"bytes":900,"since_ms":5,"life":40}]"#)
+            .expect("the file is written");
         for _ in 0..2 {
-            assert_eq!((listed(folder.path(), HOUR), old.exists()), (vec![("a".to_owned(), 7, 900)], false));
+            assert_eq!((listed(directory.path(), HOUR), old.exists()), (vec![("a".to_owned(), 7, 900)], false));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The core's QUIC listener.
 //!
-//! A client's address and certificate are validated within a deadline before a [`session`] begins. Renewed certificates apply to new
-//! connections. Leaving members connect to a second listener and authenticate with the cluster key ([`ClusterAuth`]).
+//! A client's address and certificate are validated within a deadline before a [`session`] begins. Renewed certificates
+//! apply to new connections. Leaving members connect to a second listener and authenticate with the cluster key
+//! ([`ClusterAuth`]).
 //!
 //! Limitation: a certificate that was revoked is noticed when its connection is renewed, within `max_connection_age`.
 //! A change of `receive.edge` renews all connections.
@@ -35,17 +36,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use wal::NodeId;
 
-/// Concurrent handshakes; more have to prove their address first, and twice as many are rejected.
+/// Above this many concurrent handshakes, clients must validate their address first. Above twice as many, they are
+/// refused.
 const HANDSHAKES: usize = 64;
-/// Share of the memory budget for bytes that have arrived and were not read. Unit: 1/n.
+/// The memory budget is divided by this to get the total size of the receive windows.
 const WINDOW_SHARE: u64 = 4;
-/// Share of it for a decompressed bundle. Unit: 1/n.
+/// The memory budget is divided by this to get the maximum size of a decompressed bundle.
 const BUNDLE_SHARE: u64 = 16;
-/// Time for the sessions to send their last acknowledgements at shutdown.
+/// The time that the sessions have to send their last acknowledgements at shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
-/// Time for the connection close to reach the peer.
+/// The time that the connection close has to reach the peer.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
-/// Limit of concurrent hand-overs, and of the duration of one.
+/// The maximum number of concurrent hand-overs, and the maximum duration of one.
 const MEMBERS_MAX: usize = 64;
 const MEMBER_AGE: Duration = Duration::from_secs(600);
 pub(super) const CLOSED: VarInt = VarInt::from_u32(0);
@@ -54,7 +56,8 @@ pub(super) const CLOSED: VarInt = VarInt::from_u32(0);
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     #[error(
-        "cannot listen on UDP {address} (receive.edge.listen): {source}; is another process there? change the address or stop it"
+        "cannot listen on UDP {address} (receive.edge.listen): {source}; if another process uses the port, stop it or \
+         change the address"
     )]
     Bind { address: SocketAddr, source: io::Error },
     #[error("receive.edge.tls: {0}")]
@@ -69,7 +72,7 @@ enum PeerAuth {
     Members { cluster_auth: ClusterAuth, orphans: OrphanedLogs },
 }
 
-/// What all sessions share.
+/// The state that all sessions share.
 struct SessionContext {
     store: Store,
     telemetry: Telemetry,
@@ -79,7 +82,7 @@ struct SessionContext {
     node: NodeId,
     name: String,
     max_age: Duration,
-    /// A reload has put another listener on the same address, so the sessions that end are to connect again.
+    /// A reload has put another listener on the same address, so the edges of ending sessions should reconnect.
     is_replaced: AtomicBool,
 }
 
@@ -98,7 +101,7 @@ impl SessionContext {
         })
     }
 
-    /// Largest content of a bundle, so that one bundle takes only a part of the memory budget.
+    /// Returns the maximum content size of a bundle, so that one bundle uses only a part of the memory budget.
     fn bundles(&self) -> u32 {
         (self.budget.limit() / BUNDLE_SHARE).min(BUNDLE_BYTES_MAX as u64) as u32
     }
@@ -111,14 +114,14 @@ impl SessionContext {
     }
 }
 
-/// The port, bound and not yet served.
+/// A listener that is bound but not yet served.
 pub struct Listener {
-    /// After a reload it is shared with the listener that serves the same address next.
+    /// During a reload, the endpoint is shared with the next listener on the same address.
     endpoint: Arc<Endpoint>,
-    /// None: for members.
+    /// This is `None` for the hand-over listener.
     tls: Option<Arc<tls::Server>>,
-    transfer: Arc<SessionContext>,
-    most: usize,
+    context: Arc<SessionContext>,
+    max_connections: usize,
 }
 
 /// Opens the listener for edges, again after each change of `receive.edge`. Clones share the state.
@@ -134,7 +137,7 @@ struct BinderState {
 }
 
 impl Binder {
-    /// Changes nothing for a listener that is being served. Must run inside a tokio runtime.
+    /// Binds a listener without affecting one that is being served. It must run inside a tokio runtime.
     pub fn bind(&self, config: &EdgeReceiver, parts: &Parts<'_>) -> Result<Listener, ListenError> {
         let failed = |source| ListenError::Bind { address: config.listen, source };
         let tls = tls::Server::load(&config.tls, &[ALPN])?;
@@ -156,8 +159,8 @@ impl Binder {
         };
         let nodes = state.nodes.get_or_insert_with(|| (NodeOwners::new(parts.storage), parts.connections()));
         let (owners, connections) = nodes.clone();
-        let transfer = SessionContext::new(parts, PeerAuth::Edges(owners), connections, config.max_connection_age);
-        Ok(Listener { endpoint, tls: Some(tls), transfer, most: config.max_connections as usize })
+        let context = SessionContext::new(parts, PeerAuth::Edges(owners), connections, config.max_connection_age);
+        Ok(Listener { endpoint, tls: Some(tls), context, max_connections: config.max_connections as usize })
     }
 }
 
@@ -177,7 +180,8 @@ impl Parts<'_> {
 }
 
 impl Listener {
-    /// Binds the hand-over listener. If `at` is in use, another port is taken, since the port is gossiped. Must run inside a tokio runtime.
+    /// Binds the hand-over listener. If `at` is in use, any free port will do, because the port is gossiped. It must
+    /// run inside a tokio runtime.
     pub fn bind_hand_over(
         at: SocketAddr,
         cluster_auth: ClusterAuth,
@@ -186,19 +190,19 @@ impl Listener {
     ) -> Result<Listener, String> {
         let server = transport::server(cluster_auth::server()?).map_err(|e| e.to_string())?;
         let socket = transport::socket(at).or_else(|error| {
-            tracing::info!(%error, "UDP {at} (cluster.hand_over_port) is not available, using another port");
+            tracing::info!(%error, "UDP {at} (cluster.hand_over_port) is not available; using another port");
             transport::socket(SocketAddr::new(at.ip(), 0))
         });
-        let socket = socket.map_err(|e| format!("no UDP port at {}: {e}", at.ip()))?;
+        let socket = socket.map_err(|e| format!("cannot bind a UDP port on {}: {e}", at.ip()))?;
         let secret = parts.store.folder().node().0;
         let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime));
         let members = PeerAuth::Members { cluster_auth, orphans };
-        let transfer = SessionContext::new(parts, members, parts.connections(), MEMBER_AGE);
+        let context = SessionContext::new(parts, members, parts.connections(), MEMBER_AGE);
         Ok(Listener {
             endpoint: Arc::new(endpoint.map_err(|e| e.to_string())?),
             tls: None,
-            transfer,
-            most: MEMBERS_MAX,
+            context,
+            max_connections: MEMBERS_MAX,
         })
     }
 
@@ -206,19 +210,19 @@ impl Listener {
         self.endpoint.local_addr().ok()
     }
 
-    /// Until `stopped` turns true; then every session sends its last acknowledgement, and closes.
+    /// Serves until `stopped` is true. Every session then sends its last acknowledgement and closes.
     pub async fn serve(self, mut stopped: watch::Receiver<bool>) {
-        // An endpoint that is taken over still has the certificates of the listener before.
+        // A reused endpoint still has the certificates of the previous listener.
         if let Some(Ok(config)) = self.tls.as_ref().map(|tls| transport::server(tls.current())) {
             self.endpoint.set_server_config(Some(config));
         }
         let (mut sessions, (end_sessions, sessions_end)) = (JoinSet::new(), watch::channel(false));
-        let mut look = tokio::time::interval(tls::CHECK_EVERY);
+        let mut reload_check = tokio::time::interval(tls::CHECK_EVERY);
         loop {
             let incoming = tokio::select! {
                 biased;
                 () = until_set(&mut stopped) => break,
-                _ = look.tick() => {
+                _ = reload_check.tick() => {
                     self.renew();
                     continue;
                 }
@@ -226,12 +230,12 @@ impl Listener {
                 incoming = self.endpoint.accept() => incoming,
             };
             let Some(incoming) = incoming else { break };
-            if let Some(incoming) = self.evaluate(incoming, sessions.len()) {
-                sessions.spawn(session::run(self.transfer.clone(), incoming, sessions_end.clone()));
+            if let Some(incoming) = self.screen_incoming(incoming, sessions.len()) {
+                sessions.spawn(session::run(self.context.clone(), incoming, sessions_end.clone()));
             }
         }
         let last_user = Arc::into_inner(self.endpoint);
-        self.transfer.is_replaced.store(last_user.is_none(), Ordering::Relaxed);
+        self.context.is_replaced.store(last_user.is_none(), Ordering::Relaxed);
         last_user.iter().for_each(|endpoint| endpoint.set_server_config(None));
         end_sessions.send_replace(true);
         let all = async { while sessions.join_next().await.is_some() {} };
@@ -239,17 +243,22 @@ impl Listener {
             tracing::warn!("some edges did not get their last acknowledgement; they will resend");
         }
         let Some(endpoint) = last_user else { return };
-        endpoint.close(CLOSED, b"this gateway has ended");
+        endpoint.close(CLOSED, b"the gateway has shut down");
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
     }
 
-    /// None: it was answered already.
-    fn evaluate(&self, incoming: Incoming, sessions: usize) -> Option<Incoming> {
-        let admitted = self.transfer.connections.count() as usize;
+    /// Returns `None` if the connection was refused or asked to validate its address.
+    fn screen_incoming(&self, incoming: Incoming, sessions: usize) -> Option<Incoming> {
+        let admitted = self.context.connections.count() as usize;
         let in_handshake = sessions.saturating_sub(admitted);
-        if admitted >= self.most || in_handshake >= 2 * HANDSHAKES {
-            tracing::warn!(address = %incoming.remote_address(), admitted, in_handshake, "too many gateways: connection rejected (receive.edge.max_connections)");
-            self.transfer.telemetry.edges().refused("crowded");
+        if admitted >= self.max_connections || in_handshake >= 2 * HANDSHAKES {
+            tracing::warn!(
+                address = %incoming.remote_address(),
+                admitted,
+                in_handshake,
+                "too many gateways are connected; refusing the connection (receive.edge.max_connections)"
+            );
+            self.context.telemetry.edges().refused("crowded");
             incoming.refuse();
             return None;
         }
@@ -268,12 +277,12 @@ impl Listener {
             ReloadOutcome::Renewed => match transport::server(tls.current()) {
                 Ok(config) => {
                     self.endpoint.set_server_config(Some(config));
-                    tracing::info!("certificate for other gateways renewed; open connections stay");
+                    tracing::info!("reloaded the certificate of receive.edge; open connections are kept");
                 }
-                Err(error) => tracing::error!(%error, "certificate for other gateways not renewed"),
+                Err(error) => tracing::error!(%error, "cannot reload the certificate of receive.edge"),
             },
             ReloadOutcome::Kept(error) => {
-                tracing::error!(%error, "certificate for other gateways not renewed: the old one stays")
+                tracing::error!(%error, "cannot reload the certificate of receive.edge; keeping the previous one")
             }
         }
     }

@@ -1,8 +1,8 @@
-//! Allows one connection for each node id.
+//! Allows one connection for each node ID.
 //!
-//! A reconnect of the same process replaces the old connection. Another process replaces it only if the old one does not respond within
-//! [`LIVENESS_TIMEOUT`]; otherwise it is rejected as a duplicate identity, with both addresses. All connections share one budget of receive
-//! windows.
+//! A reconnect of the same process replaces the old connection. Another process replaces it only if the old one does
+//! not respond within [`LIVENESS_TIMEOUT`]; otherwise it is rejected as a duplicate identity, with both addresses. All
+//! connections share one budget of receive windows.
 
 use super::super::transport::CONNECTION_WINDOW;
 use quinn::{Connection, VarInt};
@@ -15,18 +15,18 @@ use wal::{Epoch, NodeId};
 
 /// How long a connected node has to respond, in addition to the round-trip time.
 const LIVENESS_TIMEOUT: Duration = Duration::from_millis(750);
-/// Polling interval during that wait.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Least that a connection may have in flight. Unit: bytes.
+/// The polling interval during that wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The minimum receive window of a connection, in bytes.
 const WINDOW_MIN: u64 = 64 << 10;
-/// Close code for a connection replaced by a newer one of the same node.
+/// The close code for a connection that is replaced by a newer one of the same node.
 const REPLACED: VarInt = VarInt::from_u32(2);
 
 #[derive(Clone)]
 struct ActiveConnection {
     epoch: Epoch,
     connection: Connection,
-    /// Closes when the slot is free.
+    /// This channel closes when the slot is released.
     taken: watch::Receiver<()>,
 }
 
@@ -36,22 +36,23 @@ pub(super) struct NodeConnections(Arc<Mutex<Inner>>);
 
 struct Inner {
     admitted: BTreeMap<NodeId, ActiveConnection>,
-    /// The receive window of all connections together, and the current share of each. Unit: bytes.
+    /// The total receive window of all connections and the current window of each, in bytes.
     receive_window_total: u64,
     window: u32,
 }
 
-/// A node's right to send; the next connection of the node waits until it is dropped.
+/// A node's right to send. The node's next connection waits until it is dropped.
 pub(super) struct NodeSlot {
     connections: NodeConnections,
     node: NodeId,
     _taken: watch::Sender<()>,
 }
 
-/// The node sends from elsewhere.
+/// The node is already connected from another process.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "node {node} is connected from {first} and now comes from {second} too: two gateways run with one identity; give one of them a storage.path of its own"
+    "node {node} is already connected from {first} and now also connects from {second}; two gateways have the same \
+     identity, so give one of them its own storage.path"
 )]
 pub(super) struct InUse {
     node: NodeId,
@@ -60,7 +61,7 @@ pub(super) struct InUse {
 }
 
 impl NodeConnections {
-    /// `space`: for received bytes that are not read yet, all connections together.
+    /// `space` is the total receive window of all connections, in bytes.
     pub(super) fn new(space: u64) -> NodeConnections {
         NodeConnections(Arc::new(Mutex::new(Inner {
             admitted: BTreeMap::new(),
@@ -77,7 +78,7 @@ impl NodeConnections {
         self.lock().admitted.len() as u64
     }
 
-    /// Takes the node's slot, from a connection that is dead if need be. Safe to cancel.
+    /// Claims the node's slot, replacing a dead connection if necessary. It is cancel safe.
     pub(super) async fn take(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, InUse> {
         loop {
             let mut before = match self.try_claim(node, epoch, connection) {
@@ -89,12 +90,12 @@ impl NodeConnections {
                 return Err(InUse { node, first, second });
             }
             before.connection.close(REPLACED, b"the node has reconnected");
-            // Nothing is ever sent on it: it fails when the slot is given up.
+            // Nothing is ever sent on this channel. It fails when the slot is released.
             let _ = before.taken.changed().await;
         }
     }
 
-    /// Err: the current holder of the slot.
+    /// Returns the current holder as the error if the slot is taken.
     fn try_claim(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, ActiveConnection> {
         let mut inner = self.lock();
         if let Some(before) = inner.admitted.get(&node) {
@@ -107,18 +108,18 @@ impl NodeConnections {
         Ok(NodeSlot { connections: self.clone(), node, _taken: sender })
     }
 
-    /// Whether it responds to a liveness check.
+    /// Returns whether the peer responds to a liveness check.
     async fn is_alive(&self, connection: &Connection) -> bool {
         let received = || connection.stats().udp_rx.datagrams;
         let before = received();
-        // There is no call for a ping. A window that grows is sent to the other side, which has to confirm it.
+        // Quinn has no API for a ping. A larger window is announced to the peer, which must acknowledge it.
         let window = self.lock().window;
         connection.set_receive_window(VarInt::from_u32(window + 1));
         connection.set_receive_window(VarInt::from_u32(window));
         let max_wait = LIVENESS_TIMEOUT + connection.rtt() * 3;
         let listen = async {
             while received() == before {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         connection.close_reason().is_none() && tokio::time::timeout(max_wait, listen).await.is_ok()

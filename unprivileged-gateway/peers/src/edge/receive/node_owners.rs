@@ -1,7 +1,8 @@
-//! Binds each node id to the certificate name that it first came with.
+//! Binds each node ID to the certificate name with which it first connected.
 //!
-//! The list is a text file in the storage folder, one line a node, synced before the first record of that node is taken. Removing a
-//! line with an editor frees the node. Limitation: it grows by a line for every node that ever came, up to [`NODES_MAX`].
+//! The list is a text file in the storage directory with one line per node. A line is synced before the node's first
+//! record is accepted. Removing the line with an editor releases the node. Limitation: the file grows by a line for
+//! every node that ever connected, up to [`NODES_MAX`].
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -9,27 +10,28 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use wal::NodeId;
 
-/// Name of the file below `storage.path`.
+/// The name of the file in `storage.path`.
 pub(super) const FILE: &str = "edges";
-/// Nodes that are remembered; a certificate must not be able to fill the disk with names.
+/// The maximum number of nodes in the file, so that one certificate cannot fill the disk.
 const NODES_MAX: usize = 65_536;
-/// Bytes of a name that is remembered; DNS allows 253.
+/// The maximum length of a name. DNS allows 253 bytes.
 const NAME_BYTES_MAX: usize = 512;
 
 /// Why a node is not admitted under this certificate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OwnershipError {
     #[error(
-        "node {node} belongs to the certificate of {owner}, and this one is of {name}: give the edge its own storage.path, or remove its line from {file}"
+        "node {node} is bound to the certificate name {owner}, but the certificate is for {name}; give the edge its \
+         own storage.path, or remove its line from {file}"
     )]
     Owned { node: NodeId, owner: String, name: String, file: String },
-    #[error("{file} names {NODES_MAX} nodes already: remove those that are gone")]
+    #[error("{file} already lists {NODES_MAX} nodes; remove those that no longer exist")]
     Crowded { file: String },
-    #[error("{file} cannot be read or written: {source}")]
+    #[error("cannot read or write {file}: {source}")]
     Disk { file: String, source: io::Error },
 }
 
-/// The certificate name of each node. Cheap to clone.
+/// The certificate name of each node. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct NodeOwners {
     path: PathBuf,
@@ -41,7 +43,8 @@ impl NodeOwners {
         NodeOwners { path: storage.join(FILE), writing: Arc::default() }
     }
 
-    /// Checks that `node` belongs to one of the certificate's names, and enters it under the first if it is new. Blocks on the disk.
+    /// Checks that `node` belongs to one of the certificate's names. A new node is recorded under the first name. It
+    /// blocks on disk I/O.
     pub(super) fn admit(&self, node: NodeId, names: &[String]) -> Result<(), OwnershipError> {
         let _one_writer = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let file = || self.path.display().to_string();
@@ -64,7 +67,7 @@ impl NodeOwners {
             return Err(OwnershipError::Crowded { file: file() });
         }
         let name = names.first().map_or("", String::as_str);
-        // A line that a crash cut short must not swallow this one.
+        // If a crash has truncated the last line, the new one must not be joined to it.
         let begin = if contents.is_empty() || contents.ends_with('\n') { "" } else { "\n" };
         self.append(&format!("{begin}{id} {name}\n")).map_err(disk)
     }
@@ -84,18 +87,18 @@ impl NodeOwners {
         let mut file = File::options().append(true).create(true).open(&self.path)?;
         file.write_all(line.as_bytes())?;
         file.sync_data()?;
-        if let (true, Some(folder)) = (is_new, self.path.parent()) {
-            File::open(folder)?.sync_all()?;
+        if let (true, Some(directory)) = (is_new, self.path.parent()) {
+            File::open(directory)?.sync_all()?;
         }
         Ok(())
     }
 }
 
-/// The DNS and URI names of a certificate. `der`: the certificate itself, already verified.
+/// Returns the DNS and URI names of a certificate that is already verified.
 pub(super) fn names_of(der: &rustls::pki_types::CertificateDer<'_>) -> Vec<String> {
-    let fine =
+    let is_valid =
         |name: &String| name.len() <= NAME_BYTES_MAX && !name.chars().any(|c| c.is_control() || c.is_whitespace());
-    net::certificate::names(der).into_iter().filter(fine).collect()
+    net::certificate::names(der).into_iter().filter(is_valid).collect()
 }
 
 #[cfg(test)]
@@ -108,19 +111,19 @@ mod tests {
 
     #[test]
     fn a_node_never_appears_under_a_second_name_until_its_line_is_removed() -> io::Result<()> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let (one, two) = (NodeId([1; 16]), NodeId([2; 16]));
-        let owners = NodeOwners::new(folder.path());
+        let owners = NodeOwners::new(directory.path());
         assert!(owners.admit(one, &names(&["a.example", "b.example"])).is_ok());
         assert!(owners.admit(one, &names(&["z.example", "a.example"])).is_ok(), "the order of names does not matter");
-        assert!(owners.admit(two, &names(&["a.example"])).is_ok(), "a name may own several");
-        let denied = owners.admit(one, &names(&["b.example"])).expect_err("it belongs to a.example").to_string();
+        assert!(owners.admit(two, &names(&["a.example"])).is_ok(), "a name may own several nodes");
+        let denied = owners.admit(one, &names(&["b.example"])).expect_err("the node belongs to a.example").to_string();
         assert!(denied.contains("a.example") && denied.contains("b.example") && denied.contains(FILE), "{denied}");
-        // After a restart, and after an operator has taken the line out.
-        let owners = NodeOwners::new(folder.path());
+        // The binding survives a restart, and ends when an operator removes the line.
+        let owners = NodeOwners::new(directory.path());
         assert!(owners.admit(one, &names(&["b.example"])).is_err());
-        std::fs::write(folder.path().join(FILE), format!("{two} a.example\n{one}"))?;
-        assert!(owners.admit(one, &names(&["b.example"])).is_ok(), "half a line says nothing");
+        std::fs::write(directory.path().join(FILE), format!("{two} a.example\n{one}"))?;
+        assert!(owners.admit(one, &names(&["b.example"])).is_ok(), "a truncated line is ignored");
         assert!(owners.admit(one, &names(&["a.example"])).is_err());
         assert!(owners.admit(two, &names(&["a.example"])).is_ok());
         Ok(())
@@ -128,10 +131,12 @@ mod tests {
 
     #[test]
     fn a_certificates_names_are_those_of_dns_and_uri() {
-        let key = rcgen::KeyPair::generate().expect("a key");
-        let mut params = rcgen::CertificateParams::new(names(&["edge-1.example"])).expect("names");
-        params.subject_alt_names.push(rcgen::SanType::URI("spiffe://example/edge/1".try_into().expect("ascii")));
-        let certificate = params.self_signed(&key).expect("signed");
+        let key = rcgen::KeyPair::generate().expect("the key is generated");
+        let mut params = rcgen::CertificateParams::new(names(&["edge-1.example"])).expect("the name is valid");
+        params
+            .subject_alt_names
+            .push(rcgen::SanType::URI("spiffe://example/edge/1".try_into().expect("the URI is ASCII")));
+        let certificate = params.self_signed(&key).expect("the certificate is signed");
         assert_eq!(names_of(certificate.der()), ["edge-1.example", "spiffe://example/edge/1"]);
     }
 }

@@ -13,47 +13,47 @@ use std::time::Duration;
 use telemetry::now_ns;
 use wal::{NewFrame, Stream};
 
-/// Appended frames after which a sync is awaited. Unit: bytes.
-const OPEN_MAX: usize = 1 << 20;
+/// A sync is awaited after this many appended bytes.
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 /// The retry delay for a refused member.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
-    transfer: &SessionContext,
+    context: &SessionContext,
     origin: &Origin,
     begin: Begin,
     mut inbox: MessageReader<RecvStream>,
     mut out: SendStream,
 ) {
-    if let Err(refused) = take(transfer, origin, begin, &mut inbox, &mut out).await {
-        tracing::warn!(node = %origin.node, why = refused.why, "quarantined records of a member that leaves were refused");
+    if let Err(refused) = receive_frames(context, origin, begin, &mut inbox, &mut out).await {
+        tracing::warn!(node = %origin.node, why = refused.why, "refused the quarantined records of a leaving member");
         session::send_final(&mut out, Message::Refused(refused)).await;
     }
 }
 
-async fn take(
-    transfer: &SessionContext,
+async fn receive_frames(
+    context: &SessionContext,
     origin: &Origin,
     begin: Begin,
     inbox: &mut MessageReader<RecvStream>,
     out: &mut SendStream,
 ) -> Result<(), Refused> {
-    let (quarantine, stream) = (transfer.store.quarantine(), Stream::Gateway(origin.node, begin.epoch));
+    let (quarantine, stream) = (context.store.quarantine(), Stream::Gateway(origin.node, begin.epoch));
     let unavailable = |why: String| refused(Reason::Unavailable, RETRY_AFTER, why);
     let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, (begin.first, begin.next), now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
-    let (mut next, mut notified, mut open) = (begin.next, begin.next, 0);
+    let (mut next, mut acked, mut unsynced) = (begin.next, begin.next, 0);
     loop {
-        let ready = if open < OPEN_MAX { inbox.next().now_or_never() } else { None };
+        let ready = if unsynced < UNSYNCED_BYTES_MAX { inbox.next().now_or_never() } else { None };
         let arrived = match ready {
             Some(arrived) => arrived,
             None => {
-                if next > notified {
+                if next > acked {
                     quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
                     if out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await.is_err() {
                         return Ok(());
                     }
-                    (notified, open) = (next, 0);
+                    (acked, unsynced) = (next, 0);
                 }
                 inbox.next().await
             }
@@ -75,17 +75,17 @@ async fn take(
                     ..NewFrame::default()
                 };
                 quarantine.append_frames(frame).map_err(|refusal| unavailable(refusal.message))?;
-                (next, open) = (seq + 1, open + payload.len());
+                (next, unsynced) = (seq + 1, unsynced + payload.len());
             }
             Message::Gap(gap) if gap.from == next => {
                 let declared = quarantine.log().gap(&stream, gap.from, gap.to, gap.cause.name(), now_ns());
                 declared.map_err(|e| unavailable(e.to_string()))?;
                 next = gap.to;
             }
-            _ => return Err(refused(Reason::Order, RETRY_AFTER, format!("number {next} of the quarantine was due"))),
+            _ => return Err(refused(Reason::Order, RETRY_AFTER, format!("expected quarantine frame {next}"))),
         }
     }
-    if next > notified {
+    if next > acked {
         quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
         let _ = out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await;
     }

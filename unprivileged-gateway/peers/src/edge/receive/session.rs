@@ -1,6 +1,7 @@
-//! One connection of an edge: checks certificate, node owner and uniqueness, then receives one stream for each signal.
+//! Handles one connection of an edge. It checks the certificate, the node's owner and its uniqueness, and then receives
+//! one stream for each signal.
 //!
-//! At its maximum age or at shutdown no further frame is begun, and what is synced is acknowledged.
+//! At the maximum connection age or at shutdown, no further frame is read, and the synced frames are acknowledged.
 
 use super::super::cluster_auth::{ClusterAuth, HandOverRole};
 use super::super::message_reader::{MessageReader, ReceivedMessage};
@@ -21,18 +22,19 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Timeout of the handshake, and then of the hello.
+/// The timeout of the handshake, and then of the Hello.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How long the streams may take to send their last acknowledgements, once they stop reading.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// How long a refusal may take to be read.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
-/// A connection's maximum age is up to a tenth shorter, so that edges that connected together do not reconnect together.
+/// A connection's maximum age is up to a tenth shorter, so that edges that connected together do not reconnect
+/// together.
 const AGE_JITTER: f64 = 0.1;
-/// Close code after a refusal.
+/// The close code after a refusal.
 const REFUSED: VarInt = VarInt::from_u32(1);
 
-/// The first stream.
+/// The first stream of a connection.
 struct Control {
     out: SendStream,
     inbox: MessageReader<RecvStream>,
@@ -44,22 +46,21 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
     let connection = match timeout(HANDSHAKE_MAX, handshake).await {
         Ok(Ok(connection)) => connection,
         other => {
-            let why =
-                other.map_or("it took too long".to_owned(), |e| e.map_or_else(|e| e.to_string(), |_| String::new()));
-            tracing::warn!(%address, why, "a gateway was not admitted: the handshake failed");
+            let why = other.map_or("timed out".to_owned(), |e| e.map_or_else(|e| e.to_string(), |_| String::new()));
+            tracing::warn!(%address, why, "refused a gateway: the handshake failed");
             return context.telemetry.edges().refused("handshake");
         }
     };
     let Ok(Some((mut control, hello))) = timeout(HANDSHAKE_MAX, hello(&connection)).await else {
-        tracing::warn!(%address, "a gateway was not admitted: it did not send Hello");
+        tracing::warn!(%address, "refused a gateway: it did not send Hello");
         context.telemetry.edges().refused(Reason::Malformed.name());
-        return connection.close(REFUSED, b"no Hello");
+        return connection.close(REFUSED, b"expected Hello");
     };
     let names = certificate(&connection);
     let slot = match admit(&context, &connection, &mut control, &hello, &names).await {
         Ok(slot) => slot,
         Err(refused) => {
-            tracing::warn!(%address, node = %hello.node, name = hello.name, why = refused.why, "a gateway was not admitted");
+            tracing::warn!(%address, node = %hello.node, name = hello.name, why = refused.why, "refused a gateway");
             context.telemetry.edges().refused(refused.reason.name());
             let why = refused.why.clone();
             let _ = timeout(REFUSAL_MAX, send_final(&mut control.out, Message::Refused(refused))).await;
@@ -72,7 +73,7 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
     context.telemetry.edges().arrived(node.clone(), peer);
     let why = serve(&context, &connection, &mut control, &hello, stopped).await;
     context.telemetry.edges().left(&node);
-    tracing::info!(%address, node, name = hello.name, why, "an edge has left");
+    tracing::info!(%address, node, name = hello.name, why, "an edge has disconnected");
     drop(slot);
 }
 
@@ -90,7 +91,7 @@ fn certificate(connection: &Connection) -> Vec<String> {
     identity.as_ref().and_then(|chain| chain.first()).map(names_of).unwrap_or_default()
 }
 
-/// Errors: what the edge is sent before the connection closes.
+/// On failure, returns the refusal to send before the connection is closed.
 async fn admit(
     context: &Arc<SessionContext>,
     connection: &Connection,
@@ -100,13 +101,15 @@ async fn admit(
 ) -> Result<NodeSlot, Refused> {
     let refused = |reason, after_ms, why: String| Refused { reason, after_ms, at: 0, why };
     if hello.version != VERSION {
-        let why =
-            format!("this core speaks version {VERSION} of the edge protocol, the edge {}: update both", hello.version);
+        let why = format!(
+            "the core uses version {VERSION} of the edge protocol, but the edge uses version {}; update both",
+            hello.version
+        );
         return Err(refused(Reason::Version, 60_000, why));
     }
     match &context.listener {
         PeerAuth::Edges(_) if names.is_empty() => {
-            let why = "the certificate has no name: it needs a DNS name or a URI as subjectAltName".to_owned();
+            let why = "the certificate has no name; it needs a DNS name or a URI as subjectAltName".to_owned();
             return Err(refused(Reason::Name, 60_000, why));
         }
         PeerAuth::Edges(owners) => {
@@ -118,7 +121,7 @@ async fn admit(
             let Ok(Ok(Some(ReceivedMessage { message: Message::KeyProof(key_proof), .. }))) =
                 timeout(HANDSHAKE_MAX, control.inbox.next()).await
             else {
-                return Err(refused(Reason::Malformed, 60_000, "a key proof was expected".into()));
+                return Err(refused(Reason::Malformed, 60_000, "expected a key proof".into()));
             };
             let checked = cluster_auth.verify_peer(connection, (HandOverRole::LeavingNode, hello.node), &key_proof);
             checked.map_err(|(reason, why)| refused(reason, 60_000, why.to_owned()))?;
@@ -128,7 +131,7 @@ async fn admit(
     slot.map_err(|taken| refused(Reason::InUse, 30_000, taken.to_string()))
 }
 
-/// Until the connection ends. Gives the reason.
+/// Serves the connection until it ends, and returns the reason.
 async fn serve(
     context: &Arc<SessionContext>,
     connection: &Connection,
@@ -153,7 +156,7 @@ async fn serve(
     }
     let origin = Origin { node: hello.node, turns: Arc::new(Signal::ALL.map(|_| Mutex::new(()))) };
     let (leave, leaving) = watch::channel(false);
-    let mut lanes = JoinSet::new();
+    let mut receivers = JoinSet::new();
     let age = tokio::time::sleep(context.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
     tokio::pin!(age);
     let go_away = loop {
@@ -162,52 +165,56 @@ async fn serve(
                 break if context.is_replaced.load(Ordering::Relaxed) { GoAway::Aged } else { GoAway::Draining };
             }
             () = &mut age => break GoAway::Aged,
-            Some(_) = lanes.join_next(), if !lanes.is_empty() => {}
+            Some(_) = receivers.join_next(), if !receivers.is_empty() => {}
             stream = connection.accept_bi() => match stream {
-                Ok(stream) => drop(lanes.spawn(signal_receiver::run(context.clone(), origin.clone(), stream, leaving.clone()))),
+                Ok(stream) => {
+                    receivers.spawn(signal_receiver::run(context.clone(), origin.clone(), stream, leaving.clone()));
+                }
                 Err(e) => {
-                    // Their frames are in the log; the connection is gone.
-                    lanes.shutdown().await;
+                    // The connection is lost, but the appended frames remain in the WAL.
+                    receivers.shutdown().await;
                     return e.to_string();
                 }
             },
-            received = control.inbox.next() => match (&context.listener, received.ok().flatten().map(|received| received.message)) {
-                (PeerAuth::Members { orphans, .. }, Some(Message::Remains(remains))) => orphans.note(&hello.name, remains),
+            received = control.inbox.next() => match (&context.listener, received.ok().flatten().map(|r| r.message)) {
+                (PeerAuth::Members { orphans, .. }, Some(Message::Remains(remains))) => {
+                    orphans.note(&hello.name, remains);
+                }
                 (PeerAuth::Edges(_), Some(Message::Report(report))) => {
                     context.telemetry.fleet().record(hello.node.to_string(), report, Instant::now());
                 }
-                // The edge has ended, or breaks the protocol.
+                // The edge has closed the stream or violated the protocol.
                 _ => {
-                    lanes.shutdown().await;
+                    receivers.shutdown().await;
                     connection.close(CLOSED, b"");
-                    return "it closed the connection".to_owned();
+                    return "the edge closed the connection".to_owned();
                 }
             },
         }
     };
     let _ = timeout(SETTLE_MAX, control.out.write_all(&Message::Leaving(go_away).bytes(0))).await;
     let _ = leave.send(true);
-    close(connection, control, lanes, go_away).await
+    close(connection, control, receivers, go_away).await
 }
 
 /// Lets the streams send their last acknowledgements, and closes. Returns the reason.
-async fn close(connection: &Connection, control: &mut Control, mut lanes: JoinSet<()>, go_away: GoAway) -> String {
-    let _ = timeout(SETTLE_MAX, async { while lanes.join_next().await.is_some() {} }).await;
-    lanes.shutdown().await;
+async fn close(connection: &Connection, control: &mut Control, mut receivers: JoinSet<()>, go_away: GoAway) -> String {
+    let _ = timeout(SETTLE_MAX, async { while receivers.join_next().await.is_some() {} }).await;
+    receivers.shutdown().await;
     let _ = timeout(REFUSAL_MAX, async {
         drop(control.out.finish());
         control.out.stopped().await
     })
     .await;
     let why = match go_away {
-        GoAway::Aged => "the connection is old and is renewed",
-        GoAway::Draining => "this gateway is about to end",
+        GoAway::Aged => "the connection has reached its maximum age",
+        GoAway::Draining => "the gateway is shutting down",
     };
     connection.close(CLOSED, why.as_bytes());
     why.to_owned()
 }
 
-/// Sends a leaving member our key proof and how much of its log is stored here. Errors: why the session ends.
+/// Sends a leaving member our key proof and the positions up to which its WALs are stored here.
 async fn send_progress(
     context: &SessionContext,
     cluster_auth: &ClusterAuth,
@@ -215,12 +222,13 @@ async fn send_progress(
     control: &mut Control,
     hello: &Hello,
 ) -> Result<(), String> {
-    let key_proof =
-        cluster_auth.prove_key(connection, HandOverRole::Successor, hello.node).ok_or("the session gives no proof")?;
+    let key_proof = cluster_auth
+        .prove_key(connection, HandOverRole::Successor, hello.node)
+        .ok_or("the TLS session exports no keying material")?;
     let mut reported = Message::KeyProof(key_proof).bytes(0);
     for signal in Signal::ALL {
         let upto = timeout(SETTLE_MAX, context.store.stored_up_to(signal, hello.node)).await;
-        let upto = upto.map_err(|_| format!("the disk under the {signal} log does not answer"))?;
+        let upto = upto.map_err(|_| format!("timed out waiting for the disk of the {signal} WAL"))?;
         reported.extend(Message::Held(StoredUpTo { signal: signal as u8, upto }).bytes(0));
     }
     let upto = context.store.quarantine().log().node_progress(hello.node).synced;

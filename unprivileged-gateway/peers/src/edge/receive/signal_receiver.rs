@@ -1,7 +1,8 @@
-//! Receives one signal of one edge: appends frames in order and acknowledges them after the sync.
+//! Receives one signal of one edge. Frames are appended in order and acknowledged after the sync.
 //!
-//! Invariant: a frame and its origin's sequence number are one WAL record, so the WAL itself knows how far it is ([`store::Store::reach`]).
-//! Bundles are appended frame by frame. A refused frame ends the stream; the edge resumes at the last acknowledgement.
+//! Invariant: a frame and its origin's sequence number are one WAL record, so the WAL itself records the progress
+//! ([`store::Store::reach`]). Bundles are appended frame by frame. A refused frame ends the stream, and the edge
+//! resumes at the last acknowledgement.
 
 use super::super::bundle::BundleReader;
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
@@ -23,24 +24,24 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 use wal::{DestinationId, NodeId, Stream};
 
-/// Unsynced bytes of one stream at which reading pauses.
+/// Reading pauses when a stream has this many unsynced bytes.
 const UNSYNCED_MAX: u64 = 4 << 20;
-/// How long a frame waits for a disk that is slow; then the edge has to retry.
+/// How long a frame waits for a slow disk before the edge has to retry.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a few bytes may take to be written.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// The timeout for writing an acknowledgement or a refusal.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long appended frames may take to be synced when the stream ends.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// The retry delay if the WAL gives none.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// When to retry a signal that nothing here takes.
+/// The retry delay for a signal that has no destination here.
 const UNSERVED: Duration = Duration::from_secs(30);
 
 /// The sender of the frames.
 #[derive(Clone)]
 pub(super) struct Origin {
     pub(super) node: NodeId,
-    /// One stream per signal: the next one waits until the previous one is settled.
+    /// These locks allow one stream per signal. The next stream waits until the previous one has finished.
     pub(super) turns: Arc<[Mutex<()>; 4]>,
 }
 
@@ -60,7 +61,7 @@ struct UnsyncedFrames {
     bytes: u64,
 }
 
-/// Read, and not yet taken by the log.
+/// A message that is read but not yet appended to the WAL.
 struct PendingFrame {
     message: Message,
     payload: Bytes,
@@ -69,56 +70,57 @@ struct PendingFrame {
 }
 
 struct SignalReceiver {
-    transfer: Arc<SessionContext>,
+    context: Arc<SessionContext>,
     signal: Signal,
     source: Source,
     begin: Begin,
     node: NodeId,
-    /// In a hand-over: the destinations that may still need the frames.
+    /// During a hand-over, these are the destinations that may still need the frames.
     waiting: Vec<DestinationId>,
     stream: Stream,
     inbox: MessageReader<RecvStream>,
     out: SendStream,
     rounds: watch::Receiver<u64>,
-    /// The number that must come next.
+    /// The sequence number that is expected next.
     next: u64,
     acked: u64,
     appended: VecDeque<UnsyncedFrames>,
     unsynced: u64,
     front: Option<PendingFrame>,
-    /// What is left of a bundle. Its permit goes with it.
+    /// The remaining frames of a bundle, with its permit.
     bundle: Option<(BundleReader, Option<Permit>)>,
 }
 
 pub(super) async fn run(
-    transfer: Arc<SessionContext>,
+    context: Arc<SessionContext>,
     origin: Origin,
     (mut out, from): (SendStream, RecvStream),
     mut leaving: watch::Receiver<bool>,
 ) {
-    let mut inbox = MessageReader::new(from, Some(transfer.budget.clone()));
+    let mut inbox = MessageReader::new(from, Some(context.budget.clone()));
     let begin = match inbox.next().await {
         Ok(Some(ReceivedMessage { message: Message::Begin(begin), .. })) => begin,
-        _ => return transfer.telemetry.edges().refused(Reason::Malformed.name()),
+        _ => return context.telemetry.edges().refused(Reason::Malformed.name()),
     };
-    if let (QUARANTINE, PeerAuth::Members { .. }) = (begin.signal, &transfer.listener) {
-        return quarantine::run(&transfer, &origin, begin, inbox, out).await;
+    if let (QUARANTINE, PeerAuth::Members { .. }) = (begin.signal, &context.listener) {
+        return quarantine::run(&context, &origin, begin, inbox, out).await;
     }
     let Some(signal) = Signal::ALL.get(usize::from(begin.signal)).copied() else {
-        let refused = refused(Reason::Unserved, UNSERVED, "this core knows no such signal".into());
+        let refused = refused(Reason::Unserved, UNSERVED, "the core does not support this signal".into());
         return session::send_final(&mut out, Message::Refused(refused)).await;
     };
     let _turn = origin.turns[signal as usize].lock().await;
-    let Some(log) = transfer.store.log(signal) else {
+    let Some(log) = context.store.log(signal) else {
         let why = format!(
-            "nothing at this core takes {signal}: configure a destination there, or leave {signal} out of `signals` here"
+            "the core has no destination for {signal}; configure one on the core, or remove {signal} from `signals` \
+             on the edge"
         );
-        transfer.telemetry.edges().refused(Reason::Unserved.name());
+        context.telemetry.edges().refused(Reason::Unserved.name());
         return session::send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
     };
-    let waiting = match transfer.listener {
+    let waiting = match context.listener {
         PeerAuth::Edges(_) => Vec::new(),
-        PeerAuth::Members { .. } => match waiting(&transfer, signal, &mut inbox).await {
+        PeerAuth::Members { .. } => match waiting(&context, signal, &mut inbox).await {
             Ok(waiting) => waiting,
             Err(refused) => return session::send_final(&mut out, Message::Refused(refused)).await,
         },
@@ -126,9 +128,9 @@ pub(super) async fn run(
     let rounds = log.committer.rounds();
     let node = origin.node;
     let stream = Stream::Gateway(node, begin.epoch);
-    let mut lane = SignalReceiver {
+    let mut receiver = SignalReceiver {
         signal,
-        source: transfer.source(),
+        source: context.source(),
         waiting,
         node,
         stream,
@@ -142,18 +144,18 @@ pub(super) async fn run(
         front: None,
         bundle: None,
         begin,
-        transfer,
+        context,
     };
-    let end = match lane.begin() {
-        Ok(()) => lane.serve(&mut leaving).await.err().unwrap_or(End::Finished),
+    let end = match receiver.begin() {
+        Ok(()) => receiver.serve(&mut leaving).await.err().unwrap_or(End::Finished),
         Err(end) => end,
     };
-    lane.finish(end).await;
+    receiver.finish(end).await;
 }
 
-/// Reads the destinations of a leaving node's frames, and registers them in the log.
+/// Reads the destinations of a leaving node's frames, and registers them in the WAL.
 async fn waiting(
-    transfer: &Arc<SessionContext>,
+    context: &Arc<SessionContext>,
     signal: Signal,
     inbox: &mut MessageReader<RecvStream>,
 ) -> Result<Vec<DestinationId>, Refused> {
@@ -167,10 +169,10 @@ async fn waiting(
                     break;
                 }
             }
-            _ => return Err(refused(Reason::Malformed, RETRY_AFTER, "destinations were expected".into())),
+            _ => return Err(refused(Reason::Malformed, RETRY_AFTER, "expected the list of destinations".into())),
         }
     }
-    let (store, all) = (transfer.store.clone(), ids.clone());
+    let (store, all) = (context.store.clone(), ids.clone());
     let adopted = tokio::task::spawn_blocking(move || store.adopt(signal, &all).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
     adopted.map(|()| ids).map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
@@ -187,11 +189,11 @@ fn malformed(why: &Malformed) -> End {
 impl SignalReceiver {
     fn begin(&mut self) -> Result<(), End> {
         let Begin { epoch, first, next, .. } = self.begin;
-        let begun = self.transfer.store.begin_relay(self.signal, (self.node, epoch), first, next);
+        let begun = self.context.store.begin_relay(self.signal, (self.node, epoch), first, next);
         begun.map_err(|refusal| self.refusal(&refusal, 0, 0))
     }
 
-    /// Err: why the stream ended, normally or not.
+    /// Receives until the edge finishes the stream. Any other ending is returned as the error.
     async fn serve(&mut self, leaving: &mut watch::Receiver<bool>) -> Result<(), End> {
         loop {
             self.append_pending()?;
@@ -206,7 +208,7 @@ impl SignalReceiver {
                 () = until_set(leaving) => return Err(End::Leaving),
                 _ = self.rounds.changed(), if due => self.acknowledge().await?,
                 () = tokio::time::sleep_until(slow), if self.front.is_some() => {
-                    let why = format!("the disk under this core's {} log does not keep up", self.signal);
+                    let why = format!("the disk of the core's {} WAL is too slow", self.signal);
                     return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
                 }
                 arrived = self.inbox.next(), if can_read => match arrived {
@@ -225,10 +227,10 @@ impl SignalReceiver {
             ReadFailure::Malformed(_) => End::Refused(refused(Reason::Malformed, RETRY_AFTER, why)),
             ReadFailure::TooLarge { message, .. } => {
                 let Message::Frame(Frame { seq: at, items, .. }) = *message else {
-                    // The edge knows how much a bundle may hold.
+                    // An oversized bundle is a protocol violation, because Welcome has announced the limit.
                     return End::Refused(refused(Reason::Malformed, RETRY_AFTER, why));
                 };
-                self.transfer.telemetry.refused(self.source, self.signal, "too_large", items.into());
+                self.context.telemetry.refused(self.source, self.signal, "too_large", items.into());
                 End::Refused(Refused { at, ..refused(Reason::UnacceptableFrame, Duration::ZERO, why) })
             }
         }
@@ -245,7 +247,7 @@ impl SignalReceiver {
         Ok(())
     }
 
-    /// Puts the next frame of a bundle in front, as it will be stored here. False: there is none.
+    /// Makes the next frame of a bundle the pending one, recompressed for storage. Returns false if there is none.
     fn unpack(&mut self) -> Result<bool, End> {
         let Some((opened, _)) = &mut self.bundle else { return Ok(false) };
         let Some((mut frame, raw)) = opened.next().map_err(|e| malformed(&e))? else {
@@ -265,10 +267,10 @@ impl SignalReceiver {
         match &front.message {
             Message::Frame(frame) => {
                 self.in_order(frame.seq, frame.seq.saturating_add(1))?;
-                // A hand-over is not a hop: its sender ends, so it cannot form a loop.
+                // A hand-over is not a hop, because its sender exits and cannot form a loop.
                 if self.source == Source::Edge && frame.hops >= HOPS_MAX {
-                    let why = format!("it has passed {HOPS_MAX} gateways: do two of them send to each other?");
-                    self.transfer.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
+                    let why = format!("the frame has passed {HOPS_MAX} gateways; check for a forwarding loop");
+                    self.context.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
                     return Err(End::Refused(Refused {
                         at: frame.seq,
                         ..refused(Reason::UnacceptableFrame, Duration::ZERO, why)
@@ -288,7 +290,7 @@ impl SignalReceiver {
             }
             Message::Gap(gap) => self.gap(gap)?,
             _ => {
-                let why = "neither a frame nor a gap".to_owned();
+                let why = "expected a frame or a gap".to_owned();
                 return Err(End::Refused(refused(Reason::Malformed, RETRY_AFTER, why)));
             }
         }
@@ -309,17 +311,19 @@ impl SignalReceiver {
             done: &done,
             payload,
         };
-        self.transfer.store.relay(self.signal, self.source, &relayed)
+        self.context.store.relay(self.signal, self.source, &relayed)
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {
         self.in_order(gap.from, gap.to)?;
-        let declared = self.transfer.store.declare_gap(self.signal, &self.stream, (gap.from, gap.to), gap.cause.name());
+        let declared = self.context.store.declare_gap(self.signal, &self.stream, (gap.from, gap.to), gap.cause.name());
         declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         if gap.records > 0 {
             let (node, signal, cause) = (self.node, self.signal, gap.cause.name());
-            tracing::warn!(%node, %signal, records = gap.records, cause, "an edge cannot supply records, and the gap is recorded");
-            self.transfer.telemetry.edges().missing(signal, cause, gap.records);
+            tracing::warn!(
+                %node, %signal, records = gap.records, cause, "records of an edge are missing; recording the gap"
+            );
+            self.context.telemetry.edges().missing(signal, cause, gap.records);
         }
         self.next = gap.to;
         self.appended.push_back(UnsyncedFrames { end: gap.to, items: 0, bytes: 0 });
@@ -330,12 +334,12 @@ impl SignalReceiver {
         if from == self.next && to > from {
             return Ok(());
         }
-        let why = format!("number {from} of {} came where {} was due", self.signal, self.next);
+        let why = format!("received {} frame {from}, but expected frame {}", self.signal, self.next);
         Err(End::Refused(refused(Reason::Order, RETRY_AFTER, why)))
     }
 
     fn refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
-        self.transfer.telemetry.refused(self.source, self.signal, refusal.reason, items);
+        self.context.telemetry.refused(self.source, self.signal, refusal.reason, items);
         let reason = match refusal.class {
             RefusalClass::Invalid => Reason::UnacceptableFrame,
             RefusalClass::Exhausted => Reason::Full,
@@ -345,29 +349,27 @@ impl SignalReceiver {
         End::Refused(Refused { at, ..refused(reason, after, refusal.message.clone()) })
     }
 
-    /// Acknowledges what was synced since the last call.
+    /// Acknowledges the frames that were synced since the last call.
     async fn acknowledge(&mut self) -> Result<(), End> {
-        let reach = self.transfer.store.reach(self.signal, &self.stream);
-        // The log may hold more than has come on this stream: what came by an earlier one.
+        let reach = self.context.store.reach(self.signal, &self.stream);
+        // The WAL may be ahead of this stream, if an earlier stream has delivered more.
         let upto = reach.synced.min(self.next);
         while let Some(appended) = self.appended.pop_front_if(|appended| appended.end <= upto) {
             self.unsynced -= appended.bytes;
             if appended.items > 0 {
-                self.transfer.telemetry.accepted(self.source, self.signal, appended.items, appended.bytes);
+                self.context.telemetry.accepted(self.source, self.signal, appended.items, appended.bytes);
             }
         }
         if upto > self.acked {
             let durable = Message::Durable(Ack { upto }).bytes(0);
-            match timeout(ANSWER_MAX, self.out.write_all(&durable)).await {
+            match timeout(WRITE_TIMEOUT, self.out.write_all(&durable)).await {
                 Ok(Ok(())) => self.acked = upto,
                 _ => return Err(End::Gone),
             }
         }
         if reach.appended < self.next {
-            let why = format!(
-                "the disk under this core's {} log has failed; what was not confirmed is to be sent again",
-                self.signal
-            );
+            let why =
+                format!("the disk of the core's {} WAL has failed; unacknowledged frames must be resent", self.signal);
             return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
         }
         Ok(())
@@ -388,10 +390,16 @@ impl SignalReceiver {
         let _ = timeout(SETTLE_MAX, settle).await;
         if let End::Refused(refused) = end {
             let (node, signal) = (self.node, self.signal);
-            tracing::warn!(%node, %signal, reason = refused.reason.name(), why = refused.why, "records of an edge were refused; it keeps them");
-            self.transfer.telemetry.edges().refused(refused.reason.name());
-            let word = session::send_final(&mut self.out, Message::Refused(refused));
-            let _ = timeout(ANSWER_MAX, word).await;
+            tracing::warn!(
+                %node,
+                %signal,
+                reason = refused.reason.name(),
+                why = refused.why,
+                "refused records of an edge; the edge keeps them"
+            );
+            self.context.telemetry.edges().refused(refused.reason.name());
+            let sending = session::send_final(&mut self.out, Message::Refused(refused));
+            let _ = timeout(WRITE_TIMEOUT, sending).await;
         } else {
             let _ = self.out.finish();
         }

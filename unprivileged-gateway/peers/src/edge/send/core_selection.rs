@@ -1,23 +1,23 @@
 //! Selects a core when a name has several addresses.
 //!
-//! The node id decides, so the choice survives a restart and edges spread evenly. An edge moves only after a minute without its core,
-//! since only that one recognises duplicates. A core with a new address counts as another core.
+//! The choice depends on the node ID, so it survives a restart and edges spread evenly. An edge moves only after a
+//! minute without its core, because only that core recognises duplicates. A core with a new address counts as another
+//! core.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wal::NodeId;
 
-/// How long a core may be gone before its edges go elsewhere.
+/// How long a core may be unreachable before its edges move to another one.
 pub(super) const STICKY_FOR: Duration = Duration::from_secs(60);
 
-/// One edge's choice.
 #[derive(Debug)]
 pub(super) struct CoreSelector {
     node: NodeId,
-    /// The core that last accepted it.
+    /// The core that last accepted a connection.
     at: Option<SocketAddr>,
     gone_since: Option<Instant>,
-    /// Failed attempts since the last connection.
+    /// The number of failed attempts since the last connection.
     failures: usize,
     drains: bool,
 }
@@ -27,7 +27,7 @@ impl CoreSelector {
         CoreSelector { node, at: None, gone_since: None, failures: 0, drains: false }
     }
 
-    /// Where to try now. None: there is no address at all.
+    /// Returns the address to try next, or `None` if `found` is empty.
     pub(super) fn select(&self, found: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
         let mut ranked = found.to_vec();
         ranked.sort_by_key(|address| std::cmp::Reverse(self.weight(*address)));
@@ -36,7 +36,7 @@ impl CoreSelector {
         match self.at.filter(|at| ranked.contains(at)) {
             Some(at) if !self.drains && !is_gone => Some(at),
             Some(at) => {
-                // The others in turn, and then this one again: it may be the only one running.
+                // The others are tried in turn, and then this one again, because it may be the only one running.
                 let others: Vec<SocketAddr> = ranked.into_iter().filter(|other| *other != at).chain([at]).collect();
                 others.get(self.failures % others.len()).copied()
             }
@@ -44,7 +44,7 @@ impl CoreSelector {
         }
     }
 
-    /// Highest random weight: each address has its own share of all edges, whatever other addresses there are.
+    /// Implements rendezvous hashing, so that adding or removing an address moves only its own edges.
     fn weight(&self, address: SocketAddr) -> u64 {
         xxhash_rust::xxh3::xxh3_64([&self.node.0[..], address.to_string().as_bytes()].concat().as_slice())
     }
@@ -53,12 +53,12 @@ impl CoreSelector {
         (self.at, self.gone_since, self.failures, self.drains) = (Some(at), None, 0, false);
     }
 
-    /// The connection is over. `drains`: the core announced that it ends.
+    /// Records a disconnect. `drains` is true if the core has announced its shutdown.
     pub(super) fn disconnected(&mut self, drains: bool, now: Instant) {
         (self.gone_since, self.drains) = (Some(now), drains);
     }
 
-    /// A connection attempt failed.
+    /// Records a failed connection attempt.
     pub(super) fn failed(&mut self, now: Instant) {
         self.gone_since.get_or_insert(now);
         // While it waits for its own core it does not advance in the list of the others.
@@ -81,7 +81,7 @@ mod tests {
     fn it_stays_for_a_minute_then_moves_and_stays_there() {
         let (all, t) = (cores(3), Instant::now());
         let mut selector = CoreSelector::new(NodeId([1; 16]));
-        let first = selector.select(&all, t).expect("there are three");
+        let first = selector.select(&all, t).expect("a core is selected");
         selector.welcomed(first);
         selector.disconnected(false, t);
         for s in [0, 5, 59] {
@@ -95,11 +95,11 @@ mod tests {
             tried.extend(selector.select(&all, now));
             selector.failed(now);
         }
-        assert_eq!(tried.last(), Some(&first), "all others first: {tried:?}");
+        assert_eq!(tried.last(), Some(&first), "the other cores are tried first: {tried:?}");
         assert_eq!(tried.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
         selector.welcomed(tried[0]);
         selector.disconnected(false, now);
-        assert_eq!(selector.select(&all, now), Some(tried[0]), "it does not run back");
+        assert_eq!(selector.select(&all, now), Some(tried[0]), "the edge stays with the new core");
     }
 
     #[test]
@@ -110,7 +110,7 @@ mod tests {
         selector.disconnected(true, t);
         assert_eq!(selector.select(&all, t), Some(all[1]));
         assert_eq!(selector.select(&all[..1], t), Some(all[0]));
-        // Its address is gone from the name: no use waiting for it.
+        // The name no longer resolves to the core's address, so the edge does not wait for it.
         selector.disconnected(false, t);
         assert_eq!(selector.select(&all[1..], t), Some(all[1]));
         assert_eq!(selector.select(&[], t), None);
@@ -126,7 +126,7 @@ mod tests {
             backwards.reverse();
             let chosen = CoreSelector::new(node).select(&all, t);
             assert_eq!(chosen, CoreSelector::new(node).select(&backwards, t));
-            *loads.entry(chosen.expect("there are four")).or_default() += 1;
+            *loads.entry(chosen.expect("a core is selected")).or_default() += 1;
         }
         assert!(loads.len() == 4 && loads.values().all(|n| (32..=96).contains(n)), "{loads:?}");
     }

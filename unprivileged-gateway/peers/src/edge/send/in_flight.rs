@@ -1,7 +1,8 @@
 //! The frames of one stream that are queued, or sent and not yet acknowledged.
 //!
-//! On a slow path ([`InFlight::update_path`]) frames are bundled, and only as much is queued as keeps the connection busy. The congestion window
-//! reveals a slow path after some round trips; until then up to [`QUEUE_MAX`] leave unbundled.
+//! On a slow path ([`InFlight::update_path`]) frames are bundled, and only enough is queued to keep the connection
+//! busy. The congestion window reveals a slow path after some round trips. Until then, up to [`QUEUE_MAX`] bytes are
+//! sent unbundled.
 
 use super::super::bundle::BundleBuilder;
 use super::super::wire::{Begin, Cause, Frame as FrameMessage, Gap, Message};
@@ -14,21 +15,21 @@ use store::reader::cursor_tracker::{Counts, CursorStep, CursorTracker};
 use telemetry::{Request, now_ns};
 use wal::{Epoch, Frame};
 
-/// Queued data at which reading from the log pauses. Unit: bytes.
+/// Reading from the WAL pauses when this many bytes are queued.
 const QUEUE_MAX: u64 = 512 << 10;
-/// Frames in flight, whatever their size.
+/// The maximum number of frames in flight, whatever their size.
 const SENT_MAX: usize = 16 << 10;
 /// Below this many bytes per second (100 Mbit/s), bundling saves more time than it costs in CPU.
 const NARROW: f64 = 12.5e6;
-/// Round trips with data waiting after which the congestion window has grown, if it can.
+/// After this many round trips with queued data, the congestion window has grown if it can.
 const ROUNDS: u32 = 8;
 
-/// Handed to the stream and not acknowledged.
+/// A frame or gap that is queued or sent, but not acknowledged.
 struct Sent {
     batch: u64,
-    /// End of its sequence numbers.
+    /// The exclusive end of its sequence numbers.
     end: u64,
-    /// End of its bytes in the stream.
+    /// The stream offset at which its bytes end.
     at: u64,
     counts: Counts,
     items: u64,
@@ -36,44 +37,43 @@ struct Sent {
     since: Instant,
 }
 
-/// One stream.
 pub(super) struct InFlight {
     pub(super) epoch: Epoch,
-    /// Behind the last number that was reported, or waits in `packer`.
+    /// The number after the last one that was queued or added to `bundle_builder`.
     pub(super) next: u64,
     pub(super) queue: VecDeque<Bytes>,
-    /// Bytes put on the queue, bytes that the connection has taken off it, and bytes that were acknowledged.
+    /// The total bytes that were queued, written to the connection and acknowledged.
     queued: u64,
     written: u64,
     acked: u64,
     sent: VecDeque<Sent>,
-    /// How many of `sent` are wholly written, and up to which number.
+    /// The number of entries of `sent` that are completely written, and the exclusive end of their sequence numbers.
     written_frames: usize,
-    pub(super) flown_end: u64,
+    pub(super) written_end: u64,
     tracker: CursorTracker,
-    /// Frames of another start follow: this stream takes no more.
+    /// The stream accepts no more frames, usually because the next ones belong to another epoch.
     pub(super) ends: bool,
     width: PathCapacity,
-    /// Set while data waits for a slow path to a core that accepts bundles.
-    packer: Option<BundleBuilder>,
+    /// This is set while data waits for a slow path to a core that accepts bundles.
+    bundle_builder: Option<BundleBuilder>,
     packed: Vec<Frame>,
-    /// Unacknowledged data at which reading pauses. Unit: bytes.
+    /// Reading pauses when this many bytes are unacknowledged.
     unacked_max: u64,
-    /// Records that left in bundles, since the last report.
+    /// The number of records sent in bundles since the last report.
     pub(super) bundled: u64,
 }
 
-/// Estimate of the path's capacity.
+/// An estimate of the path's capacity.
 #[derive(Debug, Default)]
 struct PathCapacity {
-    /// Since when bytes have waited for a small window.
+    /// The time since which data has been waiting for a small window.
     since: Option<Instant>,
-    /// The window stayed small for long enough. Stays set until it is large.
+    /// The window stayed small for long enough. This stays set until the window is large.
     is_narrow: bool,
 }
 
 impl PathCapacity {
-    /// Whether the window is small. `waits`: there are more bytes than it lets through.
+    /// Returns whether the congestion window is small. `waits` is true if more data is pending than the window allows.
     fn update_path(&mut self, path: &PathStats, waits: bool, now: Instant) -> bool {
         let is_small = (path.cwnd as f64) < NARROW * path.rtt.as_secs_f64();
         if !is_small {
@@ -98,11 +98,11 @@ impl InFlight {
             acked: 0,
             sent: VecDeque::new(),
             written_frames: 0,
-            flown_end: begin.next,
+            written_end: begin.next,
             tracker: CursorTracker::default(),
             ends: false,
             width: PathCapacity::default(),
-            packer: None,
+            bundle_builder: None,
             packed: Vec::new(),
             unacked_max: u64::MAX,
             bundled: 0,
@@ -127,26 +127,27 @@ impl InFlight {
         self.sent.is_empty() && self.queue.is_empty()
     }
 
-    /// Updates the path estimate before `more` bytes are queued. `bundles`: the most that one may hold; 0: the core accepts none.
+    /// Updates the path estimate before `more` bytes are queued. `bundles` is the maximum size of a bundle, or 0 if the
+    /// core accepts none.
     pub(super) fn update_path(&mut self, path: &PathStats, more: u64, bundles: usize, now: Instant) {
         let waits = self.queued - self.acked + more > 2 * path.cwnd;
         let is_small = self.width.update_path(path, waits, now);
-        self.packer = (bundles > 0 && waits && self.width.is_narrow).then(|| BundleBuilder::new(bundles));
-        // Enough for a core with a slow disk; frames held back can be bundled with later ones.
+        self.bundle_builder = (bundles > 0 && waits && self.width.is_narrow).then(|| BundleBuilder::new(bundles));
+        // This limit is enough for a core with a slow disk. Frames that are held back can be bundled with later ones.
         self.unacked_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
     }
 
     pub(super) fn frame(&mut self, frame: Frame) {
         self.next = frame.seq + 1;
-        if let Some(packer) = &mut self.packer
+        if let Some(bundle_builder) = &mut self.bundle_builder
             && let Ok(raw) = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload)
-            && packer.takes(raw.len())
+            && bundle_builder.fits(raw.len())
         {
-            if packer.is_full_for(raw.len()) {
+            if bundle_builder.is_full_for(raw.len()) {
                 self.flush();
             }
-            if let Some(packer) = &mut self.packer {
-                packer.add(frame_header(&frame), &raw);
+            if let Some(bundle_builder) = &mut self.bundle_builder {
+                bundle_builder.add(frame_header(&frame), &raw);
             }
             return self.packed.push(frame);
         }
@@ -154,11 +155,12 @@ impl InFlight {
         self.send_single(frame);
     }
 
-    /// Sends what is packed; frame by frame if that takes fewer bytes.
+    /// Queues the bundle, or its frames one by one if that needs fewer bytes.
     pub(super) fn flush(&mut self) {
         let frames = std::mem::take(&mut self.packed);
-        let Some(packer) = self.packer.as_mut().filter(|_| !frames.is_empty()) else { return };
-        let Some((bundle, compressed)) = packer.compress(frames.iter().map(|frame| frame.payload.len()).sum()) else {
+        let Some(bundle_builder) = self.bundle_builder.as_mut().filter(|_| !frames.is_empty()) else { return };
+        let Some((bundle, compressed)) = bundle_builder.compress(frames.iter().map(|frame| frame.payload.len()).sum())
+        else {
             return frames.into_iter().for_each(|frame| self.send_single(frame));
         };
         let mut bytes = compressed.len() as u64;
@@ -166,7 +168,7 @@ impl InFlight {
         self.put(compressed);
         for frame in frames {
             self.bundled += u64::from(frame.items);
-            // All of its bytes count with the first.
+            // The bundle's bytes are counted with its first frame.
             let counts = Counts::sent(std::mem::take(&mut bytes));
             self.sent(frame.seq + 1, frame.items.into(), frame.appended_at, counts);
         }
@@ -184,10 +186,10 @@ impl InFlight {
     }
 
     pub(super) fn gap(&mut self, to: u64, records: u64, cause: Cause, counts: Counts) {
-        // A reader may name a hole that begins before the cursor.
+        // A reader may report a hole that begins before the cursor.
         if to > self.next {
             self.flush();
-            // Delivered records count in our ledger, but the core does not miss them.
+            // Delivered records count in our ledger, but are not missing at the core.
             let missed = if cause == Cause::Delivered { 0 } else { records };
             self.put(Message::Gap(Gap { from: self.next, to, records: missed, cause }).bytes(0).into());
             self.next = to;
@@ -201,12 +203,13 @@ impl InFlight {
         self.sent.push_back(Sent { batch, end, at, counts, items, appended_at, since });
     }
 
-    /// The connection has taken so much off the queue; a chunk that it took in part is shorter now.
+    /// Records that the connection has consumed `chunks` whole chunks and `bytes` bytes. A partly written chunk is
+    /// already shortened.
     pub(super) fn wrote(&mut self, bytes: usize, chunks: usize) {
         self.queue.drain(..chunks);
         self.written += bytes as u64;
         while let Some(sent) = self.sent.get(self.written_frames).filter(|sent| sent.at <= self.written) {
-            self.flown_end = sent.end;
+            self.written_end = sent.end;
             self.written_frames += 1;
         }
     }
@@ -218,7 +221,7 @@ impl InFlight {
         self.sent.truncate(self.written_frames);
     }
 
-    /// Records that have left and were not acknowledged.
+    /// Returns the number of records that are sent but not acknowledged.
     pub(super) fn under_way(&self) -> u64 {
         self.sent.iter().take(self.written_frames).map(|sent| sent.items).sum()
     }
@@ -265,21 +268,21 @@ mod tests {
             width.is_narrow
         };
         let long = path(20_000, 50);
-        assert!(!is_narrow(&long, true, 0) && !is_narrow(&long, true, 399), "it may still grow");
-        assert!(is_narrow(&long, true, 400) && is_narrow(&long, false, 9_000), "a pause does not widen it");
-        assert!(!is_narrow(&path(1 << 20, 50), true, 9_001), "far away, and wide");
+        assert!(!is_narrow(&long, true, 0) && !is_narrow(&long, true, 399), "the window may still grow");
+        assert!(is_narrow(&long, true, 400) && is_narrow(&long, false, 9_000), "a pause does not reset the estimate");
+        assert!(!is_narrow(&path(1 << 20, 50), true, 9_001), "a large window is not narrow despite the latency");
         assert!(!is_narrow(&long, true, 10_000) && !is_narrow(&long, false, 10_300) && !is_narrow(&long, true, 10_500));
     }
 
     #[test]
-    fn bundles_are_for_bytes_that_wait_and_for_cores_that_take_them() {
+    fn bundles_are_used_only_with_a_backlog_and_if_the_core_accepts_them() {
         let mut in_flight = InFlight::new(&Begin { signal: 0, epoch: Epoch::default(), first: 1, next: 1, last: 9 });
         let begun = Instant::now();
         let mut packs = |ms, more, bundles| {
             in_flight.update_path(&path(20_000, 50), more, bundles, begun + Duration::from_millis(ms));
-            in_flight.packer.is_some()
+            in_flight.bundle_builder.is_some()
         };
-        assert!(!packs(0, 1 << 20, 1 << 20), "nothing is known yet");
+        assert!(!packs(0, 1 << 20, 1 << 20), "the path is not yet known to be narrow");
         let later = [(1 << 20, 1 << 20), (1 << 20, 0), (30_000, 1 << 20)];
         assert_eq!(later.map(|(more, bundles)| packs(1_000, more, bundles)), [true, false, false]);
     }

@@ -1,7 +1,9 @@
-//! The edge's side: one thread and one connection for each destination and shard, one stream for each signal.
+//! The edge's side of the protocol. Each destination and shard has one thread and one connection, with one stream for
+//! each signal.
 //!
-//! It chooses a core ([`core_selection`]), runs a [`signal_sender`] for each signal, and reconnects with backoff. Certificates are read
-//! for each connection. Limitation: one thread encrypts for all signals of a destination, which is about a gigabyte a second.
+//! The thread chooses a core ([`core_selection`]), runs a [`signal_sender`] for each signal, and reconnects with
+//! backoff. Certificates are read for each connection. Limitation: one thread encrypts all signals of a destination, at
+//! about one gigabyte per second.
 
 mod core_selection;
 mod in_flight;
@@ -29,15 +31,15 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use wal::{DestinationId, Epoch, NodeId};
 
-/// Timeout for a core to accept the connection.
+/// The timeout for a core to accept the connection.
 const WELCOME_MAX: Duration = Duration::from_secs(10);
-/// How long the name service may take.
+/// The timeout of a DNS lookup.
 const LOOK_UP_MAX: Duration = Duration::from_secs(5);
-/// After the core has announced that it leaves, it closes; if it does not, we do.
+/// After GoAway, the edge closes the connection itself if the core has not done so within this time.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
-/// Time for the connection close to reach the core.
+/// The time that the connection close has to reach the core.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Pause after a connection that had been good: the core may be back already.
+/// The delay before reconnecting after an established connection. It is short because the core may already be back.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 const CLOSED: VarInt = VarInt::from_u32(0);
 
@@ -59,7 +61,8 @@ struct EdgeSender {
     core: Option<NodeId>,
 }
 
-/// Starts every `send.edge`. Errors: certificates that cannot be used, or a refused thread; `stop` ends those that were started.
+/// Starts every `send.edge`. Fails if a certificate is unusable or a thread cannot be started. `stop` also ends the
+/// threads that were already started.
 pub fn start(
     config: &Config,
     store: &Store,
@@ -71,18 +74,18 @@ pub fn start(
         let id = DestinationId::new(KIND, name);
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
         let (host, port) = to.endpoint.rsplit_once(':').ok_or_else(|| failed("endpoint has no port".into()))?;
-        let port = port.parse().map_err(|e| failed(format!("port: {e}")))?;
+        let port = port.parse().map_err(|e| failed(format!("invalid port: {e}")))?;
         tls(to).map_err(|source| SetupError::Tls { destination: id.to_string(), source })?;
         telemetry.edges().sends(id.as_str(), &to.signals);
         if let Some(signal) = to.signals.iter().find(|signal| store.log(**signal).is_none()) {
-            return Err(failed(format!("{signal} has no log")));
+            return Err(failed(format!("there is no WAL for {signal}")));
         }
         for shard in 0..store.shard_count() {
             let logs = to.signals.iter().filter_map(|signal| store.shards(*signal).get(shard));
             let sender = |log| SignalSender::new(&id, log, store, telemetry, to.common.on_quarantine_full, stop);
-            let lanes: Option<Vec<_>> = logs.map(sender).collect();
-            let mut lanes = lanes.ok_or_else(|| failed("it was not registered".into()))?;
-            if lanes.is_empty() {
+            let senders: Option<Vec<_>> = logs.map(sender).collect();
+            let mut senders = senders.ok_or_else(|| failed("the destination is not registered in the WAL".into()))?;
+            if senders.is_empty() {
                 break;
             }
             let node = store.folder().node().of_shard(shard);
@@ -103,10 +106,10 @@ pub fn start(
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
-                .map_err(|e| failed(format!("no event loop: {e}")))?;
+                .map_err(|e| failed(format!("cannot create a runtime: {e}")))?;
             let thread = std::thread::Builder::new().name(format!("edge/{name}"));
-            let work = move || runtime.block_on(sender.rounds(&mut lanes));
-            threads.push(thread.spawn(work).map_err(|e| failed(format!("no thread: {e}")))?);
+            let work = move || runtime.block_on(sender.run_connections(&mut senders));
+            threads.push(thread.spawn(work).map_err(|e| failed(format!("cannot start a thread: {e}")))?);
         }
     }
     Ok(threads)
@@ -121,7 +124,7 @@ struct CoreConnection {
     endpoint: Endpoint,
     connection: Connection,
     address: SocketAddr,
-    /// Carries node reports; the core treats its end as the end of the connection.
+    /// This stream carries node reports. The core treats its end as the end of the connection.
     out: SendStream,
     inbox: MessageReader<RecvStream>,
     core: Welcome,
@@ -130,56 +133,61 @@ struct CoreConnection {
 /// Why connecting failed, and the delay that the core requested.
 struct ConnectFailure(String, Option<Duration>);
 
-impl std::convert::From<String> for ConnectFailure {
+impl From<String> for ConnectFailure {
     fn from(why: String) -> ConnectFailure {
         ConnectFailure(why, None)
     }
 }
 
 impl EdgeSender {
-    async fn rounds(&mut self, lanes: &mut [SignalSender]) {
+    async fn run_connections(&mut self, senders: &mut [SignalSender]) {
         let mut backoff = Backoff::default();
         while !*self.stop.borrow() {
             let mut stop = self.stop.clone();
             let joined = tokio::select! {
                 () = until_set(&mut stop) => return,
-                joined = while_dropping(lanes, self.join()) => joined,
+                joined = while_dropping(senders, self.join()) => joined,
             };
             let pause = match joined {
                 Ok(joined) => {
                     backoff = Backoff::default();
                     self.cores.welcomed(joined.address);
-                    self.greet(&joined.core, lanes);
-                    let drains = self.serve(joined, lanes).await;
+                    self.greet(&joined.core, senders);
+                    let drains = self.serve(joined, senders).await;
                     self.cores.disconnected(drains, Instant::now());
                     RECONNECT_PAUSE.mul_f64(1.0 + fastrand::f64())
                 }
                 Err(ConnectFailure(why, after)) => {
                     self.cores.failed(Instant::now());
                     let pause = backoff.next(fastrand::f64(), after);
-                    tracing::warn!(destination = %self.id, why, pause_ms = pause.as_millis() as u64, "no core; records wait in the log");
-                    lanes.iter().for_each(|lane| lane.failed(&why, pause));
+                    tracing::warn!(
+                        destination = %self.id,
+                        why,
+                        pause_ms = pause.as_millis() as u64,
+                        "cannot connect to a core; records remain in the WAL"
+                    );
+                    senders.iter().for_each(|sender| sender.failed(&why, pause));
                     pause
                 }
             };
             // Records keep expiring during the pause before the next connection attempt.
-            let paused = while_dropping(lanes, tokio::time::sleep(pause));
+            let paused = while_dropping(senders, tokio::time::sleep(pause));
             tokio::select! { () = until_set(&mut stop) => {} () = paused => {} }
         }
     }
 
     /// Handles the Welcome. A different core does not know what the previous one has stored.
-    fn greet(&mut self, core: &Welcome, lanes: &mut [SignalSender]) {
+    fn greet(&mut self, core: &Welcome, senders: &mut [SignalSender]) {
         let moved = self.core.replace(core.node).is_some_and(|before| before != core.node);
         tracing::info!(destination = %self.id, core = core.name, node = %core.node, moved, "connected to a core");
         let counters = self.telemetry.edges();
         if moved {
             counters.moved(self.id.as_str());
         }
-        for lane in lanes {
-            let under_way = lane.welcomed(core.bundles as usize);
+        for sender in senders {
+            let under_way = sender.welcomed(core.bundles as usize);
             if moved {
-                counters.repeated(self.id.as_str(), lane.signal(), under_way);
+                counters.repeated(self.id.as_str(), sender.signal(), under_way);
             }
         }
     }
@@ -212,7 +220,7 @@ impl EdgeSender {
                 Ok(CoreConnection { endpoint, connection, address, out, inbox, core })
             }
             Ok(Err(ConnectFailure(why, after))) => Err(ConnectFailure(why, after)),
-            Err(_) => Err(at(&format!("no answer within {} s", WELCOME_MAX.as_secs()))),
+            Err(_) => Err(at(&format!("no response within {} s", WELCOME_MAX.as_secs()))),
         }
     }
 
@@ -220,7 +228,7 @@ impl EdgeSender {
         &self,
         connection: Connection,
     ) -> Result<(Connection, SendStream, MessageReader<RecvStream>, Welcome), ConnectFailure> {
-        // With TLS 1.3 the core checks our certificate only now: its verdict comes as the end of the connection.
+        // With TLS 1.3 the core verifies our certificate only now, and closes the connection if it is invalid.
         let gone = |connection: &Connection, e: &dyn std::fmt::Display| {
             let why = connection.close_reason().map_or_else(|| e.to_string(), |reason| explained(&reason));
             ConnectFailure(format!("core {} ({}): {why}", self.host, connection.remote_address()), None)
@@ -232,23 +240,23 @@ impl EdgeSender {
         match inbox.next().await.map_err(|e| gone(&connection, &e))?.map(|arrived| arrived.message) {
             Some(Message::Welcome(core)) => Ok((connection, out, inbox, core)),
             Some(Message::Refused(Refused { after_ms, why, .. })) => Err(ConnectFailure(
-                format!("core {} refuses us: {why}", self.host),
+                format!("core {} refused the connection: {why}", self.host),
                 Some(Duration::from_millis(after_ms.into())),
             )),
-            _ => Err(gone(&connection, &"it did not send Welcome")),
+            _ => Err(gone(&connection, &"the core did not send Welcome")),
         }
     }
 
-    /// Until the connection ends. True: the core drains.
-    async fn serve(&mut self, joined: CoreConnection, lanes: &mut [SignalSender]) -> bool {
+    /// Sends until the connection ends. Returns true if the core is shutting down.
+    async fn serve(&mut self, joined: CoreConnection, senders: &mut [SignalSender]) -> bool {
         let CoreConnection { endpoint, connection, mut out, mut inbox, core, .. } = joined;
         let mut drains = false;
-        let work = join_all(lanes.iter_mut().map(|lane| lane.run(&connection)));
+        let work = join_all(senders.iter_mut().map(|sender| sender.run(&connection)));
         let go_away = async {
             match inbox.next().await.ok().flatten().map(|arrived| arrived.message) {
                 Some(Message::Leaving(leaving)) => {
                     drains = leaving == GoAway::Draining;
-                    // It confirms what it has, and closes.
+                    // The core acknowledges its synced frames and closes the connection.
                     let _ = timeout(LEAVE_MAX, connection.closed()).await;
                     connection.close(CLOSED, b"");
                 }
@@ -272,19 +280,19 @@ impl EdgeSender {
             self.telemetry.edges().distrusted(self.id.as_str());
         }
         let why = connection.close_reason().map_or_else(String::new, |reason| explained(&reason));
-        tracing::info!(destination = %self.id, core = core.name, why, "the connection to the core is over");
+        tracing::info!(destination = %self.id, core = core.name, why, "disconnected from the core");
         let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
         drains
     }
 }
 
 /// Awaits `work`, and meanwhile drops the records that expire.
-async fn while_dropping<T>(lanes: &[SignalSender], work: impl Future<Output = T>) -> T {
-    let dropping = join_all(lanes.iter().map(SignalSender::keep_dropping)).then(|_| std::future::pending());
+async fn while_dropping<T>(senders: &[SignalSender], work: impl Future<Output = T>) -> T {
+    let dropping = join_all(senders.iter().map(SignalSender::keep_dropping)).then(|_| std::future::pending());
     tokio::select! { done = work => done, never = dropping => never }
 }
 
-/// Until the stream fails.
+/// Sends node reports until the stream fails.
 async fn send_reports(telemetry: &Telemetry, out: &mut SendStream) {
     tokio::time::sleep(crate::fleet::FIRST_REPORT_AFTER).await;
     loop {
@@ -297,14 +305,17 @@ async fn send_reports(telemetry: &Telemetry, out: &mut SendStream) {
     }
 }
 
-/// What the end of a connection means, for users.
+/// Describes the end of a connection for users.
 fn explained(e: &ConnectionError) -> String {
     match e {
-        ConnectionError::TimedOut => "it does not answer".to_owned(),
-        ConnectionError::Reset => "it was restarted".to_owned(),
+        ConnectionError::TimedOut => "the connection timed out".to_owned(),
+        ConnectionError::Reset => "the core was restarted".to_owned(),
         ConnectionError::ApplicationClosed(closed) => String::from_utf8_lossy(&closed.reason).into_owned(),
         ConnectionError::ConnectionClosed(closed) if u64::from(closed.error_code) & !0xff == 0x100 => {
-            format!("it refuses our certificate ({closed}): is that signed by its client_ca_file, and still valid?")
+            format!(
+                "the core rejected our certificate ({closed}); check that it is signed by a CA in the core's \
+                 client_ca_file and has not expired"
+            )
         }
         other => other.to_string(),
     }

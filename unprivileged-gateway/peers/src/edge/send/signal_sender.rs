@@ -1,7 +1,9 @@
-//! Sends one signal to a core in WAL order ([`SignalSender::enqueue`]), and advances the cursor on acknowledgement ([`SignalSender::apply_ack`]).
+//! Sends one signal to a core in WAL order ([`SignalSender::enqueue`]), and advances the cursor on acknowledgement
+//! ([`SignalSender::apply_ack`]).
 //!
-//! Sequence numbers without a frame for this core are declared as gaps. Retries read the WAL again. A stream carries one epoch; the
-//! next begins when all of it is acknowledged. Records beyond `max_age` are dropped even while there is no core.
+//! Sequence numbers without a frame for this core are declared as gaps. Retries read the WAL again. A stream carries
+//! one epoch, and the next stream begins when all of it is acknowledged. Records beyond `max_age` are dropped even
+//! while there is no core.
 
 use super::super::message_reader::{MessageReader, ReadFailure};
 use super::super::until_set;
@@ -20,19 +22,19 @@ use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
 use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader, Skipped};
 
-/// Read at a time. Unit: stored bytes.
+/// The number of stored bytes that are read from the WAL at a time.
 const READ_BYTES: usize = 512 << 10;
 /// How long the first record after an idle period waits for more.
 const LINGER: Duration = Duration::from_millis(50);
-/// Pause after a failed read of the log, and after a stream ended without a reason.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The delay after a failed read of the WAL, and after a stream ended without a reason.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often expired records are dropped while nothing can be sent.
 const DROP_EVERY: Duration = Duration::from_secs(1);
-/// Sent to a core whose acknowledgement is invalid.
+/// The close code for a core that sent an invalid acknowledgement.
 const DISTRUSTED: VarInt = VarInt::from_u32(3);
-/// Times that a core cannot read the same frame before it goes to quarantine.
+/// A frame is quarantined after the core has reported it as malformed this many times.
 const MALFORMED_MAX: u32 = 4;
-/// What is left out because this destination takes nothing new.
+/// The drop rule for frames that a destination with `intake: false` does not get.
 const INTAKE_OFF: &str = "intake_off";
 
 /// Why a sender stops using a connection.
@@ -40,13 +42,13 @@ const INTAKE_OFF: &str = "intake_off";
 pub(super) enum End {
     Stopped,
     Lost,
-    /// The core has confirmed what it was not sent.
+    /// The core has acknowledged frames that were not sent.
     InvalidAck,
 }
 
-/// Why a stream is over.
+/// Why a stream has ended.
 enum StreamEnd {
-    /// Nothing is wrong: there is more, for another stream.
+    /// Sending continues at once on a new stream.
     Next,
     Pause(Duration),
     End(End),
@@ -61,16 +63,17 @@ pub(super) struct SignalSender {
     quarantine: QuarantineLog,
     on_quarantine_full: OnQuarantineFull,
     stop: watch::Receiver<bool>,
-    /// Of this start.
+    /// The epoch of this process.
     epoch: Epoch,
-    /// The frame that the core will never take, and why.
+    /// The frame that the core has permanently rejected, and the reason.
     unfit: Option<(u64, String)>,
-    /// The first frame that was not confirmed when the core could not read something, and how often in a row.
+    /// The first unacknowledged frame when the core last reported malformed data, and the number of consecutive reports
+    /// for it.
     malformed: Option<(u64, u32)>,
-    /// Records in flight when the last connection ended.
+    /// The number of records that were in flight when the last connection ended.
     under_way: u64,
     backoff: Backoff,
-    /// The most that a bundle for this core may hold. Unit: bytes; 0: it takes none.
+    /// The maximum size of a bundle for this core in bytes, or 0 if it accepts none.
     bundles: usize,
     telemetry: Telemetry,
 }
@@ -78,14 +81,14 @@ pub(super) struct SignalSender {
 /// The events that the send loop waits for.
 enum Event {
     Stop,
-    Answer(Result<Option<Message>, ReadFailure>),
+    Response(Result<Option<Message>, ReadFailure>),
     Wrote(Result<Written, WriteError>),
-    /// Something was committed.
+    /// The WAL has committed new frames.
     More,
 }
 
 impl SignalSender {
-    /// None: the destination is not registered in this log.
+    /// Returns `None` if the destination is not registered in this WAL.
     pub(super) fn new(
         id: &DestinationId,
         log: &SignalLog,
@@ -121,15 +124,16 @@ impl SignalSender {
         self.ledger.failed(why.to_owned(), pause);
     }
 
-    /// A core has accepted the connection and announced its bundle limit. Gives the records that were in flight to the last one.
+    /// Records that a core has accepted the connection with this bundle limit. Returns the number of records that were
+    /// in flight on the previous connection.
     pub(super) fn welcomed(&mut self, bundles: usize) -> u64 {
         self.ledger.succeeded();
-        // They are stored compressed.
+        // Profiles are already compressed.
         self.bundles = if self.signal == Signal::Profiles { 0 } else { bundles };
         std::mem::take(&mut self.under_way)
     }
 
-    /// Sends until the connection or this process ends.
+    /// Sends until the connection ends or the gateway stops.
     pub(super) async fn run(&mut self, connection: &Connection) -> End {
         let mut stop = self.stop.clone();
         loop {
@@ -146,7 +150,8 @@ impl SignalSender {
         }
     }
 
-    /// Drops records as they expire, and never returns. It may be cancelled, and must not run beside a stream.
+    /// Drops records as they expire, and never returns. It may be cancelled, and must not run concurrently with a
+    /// stream.
     pub(super) async fn keep_dropping(&self) {
         loop {
             self.drop_expired().await;
@@ -161,10 +166,9 @@ impl SignalSender {
         while reader.position() < self.ledger.floor() && !*self.stop.borrow() {
             let Ok(batch) = self.read(&mut reader) else { return };
             let holes = batch.skipped.iter().map(|hole| (hole.to, hole.items, self.damaged(hole)));
-            let frames = batch
-                .frames
-                .iter()
-                .map_while(|frame| self.left_out(frame).map(|(_, counts)| (frame.seq + 1, frame.items.into(), counts)));
+            let frames = batch.frames.iter().map_while(|frame| {
+                self.skip_cause(frame).map(|(_, counts)| (frame.seq + 1, frame.items.into(), counts))
+            });
             let mut tracker = CursorTracker::default();
             for (end, items, counts) in holes.chain(frames) {
                 let id = tracker.add_batch(end, items);
@@ -181,14 +185,14 @@ impl SignalSender {
 
     fn damaged(&self, hole: &Skipped) -> Counts {
         let (id, signal) = (&self.id, self.signal);
-        tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "unreadable records skipped");
+        tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "skipping unreadable records");
         Counts::damaged(hole.items)
     }
 
-    /// Why a frame is not sent although it could be, and how it is counted.
-    fn left_out(&self, frame: &Frame) -> Option<(Cause, Counts)> {
+    /// If a frame must be skipped, returns the cause and how it is counted.
+    fn skip_cause(&self, frame: &Frame) -> Option<(Cause, Counts)> {
         if frame.was_delivered(&self.id) {
-            // Delivered by another gateway before its hand-over: that counts as sent.
+            // Another gateway delivered the frame before its hand-over, which counts as sent.
             return Some((Cause::Delivered, Counts::default()));
         }
         let rule = if frame.is_done(&self.id) { INTAKE_OFF } else { self.ledger.drop_rule(frame.seq)? };
@@ -222,7 +226,7 @@ impl SignalSender {
         over
     }
 
-    /// Waits until there is something to send, so that no stream is open for nothing.
+    /// Waits for the first batch, so that no idle stream is opened.
     async fn first(&mut self, reader: &mut Reader, connection: &Connection) -> Result<ReadBatch, StreamEnd> {
         loop {
             let batch = self.read(reader)?;
@@ -240,9 +244,9 @@ impl SignalSender {
 
     fn read(&self, reader: &mut Reader) -> Result<ReadBatch, StreamEnd> {
         reader.read(READ_BYTES).map_err(|e| {
-            tracing::error!(destination = %self.id, signal = %self.signal, error = %e, "reading the log failed; trying again");
-            self.failed(&format!("reading the log: {e}"), AGAIN);
-            StreamEnd::Pause(AGAIN)
+            tracing::error!(destination = %self.id, signal = %self.signal, error = %e, "cannot read the WAL; retrying");
+            self.failed(&format!("cannot read the WAL: {e}"), RETRY_DELAY);
+            StreamEnd::Pause(RETRY_DELAY)
         })
     }
 
@@ -254,7 +258,7 @@ impl SignalSender {
         mut out: SendStream,
         mut inbox: MessageReader<RecvStream>,
     ) -> StreamEnd {
-        // After an idle period: when to read the log again.
+        // After an idle period, this is the time at which the WAL is read again.
         let mut wake: Option<Instant> = None;
         loop {
             let mut caught_up = false;
@@ -279,7 +283,7 @@ impl SignalSender {
             let writes = !in_flight.queue.is_empty();
             let event = tokio::select! {
                 () = until_set(&mut self.stop) => Event::Stop,
-                answer = inbox.next() => Event::Answer(answer.map(|arrived| arrived.map(|a| a.message))),
+                response = inbox.next() => Event::Response(response.map(|arrived| arrived.map(|a| a.message))),
                 written = out.write_chunks(in_flight.queue.make_contiguous()), if writes => Event::Wrote(written),
                 _ = self.rounds.changed(), if caught_up => Event::More,
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => continue,
@@ -288,27 +292,28 @@ impl SignalSender {
                 Event::Stop => return StreamEnd::End(End::Stopped),
                 Event::More => wake = Some(Instant::now() + LINGER),
                 Event::Wrote(Ok(written)) => in_flight.wrote(written.bytes, written.chunks),
-                // The core reads no more, and gives the reason on its side of the stream.
+                // The core has stopped reading, and sends the reason on its side of the stream.
                 Event::Wrote(Err(WriteError::Stopped(_))) => in_flight.give_up(),
-                Event::Answer(Ok(Some(Message::Durable(durable)))) => {
+                Event::Response(Ok(Some(Message::Durable(durable)))) => {
                     if !self.apply_ack(in_flight, durable) {
                         return self.distrust(in_flight, durable, connection);
                     }
                 }
-                Event::Answer(Ok(Some(Message::Refused(refused)))) => return self.refused(refused),
-                Event::Answer(Ok(_)) => return StreamEnd::Pause(AGAIN),
-                Event::Wrote(Err(_)) | Event::Answer(Err(_)) => return StreamEnd::End(End::Lost),
+                Event::Response(Ok(Some(Message::Refused(refused)))) => return self.refused(refused),
+                Event::Response(Ok(_)) => return StreamEnd::Pause(RETRY_DELAY),
+                Event::Wrote(Err(_)) | Event::Response(Err(_)) => return StreamEnd::End(End::Lost),
             }
         }
     }
 
     fn distrust(&self, in_flight: &InFlight, durable: Ack, connection: &Connection) -> StreamEnd {
         let why = format!(
-            "the core confirms {} up to number {}, and was sent up to {}: nothing is marked as delivered for it",
-            self.signal, durable.upto, in_flight.flown_end
+            "the core acknowledged {} up to number {}, but they were only sent up to {}; nothing is marked as \
+             delivered",
+            self.signal, durable.upto, in_flight.written_end
         );
-        tracing::error!(destination = %self.id, why, "invalid acknowledgement from the core, closing the connection");
-        self.failed(&why, AGAIN);
+        tracing::error!(destination = %self.id, why, "invalid acknowledgement from the core; closing the connection");
+        self.failed(&why, RETRY_DELAY);
         connection.close(DISTRUSTED, why.as_bytes());
         StreamEnd::End(End::InvalidAck)
     }
@@ -320,9 +325,10 @@ impl SignalSender {
             return StreamEnd::Next;
         }
         if reason == Reason::Malformed {
-            // If it was a bundle that it could not read, it can still read frames.
+            // A core that cannot read a bundle may still be able to read single frames.
             self.bundles = 0;
-            // Everything before the unreadable frame is acknowledged by now. A frame that fails repeatedly is the cause.
+            // Everything before the unreadable frame is acknowledged by now. A frame that fails repeatedly is the
+            // cause.
             let next = self.log.cursor(&self.id).unwrap_or_default().seq;
             let times = self.malformed.filter(|(at, _)| *at == next).map_or(1, |(_, times)| times + 1);
             self.malformed = Some((next, times));
@@ -332,12 +338,18 @@ impl SignalSender {
             }
         }
         let pause = self.backoff.next(fastrand::f64(), Some(Duration::from_millis(after_ms.into())));
-        tracing::warn!(destination = %self.id, signal = %self.signal, why, pause_ms = pause.as_millis() as u64, "the core takes nothing at the moment");
-        self.failed(&format!("the core refuses: {why}"), pause);
+        tracing::warn!(
+            destination = %self.id,
+            signal = %self.signal,
+            why,
+            pause_ms = pause.as_millis() as u64,
+            "the core refused records; retrying"
+        );
+        self.failed(&format!("the core refused records: {why}"), pause);
         StreamEnd::Pause(pause)
     }
 
-    /// Puts what was read on the queue. False: stopped.
+    /// Queues a batch. Returns false if the gateway stops meanwhile.
     async fn enqueue(&self, in_flight: &mut InFlight, batch: ReadBatch, connection: &Connection) -> bool {
         if !batch.frames.is_empty() {
             let more = batch.frames.iter().map(|frame| frame.payload.len() as u64).sum();
@@ -355,7 +367,7 @@ impl SignalSender {
             if frame.seq > in_flight.next {
                 in_flight.gap(frame.seq, 0, Cause::Unused, Counts::default());
             }
-            if let Some((cause, counts)) = self.left_out(&frame) {
+            if let Some((cause, counts)) = self.skip_cause(&frame) {
                 in_flight.gap(frame.seq + 1, items, cause, counts);
             } else if let Some((reason, why)) = self.unfit(&frame) {
                 let item = QuarantineItem::new(&self.id, self.signal, frame.seq, reason, &why, "frame")
@@ -382,9 +394,9 @@ impl SignalSender {
         true
     }
 
-    /// Marks acknowledged frames as delivered. False: the acknowledgement covers frames that were never sent.
+    /// Marks acknowledged frames as delivered. Returns false if the acknowledgement covers frames that were never sent.
     fn apply_ack(&mut self, in_flight: &mut InFlight, durable: Ack) -> bool {
-        if durable.upto > in_flight.flown_end {
+        if durable.upto > in_flight.written_end {
             return false;
         }
         let mut request = Request {
@@ -406,10 +418,10 @@ impl SignalSender {
         true
     }
 
-    /// Why a frame cannot go to any core.
+    /// If no core can accept a frame, returns the quarantine reason and a message.
     fn unfit(&self, frame: &Frame) -> Option<(&'static str, String)> {
         if frame.hops >= HOPS_MAX {
-            let why = format!("it has passed {HOPS_MAX} gateways: do two of them send to each other?");
+            let why = format!("the frame has passed {HOPS_MAX} gateways; check for a forwarding loop");
             return Some(("hops", why));
         }
         self.unfit.as_ref().filter(|(at, _)| *at == frame.seq).map(|(_, why)| ("unfit", why.clone()))

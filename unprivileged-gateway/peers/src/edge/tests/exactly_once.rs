@@ -1,10 +1,9 @@
-//! Scenario: an edge sends to a core while either of them restarts.
-//! Guarantee: every frame is at the core once, in order and byte for byte.
+//! Tests that every frame reaches the core once, in order and unchanged, while the edge or the core restarts.
 
 use super::*;
 use wal::Origin;
 
-/// Number, codec and bytes of each frame: what must be the same on both disks.
+/// Returns the number, codec, record count and bytes of each frame, which must be equal on both disks.
 pub(super) fn comparable(frames: &[Frame]) -> Vec<(u64, wal::Codec, u32, Vec<u8>)> {
     let number = |f: &Frame| match f.origin {
         Some(Origin::Gateway { seq, .. }) => seq,
@@ -33,11 +32,11 @@ async fn all_signals_arrive_once_in_order_and_unchanged() {
         assert_eq!((ledger.sent, ledger.accepted, ledger.retries), (1275, 1275, 0), "{signal}");
     }
     for signal in [Signal::Logs, Signal::Traces, Signal::Metrics] {
-        assert!(core.frames(signal).iter().any(|f| f.codec == wal::Codec::Lz4), "{signal} travel in bundles");
+        assert!(core.frames(signal).iter().any(|f| f.codec == wal::Codec::Lz4), "{signal} are stored with LZ4");
     }
     edge.end(threads).await;
     core.end(Vec::new()).await;
-    listening.await.expect("it ends well");
+    listening.await.expect("the listener stops cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,19 +57,19 @@ async fn either_end_may_stop_and_start_again() {
             threads = edge.send();
         } else {
             core.end(Vec::new()).await;
-            listening.await.expect("it ends well");
-            // The library closes its socket a moment after the last connection.
+            listening.await.expect("the listener stops cleanly");
+            // Quinn closes its socket a moment after the last connection.
             until("the port is free", || std::net::UdpSocket::bind(address).is_ok()).await;
             (core, _, listening) = scenario.core(address.port());
         }
     }
-    until("all is there", || core.frames(Signal::Logs).len() >= n as usize).await;
-    until("and marked as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    until("the core has all frames", || core.frames(Signal::Logs).len() >= n as usize).await;
+    until("the edge has marked everything as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let items: Vec<u32> = core.frames(Signal::Logs).iter().map(|f| f.items).collect();
-    assert_eq!(items, (1..=n).collect::<Vec<_>>(), "once, and in order");
+    assert_eq!(items, (1..=n).collect::<Vec<_>>(), "every frame arrives once and in order");
     edge.end(threads).await;
     core.end(Vec::new()).await;
-    listening.await.expect("it ends well");
+    listening.await.expect("the listener stops cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,11 +87,12 @@ async fn every_shard_of_an_edge_arrives_once_across_its_restarts() {
         }
         assert!(edge.store.shards(Signal::Logs).iter().filter(|shard| shard.log.stats().items > 0).count() > 2);
         if round == 2 {
-            until("all is delivered", || Signal::ALL.iter().all(|of| edge.ledger(*of).waiting.records == 0)).await;
+            until("everything is delivered", || Signal::ALL.iter().all(|of| edge.ledger(*of).waiting.records == 0))
+                .await;
         }
         edge.end(threads).await;
     }
     Signal::ALL.into_iter().for_each(|signal| core.assert_holds_in_order(signal, 60));
     core.end(Vec::new()).await;
-    listening.await.expect("it ends well");
+    listening.await.expect("the listener stops cleanly");
 }

@@ -31,14 +31,14 @@ fn arbitrary_stream() {
     let frame = Message::Frame(Frame { seq: 7, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 });
     let mut seeds: Vec<Vec<u8>> = reported.iter().map(|message| message.bytes(0)).collect();
     seeds.push([frame.bytes(6), b"letter".to_vec()].concat());
-    let mut packer = bundle::BundleBuilder::new(1 << 20);
+    let mut bundle_builder = bundle::BundleBuilder::new(1 << 20);
     for seq in 1..4 {
-        packer.add(
+        bundle_builder.add(
             Frame { seq, items: 1, raw_len: 0, codec: Codec::Lz4, hops: 0, done: 0 },
             b"letter, and letter, and letter",
         );
     }
-    let (reported, compressed) = packer.compress(usize::MAX).expect("it is likely");
+    let (reported, compressed) = bundle_builder.compress(usize::MAX).expect("the compression ratio is acceptable");
     seeds.push([&Message::Bundle(reported).bytes(compressed.len()), &compressed[..]].concat());
     seeds.push(seeds.concat());
     smoke::run_case(&seeds, edge_protocol::messages);

@@ -1,5 +1,5 @@
-//! Scenario: a member hands its backlog to a successor.
-//! Guarantee: only needed frames are transferred, each once, and only between members with the same key and destinations.
+//! Tests that a hand-over transfers only the needed frames, each once, and only between members with the same key and
+//! destinations.
 
 use super::super::cluster_auth::ClusterAuth;
 use super::super::hand_over::{HandOverScope, SuccessorConnection};
@@ -12,20 +12,20 @@ use std::sync::Arc;
 use store::QuarantineItem;
 use wal::DestinationId;
 
-/// Two backends that take the same signals.
+/// Two destinations for logs and one for traces.
 const SENDS: &str = "send:\n  loki: { a: { url: 'http://127.0.0.1:1' }, b: { url: 'http://127.0.0.1:1' } }\n  \
                      otlp: { t: { endpoint: '127.0.0.1:1', tls: off, signals: [ traces ] } }\n";
 
 impl TestSetup {
-    /// A member of a cluster; `key`: its secret.
+    /// Opens a member of a cluster with the given cluster key.
     fn member(&self, name: &str, key: &str, sends: &str) -> (Gateway, ClusterAuth) {
         let file = self.dir.path().join(format!("{name}.key"));
-        std::fs::write(&file, key).expect("a temporary folder takes a file");
+        std::fs::write(&file, key).expect("the key is written");
         let cluster = format!("cluster: {{ listen: '127.0.0.1:0', key_file: '{}' }}\n", file.display());
         let member = self.open(name, &format!("receive: {{ otlp: {{}} }}\n{cluster}{sends}"));
         let cluster_auth = ClusterAuth::open(Arc::new(ArcSwap::from_pointee(member.config.clone())))
-            .expect("the key is there")
-            .expect("there is a cluster");
+            .expect("the key is readable")
+            .expect("clustering is enabled");
         (member, cluster_auth)
     }
 }
@@ -45,22 +45,22 @@ impl Gateway {
         let at = SocketAddr::from(([127, 0, 0, 1], 0));
         let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), &parts)
             .unwrap_or_else(|e| panic!("{e}"));
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         (address, orphans, tokio::spawn(listener.serve(self.stop.subscribe())))
     }
 
     fn ledger_of(&self, signal: Signal, id: &str) -> telemetry::LedgerSnapshot {
-        let (kind, name) = id.split_once('/').expect("kind/name");
-        let log = self.store.log(signal).expect("it is served");
-        let ledger = log.ledger(&DestinationId::new(kind, name)).expect("it is registered");
+        let (kind, name) = id.split_once('/').expect("the ID has the form kind/name");
+        let log = self.store.log(signal).expect("the signal has a WAL");
+        let ledger = log.ledger(&DestinationId::new(kind, name)).expect("the destination is registered");
         ledger.look(self.store.shards(signal), &Default::default())
     }
 
-    /// Node and text of each piece in quarantine, the newest first.
+    /// Returns the node and text of each quarantined item, newest first.
     fn quarantined(&self) -> Vec<(String, String)> {
-        let list = self.store.quarantine_list(10, None).expect("it can be read");
+        let list = self.store.quarantine_list(10, None).expect("the quarantine is readable");
         let text = |item: &serde_json::Value, key: &str| item[key].as_str().unwrap_or_default().to_owned();
-        let items = list["items"].as_array().expect("a list");
+        let items = list["items"].as_array().expect("items is an array");
         items.iter().map(|item| (text(item, "node"), text(item, "text"))).collect()
     }
 
@@ -79,19 +79,20 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
         leaving_node.offer(Signal::Logs, n, body(n, 100)).await;
     }
     leaving_node.offer(Signal::Traces, 7, body(1, 3 << 20)).await;
-    // `a` has had the first two, `b` none.
-    let log = leaving_node.store.log(Signal::Logs).expect("it is served").log.clone();
+    // Destination `a` has received the first two frames, and `b` none.
+    let log = leaving_node.store.log(Signal::Logs).expect("the signal has a WAL").log.clone();
     log.advance(&DestinationId::new("loki", "a"), 3, 3, 0);
-    // Three pieces are in quarantine; the middle one was sent again.
+    // Three items are quarantined, and the middle one has been replayed.
     for text in ["first", "sent", "second"] {
         leaving_node.store.quarantine().store(&refused(text)).await.unwrap_or_else(|e| panic!("{}", e.message));
     }
-    let pieces = leaving_node.store.quarantine().log().reader(0).read(usize::MAX).expect("it can be read").frames;
+    let pieces =
+        leaving_node.store.quarantine().log().reader(0).read(usize::MAX).expect("the quarantine is readable").frames;
     leaving_node.store.quarantine().mark_resolved(&[pieces[1].hash]).unwrap_or_else(|e| panic!("{}", e.message));
     successor.store.quarantine().store(&refused("its own")).await.unwrap_or_else(|e| panic!("{}", e.message));
-    // The next start knows only what was synced.
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let before = folder.path().join("before");
+    // A restart sees only the synced state.
+    let directory = tempfile::tempdir().expect("the directory is created");
+    let before = directory.path().join("before");
     let one = SuccessorConnection::connect(address, &ours, &leaving_node.store, "leaver")
         .await
         .unwrap_or_else(|e| panic!("{e}"));
@@ -107,7 +108,7 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     for (signal, id) in [(Signal::Logs, "loki/a"), (Signal::Logs, "loki/b"), (Signal::Traces, "otlp/t")] {
         assert_eq!(leaving_node.waits(signal, id), 0, "{id}");
     }
-    assert_eq!(leaving_node.ledger_of(Signal::Logs, "loki/b").sent, 10, "what was handed over counts as sent");
+    assert_eq!(leaving_node.ledger_of(Signal::Logs, "loki/b").sent, 10, "handed-over records count as sent");
     let done: Vec<(u32, Vec<String>)> = successor.frames(Signal::Logs).into_iter().map(|f| (f.items, f.done)).collect();
     let a = || vec!["+loki/a".to_owned()];
     assert_eq!(done, [(1, a()), (2, a()), (3, vec![]), (4, vec![])]);
@@ -116,12 +117,12 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     let quarantined = [("leaver", "second"), ("leaver", "first"), ("successor", "its own")];
     assert_eq!(successor.quarantined(), quarantined.map(|(node, text)| (node.to_owned(), text.to_owned())));
     one.finish(Some(wire::UndeliveredRest { records: 5, bytes: 50, life: 1 })).await;
-    until("the rest is on the list", || orphans.all().len() == 1).await;
+    until("the remaining backlog is listed as orphaned", || orphans.all().len() == 1).await;
     leaving_node.end(Vec::new()).await;
 
-    // The same disk as it was before anything was marked as delivered: a process that was killed in the middle.
-    std::fs::remove_dir_all(scenario.dir.path().join("leaver")).expect("it is ours");
-    std::fs::rename(&before, scenario.dir.path().join("leaver")).expect("it is ours");
+    // Restoring the disk from before the cursors moved simulates a kill in the middle of the hand-over.
+    std::fs::remove_dir_all(scenario.dir.path().join("leaver")).expect("the directory is removed");
+    std::fs::rename(&before, scenario.dir.path().join("leaver")).expect("the directory is renamed");
     let (again, ours) = scenario.member("leaver", "a key of all members", SENDS);
     assert_eq!(again.waits(Signal::Logs, "loki/b"), 10);
     let one =
@@ -129,14 +130,14 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     assert_eq!(
         one.apply_known(&again.store, HandOverScope::Quarantine),
         Ok(20),
-        "17 that waited, and the three pieces"
+        "17 records of the backlog and 3 quarantined items"
     );
     assert_eq!((again.waits(Signal::Logs, "loki/b"), again.waits(Signal::Traces, "otlp/t")), (0, 0));
     again.offer(Signal::Logs, 20, body(9, 100)).await;
     assert_eq!(one.transfer(&again.store, HandOverScope::Quarantine).await, (HandOverOutcome::All, String::new()));
     let items: Vec<u32> = successor.frames(Signal::Logs).iter().map(|f| f.items).collect();
     assert_eq!(items, [1, 2, 3, 4, 20]);
-    assert_eq!(successor.quarantined().len(), 3, "none of them twice");
+    assert_eq!(successor.quarantined().len(), 3, "no item is stored twice");
     one.finish(None).await;
     again.end(Vec::new()).await;
     successor.end(Vec::new()).await;
@@ -148,29 +149,31 @@ async fn every_shard_is_handed_over_once_also_after_an_interruption() {
     let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, _, _listening) = successor.listen(&theirs);
     scenario.shards = 4;
-    let (folder, before) = (scenario.dir.path().join("leaver"), scenario.dir.path().join("before"));
+    let (directory, before) = (scenario.dir.path().join("leaver"), scenario.dir.path().join("before"));
     for (frames, known) in [(1..=20, 0), (21..=40, (1..=20).sum())] {
         let (leaver, ours) = scenario.member("leaver", "a key of all members", SENDS);
         for n in frames {
             leaver.offer(Signal::Logs, n, body(n, 100)).await;
         }
-        copy(&folder, &before);
-        let one = SuccessorConnection::connect(address, &ours, &leaver.store, "leaver").await.expect("it connects");
+        copy(&directory, &before);
+        let one = SuccessorConnection::connect(address, &ours, &leaver.store, "leaver")
+            .await
+            .expect("the connection succeeds");
         assert_eq!(one.apply_known(&leaver.store, HandOverScope::Waiting), Ok(known));
         assert_eq!(one.transfer(&leaver.store, HandOverScope::Waiting).await, (HandOverOutcome::All, String::new()));
         assert_eq!(leaver.waits(Signal::Logs, "loki/a"), 0);
         one.finish(None).await;
         leaver.end(Vec::new()).await;
-        // As after a kill before the cursors were synced.
-        std::fs::remove_dir_all(&folder).expect("it is ours");
-        std::fs::rename(&before, &folder).expect("it is ours");
+        // This simulates a kill before the cursors were synced.
+        std::fs::remove_dir_all(&directory).expect("the directory is removed");
+        std::fs::rename(&before, &directory).expect("the directory is renamed");
     }
     successor.assert_holds_in_order(Signal::Logs, 40);
     successor.end(Vec::new()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_peers_and_members_that_send_elsewhere_get_nothing_and_give_nothing() {
+async fn a_peer_with_another_key_or_other_destinations_is_refused() {
     let scenario = TestSetup::new();
     let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, _, _listening) = successor.listen(&theirs);
@@ -195,13 +198,13 @@ fn refused(text: &str) -> QuarantineItem {
 }
 
 fn copy(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir_all(to).expect("a folder");
-    for entry in std::fs::read_dir(from).expect("it can be listed") {
-        let entry = entry.expect("it can be listed");
+    std::fs::create_dir_all(to).expect("the directory is created");
+    for entry in std::fs::read_dir(from).expect("the directory is readable") {
+        let entry = entry.expect("the directory is readable");
         let into = to.join(entry.file_name());
-        match entry.file_type().expect("it has a type").is_dir() {
+        match entry.file_type().expect("the file type is known").is_dir() {
             true => copy(&entry.path(), &into),
-            false => drop(std::fs::copy(entry.path(), into).expect("it can be copied")),
+            false => drop(std::fs::copy(entry.path(), into).expect("the file is copied")),
         }
     }
 }

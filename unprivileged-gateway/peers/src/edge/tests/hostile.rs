@@ -1,4 +1,4 @@
-//! Unauthenticated clients, edges that break the protocol, and a core with false acknowledgements.
+//! Tests unauthenticated clients, edges that violate the protocol, and a core that sends false acknowledgements.
 
 use super::super::message_reader::MessageReader;
 use super::super::transport;
@@ -19,7 +19,7 @@ pub(super) struct RawEdge {
     endpoint: Endpoint,
     connection: Connection,
     _out: SendStream,
-    answer: Message,
+    response: Message,
 }
 
 pub(super) fn start(random: u64) -> Epoch {
@@ -30,51 +30,57 @@ impl TestSetup {
     fn client(&self, pair: &Pair) -> rustls::ClientConfig {
         let (cert_file, key_file) = (Some(pair.cert.clone()), Some(pair.key.clone()));
         let tls = ClientTls { ca_file: Some(self.authority.ca()), cert_file, key_file, ..ClientTls::default() };
-        quic_config(&(&tls).into(), ALPN).expect("a good configuration")
+        quic_config(&(&tls).into(), ALPN).expect("the TLS configuration is valid")
     }
 
-    /// A core whose messages the test writes directly.
+    /// Opens a core whose messages the test writes directly.
     pub(super) fn fake(&self, name: &str) -> Endpoint {
         let Pair { cert, key } = self.pair(name);
         let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: Some(self.authority.ca()) };
-        let tls = net::tls::Server::load(&files, &[ALPN]).expect("good files");
-        let config = transport::server(tls.current()).expect("QUIC can begin with it");
-        let socket = transport::socket(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a socket");
-        Endpoint::new(transport::listening(b"x"), Some(config), socket, Arc::new(TokioRuntime)).expect("it opens")
+        let tls = net::tls::Server::load(&files, &[ALPN]).expect("the certificate loads");
+        let config = transport::server(tls.current()).expect("TLS has a cipher suite for QUIC");
+        let socket = transport::socket(SocketAddr::from(([127, 0, 0, 1], 0))).expect("the socket is bound");
+        Endpoint::new(transport::listening(b"x"), Some(config), socket, Arc::new(TokioRuntime))
+            .expect("the endpoint opens")
     }
 
     async fn dial(&self, pair: &Pair, core: SocketAddr) -> (Endpoint, Connection) {
-        let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a socket");
-        let config = transport::client(self.client(pair), Congestion::default()).expect("QUIC can begin with it");
-        let connecting = endpoint.connect_with(config, core, "127.0.0.1").expect("it begins");
-        let connection = connecting.await.expect("our side is content first");
+        let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("the socket is bound");
+        let config =
+            transport::client(self.client(pair), Congestion::default()).expect("TLS has a cipher suite for QUIC");
+        let connecting = endpoint.connect_with(config, core, "127.0.0.1").expect("the handshake begins");
+        let connection = connecting.await.expect("the client's handshake completes first");
         (endpoint, connection)
     }
 
-    /// The certificate that the core presents now.
+    /// Returns the certificate that the core currently presents.
     pub(super) async fn certificate_of(&self, pair: &Pair, core: SocketAddr) -> Vec<u8> {
         let (_endpoint, connection) = self.dial(pair, core).await;
-        let shown = connection.peer_identity().expect("the core has shown something");
-        shown.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>().expect("certificates")[0].to_vec()
+        let shown = connection.peer_identity().expect("the core has an identity");
+        shown
+            .downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>()
+            .expect("the identity is a certificate chain")[0]
+            .to_vec()
     }
 
     pub(super) async fn connect_raw(&self, pair: &Pair, core: SocketAddr, epoch: Epoch) -> RawEdge {
         let (endpoint, connection) = self.dial(pair, core).await;
-        let (mut out, from) = connection.open_bi().await.expect("a stream");
+        let (mut out, from) = connection.open_bi().await.expect("the stream opens");
         let hello = Hello { version: wire::VERSION, node: NODE, epoch, name: "stranger".into() };
         out.write_all(&Message::Hello(hello).bytes(0)).await.expect("the write succeeds");
-        let answer = MessageReader::new(from, None).next().await.expect("an answer").expect("a message").message;
-        RawEdge { endpoint, connection, _out: out, answer }
+        let response =
+            MessageReader::new(from, None).next().await.expect("the read succeeds").expect("the core responds").message;
+        RawEdge { endpoint, connection, _out: out, response }
     }
 }
 
 impl RawEdge {
     fn refused(&self) -> Option<&Refused> {
-        if let Message::Refused(refused) = &self.answer { Some(refused) } else { None }
+        if let Message::Refused(refused) = &self.response { Some(refused) } else { None }
     }
 
     pub(super) async fn stream(&self, epoch: Epoch, next: u64) -> (SendStream, MessageReader<RecvStream>) {
-        let (mut out, from) = self.connection.open_bi().await.expect("a stream");
+        let (mut out, from) = self.connection.open_bi().await.expect("the stream opens");
         let begin = Begin { signal: 0, epoch, first: next, next, last: next + 100 };
         out.write_all(&Message::Begin(begin).bytes(0)).await.expect("the write succeeds");
         (out, MessageReader::new(from, None))
@@ -89,16 +95,16 @@ fn frame(seq: u64, hops: u8) -> Vec<u8> {
 
 /// Sends Welcome to an edge that a fake core has accepted. Keep the returned stream open.
 pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
-    let (mut control, _hello) = edge.accept_bi().await.expect("it sends Hello");
+    let (mut control, _hello) = edge.accept_bi().await.expect("the edge opens the control stream");
     let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles, takes_reports: false };
     control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("the write succeeds");
     control
 }
 
-/// Everything that the core sends on a stream.
-pub(super) async fn answers(mut inbox: MessageReader<RecvStream>) -> Vec<Message> {
+/// Returns all messages that the core sends on a stream.
+pub(super) async fn responses(mut inbox: MessageReader<RecvStream>) -> Vec<Message> {
     let mut all = Vec::new();
-    while let Ok(Some(arrived)) = tokio::time::timeout(TIMEOUT, inbox.next()).await.expect("it ends") {
+    while let Ok(Some(arrived)) = tokio::time::timeout(TIMEOUT, inbox.next()).await.expect("the stream ends") {
         all.push(arrived.message);
     }
     all
@@ -109,23 +115,23 @@ async fn an_edge_without_a_valid_certificate_is_refused_with_the_reason() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
     let edge = scenario.edge("edge", address);
-    // The edge's configuration names these files: they are exchanged before it first reads them.
-    let other = Authority::new(&scenario.dir.path().join("others")).expect("another authority");
-    let unknown = other.issue("edge", &["edge.example"]).expect("a certificate");
+    // The edge's certificate files are replaced before it first reads them.
+    let other = Authority::new(&scenario.dir.path().join("others")).expect("the second CA is created");
+    let unknown = other.issue("edge", &["edge.example"]).expect("the certificate is issued");
     let mine = scenario.dir.path().join("tls/edge");
     for file in ["pem", "key"] {
-        std::fs::copy(unknown.cert.with_extension(file), mine.with_extension(file)).expect("a copy");
+        std::fs::copy(unknown.cert.with_extension(file), mine.with_extension(file)).expect("the file is copied");
     }
     edge.offer(Signal::Logs, 1, body(1, 10)).await;
     let threads = edge.send();
-    until("the edge reports the reason", || edge.last_error(Signal::Logs).contains("refuses our certificate")).await;
-    let expired = scenario.authority.issue_expired("old", &["old.example"]).expect("a certificate");
+    until("the edge reports the reason", || edge.last_error(Signal::Logs).contains("rejected our certificate")).await;
+    let expired = scenario.authority.issue_expired("old", &["old.example"]).expect("the certificate is issued");
     let (_endpoint, connection) = scenario.dial(&expired, address).await;
     let why = connection.closed().await.to_string();
     assert!(why.contains("crypto") || why.contains("certificate"), "{why}");
     until("the core counts both", || core.refused("handshake") >= 2).await;
     assert!(core.frames(Signal::Logs).is_empty());
-    assert_eq!(edge.ledger(Signal::Logs).waiting.records, 1, "it still waits");
+    assert_eq!(edge.ledger(Signal::Logs).waiting.records, 1, "the record stays in the backlog");
     edge.end(threads).await;
     core.end(Vec::new()).await;
 }
@@ -136,55 +142,59 @@ async fn a_node_has_one_certificate_name_and_one_connection() {
     let (core, address, _listening) = scenario.core(0);
     let (mine, thief) = (scenario.pair("mine"), scenario.pair("thief"));
     let first = scenario.connect_raw(&mine, address, start(1)).await;
-    assert!(matches!(first.answer, Message::Welcome(_)));
+    assert!(matches!(first.response, Message::Welcome(_)));
     let stolen = scenario.connect_raw(&thief, address, start(2)).await;
-    let refused = stolen.refused().expect("another name");
+    let refused = stolen.refused().expect("a certificate with another name is refused");
     assert!(refused.reason == Reason::Name && refused.why.contains("mine.example"), "{refused:?}");
-    // A copy of the disk, under the right name: refused while the first one is connected, and both are named.
+    // A copy of the disk with the right name is refused while the original is connected. The error has both addresses.
     let copy = scenario.connect_raw(&mine, address, start(3)).await;
     let refused = copy.refused().expect("the node is already connected").clone();
     assert_eq!(refused.reason, Reason::InUse);
     for of in [&first, &copy] {
-        let port = of.endpoint.local_addr().expect("it has one").port().to_string();
+        let port = of.endpoint.local_addr().expect("the endpoint is bound").port().to_string();
         assert!(refused.why.contains(&port), "{port} in {}", refused.why);
     }
     assert!(first.connection.close_reason().is_none(), "the first connection is not disturbed");
-    // Cut off silently: its packets come from another address now, and replies are lost.
-    let elsewhere = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
-    first.endpoint.rebind(elsewhere).expect("another socket");
+    // Rebinding cuts the connection off silently, because its packets come from another address and responses are lost.
+    let elsewhere = std::net::UdpSocket::bind("127.0.0.1:0").expect("the socket is bound");
+    first.endpoint.rebind(elsewhere).expect("the endpoint is rebound");
     let next = scenario.connect_raw(&mine, address, start(4)).await;
-    assert!(matches!(next.answer, Message::Welcome(_)), "{:?}", next.answer);
+    assert!(matches!(next.response, Message::Welcome(_)), "{:?}", next.response);
     // The same process reconnects, and need not wait for its old connection to time out.
     let again = scenario.connect_raw(&mine, address, start(4)).await;
-    assert!(matches!(again.answer, Message::Welcome(_)));
+    assert!(matches!(again.response, Message::Welcome(_)));
     assert_eq!((core.refused("name"), core.refused("in_use")), (1, 1));
     assert_eq!(core.telemetry.edges().peers().len(), 1);
     core.end(Vec::new()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
+async fn a_skipped_sequence_number_ends_the_stream() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
     let foreign = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
     let (mut out, inbox) = foreign.stream(start(1), 7).await;
     out.write_all(&[frame(7, 0), frame(8, 0), frame(10, 0), frame(9, 0)].concat()).await.expect("the write succeeds");
-    let reported = answers(inbox).await;
+    let reported = responses(inbox).await;
     assert!(matches!(reported.last(), Some(Message::Refused(Refused { reason: Reason::Order, .. }))), "{reported:?}");
     assert!(reported.contains(&Message::Durable(Ack { upto: 9 })), "{reported:?}");
     assert!(!reported.contains(&Message::Durable(Ack { upto: 10 })), "{reported:?}");
-    // It continues at what was confirmed; what comes twice is stored once.
+    // The edge resumes with a repeated frame, which is stored only once.
     let (mut out, inbox) = foreign.stream(start(1), 8).await;
     out.write_all(&[frame(8, 0), frame(9, 0), frame(10, HOPS_MAX)].concat()).await.expect("the write succeeds");
-    let reported = answers(inbox).await;
+    let reported = responses(inbox).await;
     let unfit = Some(Reason::UnacceptableFrame);
     let last = reported.last().and_then(|m| if let Message::Refused(r) = m { Some((r.reason, r.at)) } else { None });
-    assert_eq!((last.map(|l| l.0), last.map(|l| l.1)), (unfit, Some(10)), "it has passed too many: {reported:?}");
+    assert_eq!(
+        (last.map(|l| l.0), last.map(|l| l.1)),
+        (unfit, Some(10)),
+        "the frame exceeds the hop limit: {reported:?}"
+    );
     assert_eq!(core.frames(Signal::Logs).len(), 3);
-    // Not a message at all.
+    // These bytes are not a message at all.
     let (mut out, inbox) = foreign.stream(start(1), 10).await;
     out.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("the write succeeds");
-    let reported = answers(inbox).await;
+    let reported = responses(inbox).await;
     assert!(matches!(reported[..], [Message::Refused(Refused { reason: Reason::Malformed, .. })]), "{reported:?}");
     assert_eq!((core.refused("order"), core.refused("unfit"), core.refused("malformed")), (1, 1, 1));
     core.end(Vec::new()).await;
@@ -194,7 +204,7 @@ async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
 async fn an_acknowledgement_of_unsent_frames_is_rejected() {
     let scenario = TestSetup::new();
     let fake_core = scenario.fake("liar");
-    let edge = scenario.edge("edge", fake_core.local_addr().expect("it is bound"));
+    let edge = scenario.edge("edge", fake_core.local_addr().expect("the endpoint is bound"));
     edge.offer(Signal::Logs, 3, body(1, 10)).await;
     let threads = edge.send();
     let false_acks = tokio::spawn(async move {
@@ -210,7 +220,7 @@ async fn an_acknowledgement_of_unsent_frames_is_rejected() {
             }
         }
     });
-    until("the lie is counted", || edge.telemetry.edges().distrusted_by("edge/core") > 0).await;
+    until("the false acknowledgement is counted", || edge.telemetry.edges().distrusted_by("edge/core") > 0).await;
     let error = edge.last_error(Signal::Logs);
     assert!(error.contains("nothing is marked as delivered"), "{error}");
     assert_eq!((edge.ledger(Signal::Logs).waiting.records, edge.ledger(Signal::Logs).sent), (3, 0));
@@ -219,7 +229,7 @@ async fn an_acknowledgement_of_unsent_frames_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_that_no_core_can_take_are_quarantined_and_block_nothing() {
+async fn frames_that_no_core_can_accept_are_quarantined_and_block_nothing() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core_with(0, 1 << 20, |_| {});
     let edge = scenario.edge("edge", address);
@@ -235,13 +245,13 @@ async fn frames_that_no_core_can_take_are_quarantined_and_block_nothing() {
         hops: HOPS_MAX,
         payload: b"letter",
     };
-    edge.store.relay(Signal::Logs, Source::Edge, &far).expect("it is taken");
-    // More than all memory of that core, also when it is compressed.
+    edge.store.relay(Signal::Logs, Source::Edge, &far).expect("the frame is accepted");
+    // This frame exceeds the core's whole memory budget, even when it is compressed.
     let noise = (0..1u32 << 18).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes());
     edge.offer(Signal::Logs, 4, noise.collect()).await;
     edge.offer(Signal::Logs, 8, body(1, 10)).await;
     let threads = edge.send();
-    until("nothing waits", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    until("the backlog is empty", || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let ledger = edge.ledger(Signal::Logs);
     let aside: Vec<(&str, u64)> = ledger.quarantined.iter().map(|(why, loss)| (why.as_str(), loss.records)).collect();
     assert_eq!((ledger.sent, aside), (9, vec![("hops", 2), ("unfit", 4)]));
@@ -257,16 +267,16 @@ async fn there_is_no_early_data_to_replay() {
     let (core, address, _listening) = scenario.core(0);
     let mut tls = scenario.client(&scenario.pair("mine"));
     tls.enable_early_data = true;
-    let config = transport::client(tls, Congestion::default()).expect("QUIC can begin with it");
-    let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a socket");
+    let config = transport::client(tls, Congestion::default()).expect("TLS has a cipher suite for QUIC");
+    let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("the socket is bound");
     for round in 0..3 {
-        let connecting = endpoint.connect_with(config.clone(), address, "127.0.0.1").expect("it begins");
+        let connecting = endpoint.connect_with(config.clone(), address, "127.0.0.1").expect("the handshake begins");
         let connecting = connecting.into_0rtt().map(|_| ()).expect_err(&format!("early data in round {round}"));
-        let connection = connecting.await.expect("it is let in");
-        let (mut out, from) = connection.open_bi().await.expect("a stream");
+        let connection = connecting.await.expect("the connection is accepted");
+        let (mut out, from) = connection.open_bi().await.expect("the stream opens");
         let hello = Hello { version: wire::VERSION, node: NODE, epoch: start(1), name: "early".into() };
         out.write_all(&Message::Hello(hello).bytes(0)).await.expect("the write succeeds");
-        // By the time of the Welcome the ticket for the next connection is here.
+        // The ticket for the next connection arrives no later than Welcome.
         assert!(matches!(MessageReader::new(from, None).next().await, Ok(Some(_))));
     }
     core.end(Vec::new()).await;

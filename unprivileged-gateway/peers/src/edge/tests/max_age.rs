@@ -1,5 +1,4 @@
-//! Scenario: an edge with `max_age` holds old records.
-//! Guarantee: they are dropped and counted with or without a core, and the younger ones arrive.
+//! Tests that records beyond `max_age` are dropped and counted with or without a core, and that younger ones arrive.
 
 use super::*;
 use store::{DropRule, MAX_AGE};
@@ -7,12 +6,12 @@ use wal::{DestinationId, NewFrame};
 
 /// Stores a frame of `items` records that was received now. Those of [`Gateway::offer`] were received in 1970.
 fn store_young(edge: &Gateway, items: u32, done: &[DestinationId]) {
-    let (log, now) = (&edge.store.log(Signal::Logs).expect("it is served").log, telemetry::now_ns());
+    let (log, now) = (&edge.store.log(Signal::Logs).expect("logs have a WAL").log, telemetry::now_ns());
     let header = model::envelope::header(Kind::OtlpLogs, &IntakeMetadata::default());
     let raw_len = header.len() as u32;
     let frame = NewFrame { parts: &[&header], items, raw_len, done, appended_at: now, ..NewFrame::default() };
-    log.append(frame).expect("there is space");
-    let _ = log.commit(now).expect("the disk works");
+    log.append(frame).expect("the WAL has space");
+    let _ = log.commit(now).expect("the commit succeeds");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,17 +34,17 @@ async fn a_restarted_edge_sends_only_the_records_within_max_age() {
     assert_eq!(core.frames(Signal::Logs).iter().map(|frame| frame.items).collect::<Vec<_>>(), [10]);
     edge.end(threads).await;
     core.end(Vec::new()).await;
-    listening.await.expect("it ends well");
+    listening.await.expect("the listener stops cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_expire_while_no_core_responds() {
     let scenario = TestSetup::new();
-    let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a free port");
-    let edge = scenario.edge_with("edge", silent.local_addr().expect("it is bound"), "max_age: 20m");
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("the socket is bound");
+    let edge = scenario.edge_with("edge", silent.local_addr().expect("the socket has an address"), "max_age: 20m");
     let threads = edge.send();
     (1..=3).for_each(|items| store_young(&edge, items, &[]));
-    let ledgers = edge.store.log(Signal::Logs).expect("it is served").ledgers();
+    let ledgers = edge.store.log(Signal::Logs).expect("logs have a WAL").ledgers();
     ledgers.values().for_each(|ledger| ledger.drop_below(3, DropRule::MaxAge));
     until("two frames are dropped", || edge.ledger(Signal::Logs).dropped.get(MAX_AGE) == Some(&3)).await;
     assert_eq!(edge.ledger(Signal::Logs).waiting.records, 3);

@@ -1,4 +1,4 @@
-//! Both ends in one process, over the loopback interface; and each of them against a peer that breaks the protocol.
+//! Tests edge and core in one process over loopback, and each of them against a peer that violates the protocol.
 
 mod exactly_once;
 mod fuzz;
@@ -25,17 +25,17 @@ use telemetry::source::Source;
 use tokio::sync::watch;
 use wal::Frame;
 
-/// Nothing here takes this long; a test that waits for it has failed.
+/// No passing test takes this long.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Frames are offered by this many addresses in turn.
 const SENDERS: u32 = 8;
 
-/// Certificates and folders of one scenario.
+/// The certificates and directories of one test.
 struct TestSetup {
     dir: tempfile::TempDir,
     authority: Authority,
-    /// Of the gateways that are opened from now on.
+    /// The number of shards of the gateways that are opened from now on.
     shards: usize,
 }
 
@@ -49,13 +49,13 @@ struct Gateway {
 
 impl TestSetup {
     fn new() -> TestSetup {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let authority = Authority::new(&dir.path().join("tls")).expect("an authority");
+        let dir = tempfile::tempdir().expect("the directory is created");
+        let authority = Authority::new(&dir.path().join("tls")).expect("the CA is created");
         TestSetup { authority, dir, shards: 1 }
     }
 
     fn pair(&self, name: &str) -> Pair {
-        self.authority.issue(name, &[&format!("{name}.example"), "127.0.0.1"]).expect("a certificate")
+        self.authority.issue(name, &[&format!("{name}.example"), "127.0.0.1"]).expect("the certificate is issued")
     }
 
     fn open(&self, name: &str, more: &str) -> Gateway {
@@ -64,15 +64,15 @@ impl TestSetup {
         let path = self.dir.path().join(name);
         let _ = writeln!(text, "storage: {{ path: '{}', max: 64MiB, shards: {} }}", path.display(), self.shards);
         text.push_str(more);
-        std::fs::write(&file, text).expect("a temporary folder takes a file");
+        std::fs::write(&file, text).expect("the configuration is written");
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let telemetry = Telemetry::new();
-        let store = Store::open(&config, telemetry.clone()).expect("the folder opens");
+        let store = Store::open(&config, telemetry.clone()).expect("the store opens");
         Gateway { store, telemetry, config, stop: watch::Sender::new(false) }
     }
 
-    /// A core on `port` (0: any); gives its address.
+    /// Starts a core on `port`, or on any port for 0.
     fn core(&self, port: u16) -> (Gateway, SocketAddr, tokio::task::JoinHandle<()>) {
         self.core_with(port, 32 << 20, |_| {})
     }
@@ -87,10 +87,10 @@ impl TestSetup {
         let ca = self.authority.ca();
         let (cert, key, ca) = (cert.display(), key.display(), ca.display());
         let tls = format!("tls: {{ cert_file: '{cert}', key_file: '{key}', client_ca_file: '{ca}' }}");
-        // Something takes every signal, and nothing is ever deleted.
+        // The unreachable destination accepts every signal, so nothing is ever deleted.
         let sends = "send:\n  edge: { next: { endpoint: 'nowhere.invalid:1', tls: { cert_file: x, key_file: x } } }";
         let core = self.open("core", &format!("receive:\n  edge: {{ listen: '127.0.0.1:{port}', {tls} }}\n{sends}\n"));
-        let mut edge = core.config.receive.edge.clone().expect("it is written there");
+        let mut edge = core.config.receive.edge.clone().expect("receive.edge is configured");
         change(&mut edge);
         let parts = Parts {
             store: &core.store,
@@ -100,7 +100,7 @@ impl TestSetup {
             name: "core",
         };
         let listener = super::receive::Binder::default().bind(&edge, &parts).unwrap_or_else(|e| panic!("{e}"));
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         let task = tokio::spawn(listener.serve(core.stop.subscribe()));
         (core, address, task)
     }
@@ -119,7 +119,7 @@ impl TestSetup {
 }
 
 impl Gateway {
-    /// Begins to send; the threads end with `stop`.
+    /// Starts the sender threads, which run until `stop` is set.
     fn send(&self) -> Vec<std::thread::JoinHandle<()>> {
         super::send::start(&self.config, &self.store, &self.telemetry, &self.stop.subscribe())
             .unwrap_or_else(|e| panic!("{e}"))
@@ -138,17 +138,16 @@ impl Gateway {
             ..IntakeMetadata::default()
         };
         let body = vec![body.into()];
-        let offered =
-            IncomingFrame { signal, kind, items: n, intake_meta, body, source: Source::OtlpGrpc, origin: None };
-        self.store.append_and_sync(offered).await.unwrap_or_else(|e| panic!("{e}"));
+        let frame = IncomingFrame { signal, kind, items: n, intake_meta, body, source: Source::OtlpGrpc, origin: None };
+        self.store.append_and_sync(frame).await.unwrap_or_else(|e| panic!("{e}"));
     }
 
-    /// Everything that one signal's log holds.
+    /// Returns all frames in the WAL of a signal.
     fn frames(&self, signal: Signal) -> Vec<Frame> {
-        let mut reader = self.store.log(signal).expect("it is served").log.reader(0);
+        let mut reader = self.store.log(signal).expect("the signal has a WAL").log.reader(0);
         let mut frames = Vec::new();
         loop {
-            let batch = reader.read(1 << 20).expect("it can be read");
+            let batch = reader.read(1 << 20).expect("the WAL is readable");
             if batch.frames.is_empty() && batch.skipped.is_empty() {
                 return frames;
             }
@@ -165,13 +164,17 @@ impl Gateway {
     }
 
     fn ledger(&self, signal: Signal) -> telemetry::LedgerSnapshot {
-        let log = self.store.log(signal).expect("it is served");
-        log.ledgers().values().next().expect("there is one").look(self.store.shards(signal), &Default::default())
+        let log = self.store.log(signal).expect("the signal has a WAL");
+        log.ledgers()
+            .values()
+            .next()
+            .expect("the signal has a destination")
+            .look(self.store.shards(signal), &Default::default())
     }
 
     fn last_error(&self, signal: Signal) -> String {
-        let log = self.store.log(signal).expect("it is served");
-        let health = log.ledgers().values().next().expect("there is one").health();
+        let log = self.store.log(signal).expect("the signal has a WAL");
+        let health = log.ledgers().values().next().expect("the signal has a destination").health();
         health.last_error.map(|e| e.text).unwrap_or_default()
     }
 
@@ -183,22 +186,22 @@ impl Gateway {
         let _ = self.stop.send(true);
         let store = self.store;
         let closed = tokio::task::spawn_blocking(move || {
-            threads.into_iter().for_each(|t| t.join().expect("it ends well"));
+            threads.into_iter().for_each(|t| t.join().expect("the sender stops cleanly"));
             store.close();
         });
-        closed.await.expect("it closes");
+        closed.await.expect("the store closes");
     }
 }
 
-async fn until(what: &str, mut true_now: impl FnMut() -> bool) {
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
-    while !true_now() {
-        assert!(begun.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting for: {what}");
+    while !condition() {
+        assert!(begun.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// Stored bytes that compress or do not, the same for the same number.
+/// Returns a deterministic, compressible body for frame `n`.
 fn body(n: u32, bytes: usize) -> Vec<u8> {
     (0..bytes as u32).map(|i| (i / 64).wrapping_mul(2_654_435_761).wrapping_add(n) as u8).collect()
 }

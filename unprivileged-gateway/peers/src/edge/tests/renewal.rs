@@ -1,10 +1,10 @@
-//! Scenario: certificates are renewed and connections reach their maximum age while records flow.
-//! Guarantee: a renewal disturbs no established connection, and nothing is lost or stored twice.
+//! Tests certificate renewal and the maximum connection age under load. A renewal must not disturb established
+//! connections, and nothing may be lost or stored twice.
 
 use super::*;
 use std::path::Path;
 
-/// Offers numbered records until the flag turns true; gives how many.
+/// Offers numbered frames until the flag is set. The task returns their number.
 fn flow(edge: &Arc<Gateway>) -> (watch::Sender<bool>, tokio::task::JoinHandle<u32>) {
     let (enough, is_enough) = watch::channel(false);
     let edge = edge.clone();
@@ -13,7 +13,7 @@ fn flow(edge: &Arc<Gateway>) -> (watch::Sender<bool>, tokio::task::JoinHandle<u3
         while !*is_enough.borrow() {
             n += 1;
             edge.offer(Signal::ALL[n as usize % 4], n, body(n, 3_000)).await;
-            // The pace of a sender; nothing waits for it.
+            // This sleep only paces the sender.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         n
@@ -21,9 +21,9 @@ fn flow(edge: &Arc<Gateway>) -> (watch::Sender<bool>, tokio::task::JoinHandle<u3
     (enough, offering)
 }
 
-/// All that was offered is at the core once and in order.
-async fn all_is_there_once(core: &Gateway, edge: &Gateway, offered: u32) {
-    assert!(offered > 100, "{offered} are no flow");
+/// Asserts that the core has every offered frame once and in order.
+async fn assert_delivered_once(core: &Gateway, edge: &Gateway, offered: u32) {
+    assert!(offered > 100, "only {offered} frames were offered");
     for (at, signal) in Signal::ALL.into_iter().enumerate() {
         until("the edge has marked everything as delivered", || edge.ledger(signal).waiting.records == 0).await;
         let items: Vec<u32> = core.frames(signal).iter().map(|frame| frame.items).collect();
@@ -33,7 +33,7 @@ async fn all_is_there_once(core: &Gateway, edge: &Gateway, offered: u32) {
 
 fn der(path: &Path) -> Vec<u8> {
     use rustls::pki_types::{CertificateDer, pem::PemObject};
-    CertificateDer::from_pem_file(path).expect("a certificate").to_vec()
+    CertificateDer::from_pem_file(path).expect("the certificate is readable").to_vec()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,19 +55,21 @@ async fn a_renewed_certificate_applies_to_new_connections_only() {
         if shown == new {
             break;
         }
-        assert!(shown == old && begun.elapsed() < TIMEOUT, "neither the old nor the new one, or too late");
-        // Between two checks.
+        assert!(
+            shown == old && begun.elapsed() < TIMEOUT,
+            "the core presents an unknown certificate, or the renewal timed out"
+        );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // Records keep flowing on the connection opened under the old certificate.
     let sent = edge.ledger(Signal::Logs).sent;
-    until("more is sent", || edge.ledger(Signal::Logs).sent > sent).await;
-    assert_eq!(core.telemetry.edges().peers(), before, "the same connection, from the same port");
+    until("more records are sent", || edge.ledger(Signal::Logs).sent > sent).await;
+    assert_eq!(core.telemetry.edges().peers(), before, "the connection is unchanged");
 
     let _ = enough.send(true);
-    let offered = offering.await.expect("it ends well");
-    all_is_there_once(&core, &edge, offered).await;
-    Arc::into_inner(edge).expect("no sender offers any more").end(threads).await;
+    let offered = offering.await.expect("the task finishes");
+    assert_delivered_once(&core, &edge, offered).await;
+    Arc::into_inner(edge).expect("the edge has no other owner").end(threads).await;
     core.end(Vec::new()).await;
 }
 
@@ -81,22 +83,22 @@ async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     let (enough, offering) = flow(&edge);
     let peer = || core.telemetry.edges().peers().into_values().next();
     let mut ports = std::collections::BTreeSet::new();
-    until("five connections have come and gone", || {
+    until("the edge has reconnected five times", || {
         ports.extend(peer().map(|peer| peer.address));
         ports.len() > 5
     })
     .await;
     // The edge reads its own certificate for each connection.
-    scenario.authority.issue("edge", &["edge.example", "renewed.example"]).expect("a certificate");
+    scenario.authority.issue("edge", &["edge.example", "renewed.example"]).expect("the certificate is issued");
     until("the core sees the edge's new certificate", || {
         peer().is_some_and(|peer| peer.certificate == ["edge.example", "renewed.example"])
     })
     .await;
 
     let _ = enough.send(true);
-    let offered = offering.await.expect("it ends well");
-    all_is_there_once(&core, &edge, offered).await;
-    assert_eq!(edge.last_error(Signal::Logs), "", "growing old is no error");
-    Arc::into_inner(edge).expect("no sender offers any more").end(threads).await;
+    let offered = offering.await.expect("the task finishes");
+    assert_delivered_once(&core, &edge, offered).await;
+    assert_eq!(edge.last_error(Signal::Logs), "", "reaching the maximum age is not an error");
+    Arc::into_inner(edge).expect("the edge has no other owner").end(threads).await;
     core.end(Vec::new()).await;
 }

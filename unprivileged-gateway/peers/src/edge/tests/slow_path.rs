@@ -1,64 +1,63 @@
-//! Scenario: edge and core are connected by a slow, lossy path.
-//! Guarantee: frames travel in bundles and arrive unchanged.
+//! Tests that frames are bundled on a slow, lossy path and arrive unchanged.
 
 use super::super::message_reader::MessageReader;
 use super::super::wire::{Ack, Bundle, Frame as FrameMessage, Message, Reason, Refused};
 use super::exactly_once::comparable;
-use super::hostile::{answers, start, welcome};
+use super::hostile::{responses, start, welcome};
 use super::*;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::sleep_until;
 use wal::Codec;
 
-/// One-way delay.
-const LATE: Duration = Duration::from_millis(5);
-/// Of the large datagrams of a side one in so many is lost, which keeps its window small.
-const LOST: usize = 25;
+/// The one-way delay.
+const DELAY: Duration = Duration::from_millis(5);
+/// One in this many large datagrams is lost in each direction, which keeps the congestion window small.
+const LOSS_PERIOD: usize = 25;
 
 /// Forwards datagrams between any client and `to`, in order, with delay and loss. Returns the address to connect to.
 async fn lossy_path(to: SocketAddr) -> SocketAddr {
-    let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
-    let far = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
-    let address = near.local_addr().expect("it is bound");
+    let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("the socket is bound"));
+    let far = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("the socket is bound"));
+    let address = near.local_addr().expect("the socket has an address");
     let (forth, back) = (watch::Sender::new(to), watch::Sender::new(to));
     // Responses go to the most recent client.
-    way(near.clone(), far.clone(), forth.subscribe(), Some(back.clone()));
-    way(far, near, back.subscribe(), None);
-    // Lives as long as the test.
+    forward(near.clone(), far.clone(), forth.subscribe(), Some(back.clone()));
+    forward(far, near, back.subscribe(), None);
+    // This task keeps the channel open for the whole test.
     tokio::spawn(async move { forth.closed().await });
     address
 }
 
-fn way(
+fn forward(
     from: Arc<UdpSocket>,
     onto: Arc<UdpSocket>,
-    whom: watch::Receiver<SocketAddr>,
-    comes: Option<watch::Sender<SocketAddr>>,
+    target: watch::Receiver<SocketAddr>,
+    last_sender: Option<watch::Sender<SocketAddr>>,
 ) {
     let (delayed, mut due) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         let (mut buffer, mut large) = ([0; 2_048], 0);
         while let Ok((length, sender)) = from.recv_from(&mut buffer).await {
-            if let Some(comes) = &comes {
-                comes.send_replace(sender);
+            if let Some(last_sender) = &last_sender {
+                last_sender.send_replace(sender);
             }
             large += usize::from(length > 1_000);
-            if length <= 1_000 || large % LOST != 0 {
-                let _ = delayed.send((Instant::now() + LATE, buffer[..length].to_vec()));
+            if length <= 1_000 || large % LOSS_PERIOD != 0 {
+                let _ = delayed.send((Instant::now() + DELAY, buffer[..length].to_vec()));
             }
         }
     });
     tokio::spawn(async move {
         while let Some((at, datagram)) = due.recv().await {
             sleep_until(at.into()).await;
-            let whom = *whom.borrow();
-            let _ = onto.send_to(&datagram, whom).await;
+            let target = *target.borrow();
+            let _ = onto.send_to(&datagram, target).await;
         }
     });
 }
 
-/// The same in every request: no block shrinks by it, a bundle does.
+/// Returns the same random bytes for every request, so that they compress only within a bundle.
 fn noise() -> Vec<u8> {
     (0..1_000u32).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes()).collect()
 }
@@ -82,7 +81,7 @@ async fn frames_are_bundled_on_a_narrow_path_and_arrive_unchanged() {
     assert!(ledger.sent == 20_100 && bundled > 0, "{bundled} of {} records were bundled", ledger.sent);
     edge.end(threads).await;
     core.end(Vec::new()).await;
-    listening.await.expect("it ends well");
+    listening.await.expect("the listener stops cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,13 +91,13 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
     let foreign = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
     let frame = |seq: u64| {
         let payload = format!("letter {seq}").into_bytes();
-        // It was compressed there, and is not worth it here.
+        // The frame is marked as LZ4, but is too small for the core to compress.
         let frame_header =
             FrameMessage { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Lz4, hops: 0, done: 0 };
         [Message::Frame(frame_header).bytes(payload.len()), payload].concat()
     };
     let bundle = |content: &[u8], reports: usize| {
-        let compressed = zstd::bulk::compress(content, 1).expect("it compresses");
+        let compressed = zstd::bulk::compress(content, 1).expect("compression succeeds");
         [Message::Bundle(Bundle { content: reports as u32 }).bytes(compressed.len()), compressed].concat()
     };
     let (good, jump, cut) = ([frame(7), frame(8)].concat(), [frame(9), frame(11)].concat(), frame(10));
@@ -111,8 +110,8 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
     for (next, bytes, held, wrong) in cases {
         let (mut out, inbox): (_, MessageReader<_>) = foreign.stream(start(1), next).await;
         out.write_all(&bytes).await.expect("the write succeeds");
-        out.finish().expect("it is open");
-        let reported = answers(inbox).await;
+        out.finish().expect("the stream is open");
+        let reported = responses(inbox).await;
         let refused = reported
             .iter()
             .find_map(|m| if let Message::Refused(Refused { reason, .. }) = m { Some(*reason) } else { None });
@@ -132,13 +131,13 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
 async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
     let scenario = TestSetup::new();
     let fake = scenario.fake("old");
-    let edge = scenario.edge("edge", lossy_path(fake.local_addr().expect("it is bound")).await);
-    // Enough for many more bundles behind the first one.
+    let edge = scenario.edge("edge", lossy_path(fake.local_addr().expect("the socket has an address")).await);
+    // These frames are enough for many more bundles after the first one.
     for _ in 0..400 {
         edge.offer(Signal::Logs, 1, noise()).await;
     }
     let core = tokio::spawn(async move {
-        let connection = fake.accept().await.expect("it is open").await.expect("an edge comes");
+        let connection = fake.accept().await.expect("the endpoint is open").await.expect("the edge connects");
         let (_control, mut bundles) = (welcome(&connection, 1 << 20).await, 0);
         while let Ok((mut out, from)) = connection.accept_bi().await {
             let mut inbox = MessageReader::new(from, Some(Budget::new(4 << 20)));
@@ -161,5 +160,5 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
     until("the edge has marked everything as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
     assert_eq!(edge.ledger(Signal::Logs).sent, 400);
     edge.end(threads).await;
-    assert_eq!(core.await.expect("it ends with its edge"), 1, "bundles that were tried");
+    assert_eq!(core.await.expect("the fake core stops"), 1, "only one bundle is sent");
 }

@@ -1,7 +1,7 @@
 //! The codec of the edge protocol, as specified in `docs/wire.md`.
 //!
-//! [`MessageHeader::read`] checks every length before memory is allocated. Unknown trailing fields are skipped, so a field can be added at the
-//! end of a message and never removed.
+//! [`MessageHeader::read`] checks every length before memory is allocated. Unknown trailing fields are skipped, so a
+//! field can be added at the end of a message and never removed.
 
 use super::message::{
     Ack, BUNDLE_BYTES_MAX, Begin, Bundle, Cause, Frame, Gap, GoAway, Hello, KeyProof, Message, PendingDestination,
@@ -11,20 +11,20 @@ use model::Malformed;
 use model::node_report::NodeReport;
 use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};
 
-/// Bytes in front of every message.
+/// The size of the header before every message.
 pub const HEAD_BYTES: usize = 8;
-/// Longest message without its bulk. Unit: bytes.
+/// The maximum size of a message without its payload.
 pub const BODY_BYTES_MAX: usize = 2_048;
-/// Longest text in a message; a longer one is cut. Unit: bytes.
+/// The maximum length of a string in a message. Longer ones are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// The header in front of a message.
+/// The header that precedes a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageHeader {
     kind: u8,
-    /// Bytes of the message, at most [`BODY_BYTES_MAX`].
+    /// The size of the message, which is at most [`BODY_BYTES_MAX`].
     pub body: usize,
-    /// Bytes behind it, at most [`PAYLOAD_BYTES_MAX`]; none but behind a frame or a bundle.
+    /// The size of the payload, which is at most [`PAYLOAD_BYTES_MAX`]. Only frames and bundles have one.
     pub bulk: usize,
 }
 
@@ -37,7 +37,7 @@ fn bad<T>(what: &'static str, at: usize) -> Result<T, Malformed> {
 }
 
 impl MessageHeader {
-    /// Errors: an unknown kind, or an invalid length.
+    /// Fails if the kind is unknown or a length is invalid.
     pub fn read(bytes: &[u8; HEAD_BYTES]) -> Result<MessageHeader, Malformed> {
         let [kind, zero, low, high, bulk @ ..] = *bytes;
         let head = MessageHeader {
@@ -46,34 +46,34 @@ impl MessageHeader {
             bulk: u32::from_le_bytes(bulk) as usize,
         };
         if !(1..=REPORT).contains(&kind) || zero != 0 {
-            return bad("of a kind that this version does not know", 0);
+            return bad("unknown message kind", 0);
         }
         if head.body > BODY_BYTES_MAX {
-            return bad("longer than any message", 2);
+            return bad("the message exceeds the maximum size", 2);
         }
-        let most = match kind {
+        let bulk_max = match kind {
             FRAME => PAYLOAD_BYTES_MAX,
             BUNDLE => BUNDLE_BYTES_MAX,
             _ => 0,
         };
-        if head.bulk > most {
-            return bad("with more behind it than there may be", 4);
+        if head.bulk > bulk_max {
+            return bad("the payload exceeds the maximum size", 4);
         }
         Ok(head)
     }
 
-    /// Errors: fields are missing or hold what they cannot. `body` has the length that was announced.
+    /// Decodes `body`, which must have the announced length. Fails if a field is missing or invalid.
     pub fn message(&self, body: &[u8]) -> Result<Message, Malformed> {
         let mut rest = Fields(body);
         match rest.message(self) {
             Some(message) => Ok(message),
-            None => bad("with a field that is missing or impossible", HEAD_BYTES + body.len() - rest.0.len()),
+            None => bad("a field is missing or invalid", HEAD_BYTES + body.len() - rest.0.len()),
         }
     }
 }
 
 impl Message {
-    /// Head and body; `bulk` bytes are to follow, behind a frame or a bundle only.
+    /// Encodes the header and the message. `bulk` is the size of the payload that follows a frame or a bundle.
     pub fn bytes(&self, bulk: usize) -> Vec<u8> {
         let mut out = vec![0; HEAD_BYTES];
         out[0] = match self {
@@ -224,7 +224,7 @@ impl Fields<'_> {
         let len = usize::from(self.take().map(u16::from_le_bytes)?);
         let (text, rest) = self.0.split_at_checked(len).filter(|_| len <= TEXT_BYTES_MAX)?;
         self.0 = rest;
-        // It is shown to users, so control characters that could affect a terminal or a log are not kept.
+        // The text is shown to users, so control characters that could affect a terminal or a log are replaced.
         let text = std::str::from_utf8(text).ok()?;
         Some(text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect())
     }
@@ -358,7 +358,7 @@ mod tests {
             for cut in HEAD_BYTES..bytes.len() {
                 let mut short = bytes[..cut].to_vec();
                 short[2..4].copy_from_slice(&((cut - HEAD_BYTES) as u16).to_le_bytes());
-                // An older core's Welcome ends behind its name, or behind `bundles`.
+                // An older core's Welcome ends after its name, or after `bundles`.
                 let is_older = matches!(message, Message::Welcome(_)) && [1, 5].contains(&(bytes.len() - cut));
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
             }
@@ -370,7 +370,7 @@ mod tests {
         }
     }
 
-    /// The bytes of docs/wire.md, written by hand: a change of the layout has to change them here too.
+    /// The expected bytes are copied from docs/wire.md, so a change of the layout must update both.
     #[test]
     fn a_frame_and_an_acknowledgement_match_the_documented_bytes() {
         let frame = Message::Frame(Frame { seq: 0x0a, items: 2, raw_len: 0x0300, codec: Codec::Raw, hops: 1, done: 2 });
@@ -392,22 +392,22 @@ mod tests {
         };
         assert!(head(FRAME, 18, PAYLOAD_BYTES_MAX as u32).is_ok());
         assert!(head(FRAME, 18, PAYLOAD_BYTES_MAX as u32 + 1).is_err());
-        assert!(head(8, 8, 1).is_err(), "only a frame and a bundle have something behind them");
+        assert!(head(8, 8, 1).is_err(), "only a frame and a bundle have a payload");
         assert!(head(BUNDLE, 4, BUNDLE_BYTES_MAX as u32).is_ok());
         assert!(head(BUNDLE, 4, BUNDLE_BYTES_MAX as u32 + 1).is_err());
         let bundle = |content, bulk| read(&Message::Bundle(Bundle { content }).bytes(bulk)).is_ok();
         assert!(bundle(4 << 20, 4 << 20) && !bundle((4 << 20) + 1, 4 << 20));
-        assert!(bundle(2_550, 10) && !bundle(2_551, 10), "out of all proportion");
+        assert!(bundle(2_550, 10) && !bundle(2_551, 10), "the compression ratio is limited");
         assert!(head(1, BODY_BYTES_MAX as u16 + 1, 0).is_err());
         assert!(head(0, 0, 0).is_err() && head(15, 0, 0).is_err());
     }
 
     #[test]
-    fn text_is_cut_to_its_limit_and_cannot_steer_a_terminal() {
+    fn text_is_truncated_and_control_characters_are_replaced() {
         let name = format!("\u{1b}[2J\n{}", "é".repeat(TEXT_BYTES_MAX));
         let message =
             Message::Welcome(Welcome { version: 1, node: NodeId([0; 16]), name, bundles: 0, takes_reports: false });
-        let Ok((Message::Welcome(read), 0)) = read(&message.bytes(0)) else { panic!("it reads back") };
+        let Ok((Message::Welcome(read), 0)) = read(&message.bytes(0)) else { panic!("cannot decode the message") };
         assert!(read.name.len() <= TEXT_BYTES_MAX && read.name.starts_with(" [2J é"), "{}", read.name);
     }
 }

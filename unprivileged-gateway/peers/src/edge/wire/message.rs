@@ -5,15 +5,16 @@
 use model::node_report::NodeReport;
 use wal::{Codec, Epoch, NodeId};
 
-/// Version of everything below; both sides send theirs first.
+/// The protocol version. Both sides send theirs first.
 pub const VERSION: u16 = 1;
-/// Gateways that a record may pass. Two that send to each other would otherwise forward it endlessly.
+/// The maximum number of gateways that a record may pass. Two that send to each other would otherwise forward it
+/// endlessly.
 pub const HOPS_MAX: u8 = 4;
-/// Largest decompressed content of a bundle. Unit: bytes.
+/// The maximum decompressed size of a bundle.
 pub const BUNDLE_BYTES_MAX: usize = 4 << 20;
-/// The most that one byte of a bundle may become, as with an LZ4 block.
+/// The maximum compression ratio of a bundle, which equals that of an LZ4 block.
 pub const BUNDLE_RATIO_MAX: usize = 255;
-/// Destinations that a signal of a member that leaves may have: one bit each in [`Frame::done`].
+/// The maximum number of destinations per signal in a hand-over. Each has one bit in [`Frame::done`].
 pub const WAITING_MAX: usize = wal::DESTINATIONS_MAX;
 /// The signal number of the quarantine, which a member with an ephemeral disk hands over.
 pub const QUARANTINE: u8 = 4;
@@ -26,7 +27,7 @@ pub enum Message {
     Leaving(GoAway),
     Refused(Refused),
     Begin(Begin),
-    /// Its payload follows.
+    /// The frame's payload follows the message.
     Frame(Frame),
     Gap(Gap),
     Durable(Ack),
@@ -35,40 +36,40 @@ pub enum Message {
     Waiting(PendingDestination),
     Held(StoredUpTo),
     Remains(UndeliveredRest),
-    /// Frames that travel compressed together follow (`bundle.rs`).
+    /// The compressed frames follow the message (`bundle.rs`).
     Bundle(Bundle),
-    /// From the edge, on the first stream, if [`Welcome::takes_reports`].
+    /// The edge sends this on the first stream if [`Welcome::takes_reports`] is set.
     Report(NodeReport),
 }
 
-/// The edge, once, on the first stream.
+/// The edge's first message, which is sent once on the first stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub version: u16,
     pub node: NodeId,
-    /// Of this start.
+    /// The epoch of the edge's current process.
     pub epoch: Epoch,
-    /// Shown to users.
+    /// The node name, which is shown to users.
     pub name: String,
 }
 
-/// The core's answer to Hello.
+/// The core's response to Hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
     pub version: u16,
     pub node: NodeId,
     pub name: String,
-    /// The most that a bundle for this core may hold; 0: it takes none. Unit: bytes.
+    /// The maximum size of a bundle for this core in bytes, or 0 if it accepts none.
     pub bundles: u32,
     pub takes_reports: bool,
 }
 
-/// The core is about to close: it reads no more, and acknowledges what it has.
+/// Announces that the core stops reading, acknowledges its synced frames and closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GoAway {
-    /// The connection has reached its maximum age: reconnect.
+    /// The connection has reached its maximum age, so the edge should reconnect.
     Aged,
-    /// The core is shutting down: connect to another one, if there is any.
+    /// The core is shutting down, so the edge should connect to another one if there is any.
     Draining,
 }
 
@@ -77,7 +78,7 @@ pub enum GoAway {
 pub struct Refused {
     pub reason: Reason,
     pub after_ms: u32,
-    /// For [`Reason::UnacceptableFrame`]: the frame that will never be taken.
+    /// For [`Reason::UnacceptableFrame`], the sequence number of the rejected frame.
     pub at: u64,
     pub why: String,
 }
@@ -86,44 +87,44 @@ pub struct Refused {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Reason {
-    /// Another version of this protocol.
+    /// The peer uses another version of this protocol.
     Version = 1,
     /// The node belongs to a certificate with another name.
     Name = 2,
     /// The node is connected from elsewhere.
     InUse = 3,
-    /// The log is full.
+    /// The WAL is full.
     Full = 4,
-    /// The log takes nothing at the moment.
+    /// The WAL is temporarily unavailable.
     Unavailable = 5,
-    /// Nothing here takes this signal.
+    /// The core has no destination for this signal.
     Unserved = 6,
     /// This one frame is refused permanently.
     UnacceptableFrame = 7,
-    /// A number is missing, or came twice.
+    /// A sequence number is missing or repeated.
     Order = 8,
-    /// A protocol violation.
+    /// The peer violated the protocol.
     Malformed = 9,
     /// The connection limit is reached.
     TooManyNodes = 10,
-    /// The other side does not know the cluster's key.
+    /// The peer does not have the cluster key.
     Key = 11,
-    /// The other side sends elsewhere than we do.
+    /// The peer has different destinations.
     ConfigMismatch = 12,
 }
 
-/// Opens a stream: one signal, one start of the edge.
+/// Opens a stream, which carries one signal and one epoch of the edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Begin {
-    /// In the order of `model::signal::Signal::ALL`; or [`QUARANTINE`], between members.
+    /// An index into `model::signal::Signal::ALL`, or [`QUARANTINE`] in a hand-over.
     pub signal: u8,
     /// The epoch of the frames that follow.
     pub epoch: Epoch,
-    /// The edge's synced cursor: nothing below it will ever come again.
+    /// The edge's synced cursor. Nothing below it is ever sent again.
     pub first: u64,
-    /// Where this stream continues: what is between `first` and here was acknowledged, by whichever core.
+    /// The number at which this stream continues. The frames from `first` up to it were acknowledged by some core.
     pub next: u64,
-    /// Behind the newest number that the edge has given.
+    /// The number after the newest one that the edge has assigned.
     pub last: u64,
 }
 
@@ -134,18 +135,19 @@ pub struct Frame {
     pub items: u32,
     pub raw_len: u32,
     pub codec: Codec,
-    /// Gateways it has passed, the sender not counted.
+    /// The number of gateways that the frame has passed, excluding the sender.
     pub hops: u8,
-    /// Of the destinations that were named in front of the frames, in their order, those that need this one no more.
+    /// A bit for each announced [`PendingDestination`], in order. It is set if that destination no longer needs the
+    /// frame.
     pub done: u64,
 }
 
-/// Numbers that the edge will not supply.
+/// A range of sequence numbers that the edge will not send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     pub from: u64,
     pub to: u64,
-    /// Records in them, as far as that is known.
+    /// The number of records in the range, as far as it is known.
     pub records: u64,
     pub cause: Cause,
 }
@@ -154,38 +156,38 @@ pub struct Gap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Cause {
-    /// The edge's disk has damaged or lost them.
+    /// The frames were damaged or lost on the edge's disk.
     Damaged = 1,
-    /// They were never given to a stored frame.
+    /// The numbers were never assigned to a stored frame.
     Unused = 2,
-    /// This destination does not get them, by the operator's choice.
+    /// The operator has excluded the frames from this destination.
     Excluded = 3,
-    /// They are in the edge's quarantine.
+    /// The frames are in the edge's quarantine.
     Quarantined = 4,
-    /// Every destination has them.
+    /// Every destination already has the frames.
     Delivered = 5,
 }
 
-/// Everything below this number is synced at the core, or declared.
+/// Everything below this number is synced at the core, or declared as a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     pub upto: u64,
 }
 
-/// Sent by both sides after Hello and Welcome: proves the same cluster key and the same destinations.
+/// Proves that a member has the same cluster key and destinations. Both sides send it after Hello and Welcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyProof {
     pub proof: [u8; 32],
-    /// Hash of `send`.
+    /// A hash of the `send` section.
     pub rules: u64,
 }
 
-/// A destination for which frames may be waiting; one message each, in front of the first frame.
+/// A destination that may have a backlog. One message is sent for each, before the first frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingDestination {
-    /// "kind/name".
+    /// The destination's ID, in the form `kind/name`.
     pub id: String,
-    /// No other follows.
+    /// This is the last destination.
     pub last: bool,
 }
 
@@ -196,24 +198,24 @@ pub struct StoredUpTo {
     pub upto: u64,
 }
 
-/// What a member leaves on its volume because no successor could take it in time.
+/// The backlog that a member leaves on its volume because no successor accepted it in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UndeliveredRest {
     pub records: u64,
     pub bytes: u64,
-    /// Which start of the member this is: the `incarnation` of its record.
+    /// The member's gossip `incarnation`, which identifies its process.
     pub life: u64,
 }
 
 /// Several frames, compressed as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bundle {
-    /// Decompressed size in bytes.
+    /// The decompressed size in bytes.
     pub content: u32,
 }
 
 impl Bundle {
-    /// Whether so many bytes may expand to the declared length.
+    /// Returns whether `bulk` compressed bytes may expand to the declared length.
     pub fn is_likely(self, bulk: usize) -> bool {
         self.content as usize <= BUNDLE_BYTES_MAX.min(bulk.saturating_mul(BUNDLE_RATIO_MAX))
     }
@@ -235,7 +237,7 @@ impl Reason {
         Reason::ConfigMismatch,
     ];
 
-    /// As a metric label.
+    /// Returns the value of the metric label.
     pub const fn name(self) -> &'static str {
         match self {
             Reason::Version => "version",
@@ -257,7 +259,7 @@ impl Reason {
 impl Cause {
     pub const ALL: [Cause; 5] = [Cause::Damaged, Cause::Unused, Cause::Excluded, Cause::Quarantined, Cause::Delivered];
 
-    /// As a metric label, and in the log's record of the gap.
+    /// Returns the name that is used as a metric label and in the WAL's record of the gap.
     pub const fn name(self) -> &'static str {
         match self {
             Cause::Damaged => "damaged",

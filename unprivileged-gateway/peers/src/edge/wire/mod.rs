@@ -1,4 +1,4 @@
-//! The edge protocol: [`message`] defines its messages and [`bytes`] encodes them. Neither knows a socket.
+//! The edge protocol: [`message`] defines its messages and [`bytes`] encodes them. Neither does any I/O.
 
 pub mod bytes;
 mod message;
@@ -8,5 +8,5 @@ pub use message::*;
 
 /// The protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"bulkhead-hop/1";
-/// The same between members of a cluster, of which one leaves.
+/// The protocol's name in the TLS handshake of a hand-over.
 pub const HAND_OVER_ALPN: &[u8] = b"bulkhead-hand-over/1";
