@@ -1,6 +1,6 @@
-//! Logs that targets answer 401 or 403, once for each job and status, with what to do about it.
+//! Logs a warning with a remedy when targets respond with 401 or 403, once for each job and status.
 //!
-//! Other failures come and go with the targets. These two last until someone changes a credential or a right.
+//! Other failures come and go with the targets. These two last until someone changes a credential or a permission.
 
 use crate::client::FetchError;
 use crate::target_set::lock;
@@ -9,7 +9,7 @@ use http::StatusCode;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-/// Maximum number of remembered jobs. Beyond it all are forgotten, and may be logged again.
+/// The maximum number of remembered jobs. Beyond it, the set is cleared and jobs may be logged again.
 const JOBS_MAX: usize = 10_000;
 
 /// The jobs and statuses that have been logged.
@@ -53,6 +53,6 @@ fn remedy(status: StatusCode, settings: &Settings, text: &str) -> &'static str {
             "grant the service account `get` on `nodes/metrics` for kubelets, and on the non-resource URL `/metrics` \
              for other components (docs/kubernetes.md)"
         }
-        _ => "grant the job's identity the right to read this path",
+        _ => "grant the job's identity permission to read this path",
     }
 }

@@ -1,7 +1,8 @@
 //! Scrapes discovered targets, the host and the gateway itself.
 //!
-//! [`scrape_loop`] scrapes the [`target_set`] by the [`schedule`] through one [`client`]; [`metrics`] and [`profiles`] append the
-//! results. [`local_scrape`] reads the [`host`] and the gateway itself. [`Parts`] is what it needs, [`Targets`] what it shows.
+//! [`scrape_loop`] scrapes the [`target_set`] according to the [`schedule`] through one [`client`]. [`metrics`] and
+//! [`profiles`] append the results. [`local_scrape`] reads the [`host`] and the gateway itself. [`Parts`] holds the
+//! crate's dependencies, and [`Targets`] its status.
 
 pub mod client;
 mod denied;

@@ -1,7 +1,7 @@
 //! Scrapes a target within the process at an interval.
 //!
-//! It adds `up`, the other report series and staleness markers as Prometheus does. A scrape that the WAL refuses is dropped and
-//! counted; one that overruns skips the next.
+//! It adds `up`, the other report series and staleness markers as Prometheus does. A scrape that the WAL refuses is
+//! dropped and counted. If a scrape overruns the interval, the next one is skipped.
 
 use crate::unsynced::{self, Unsynced};
 use bytes::Bytes;
@@ -18,28 +18,28 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Prometheus' staleness marker: a NaN with these bits.
+/// The bits of the NaN that Prometheus uses as a staleness marker.
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
 /// A source of metrics within the process.
 pub trait LocalTarget: Send + Sync + 'static {
-    /// The label `job`.
+    /// Returns the value of the `job` label.
     fn job(&self) -> &'static str;
     fn source(&self) -> Source;
-    /// Writes every row at `at_ms` (Unix milliseconds). May block. Errors: why there is nothing at all; `up` is 0 then.
+    /// Writes all samples with the timestamp `at_ms` (Unix milliseconds). It may block. If it fails, `up` is 0.
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String>;
 }
 
-/// One local target, and where its scrapes are appended.
+/// A local target and the intake that receives its scrapes.
 pub(super) struct LocalScrape<I> {
     pub target: Arc<dyn LocalTarget>,
-    /// The label `instance`.
+    /// The value of the `instance` label.
     pub instance: String,
     pub intake: I,
     pub telemetry: Telemetry,
 }
 
-/// The series of the last scrape, to find which are new and which have gone.
+/// The series of the last scrape, which show which series are new and which have disappeared.
 #[derive(Default)]
 struct PreviousScrape {
     raw: Vec<u8>,
@@ -57,7 +57,7 @@ impl<I: Intake> LocalScrape<I> {
                 _ = stop.wait_for(|stop| *stop) => return,
                 _ = ticks.tick() => {}
             }
-            // A sync that never returns must not keep the process from ending.
+            // A sync that never returns must not keep the process from exiting.
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => return,
                 next = self.once(last, &unsynced, interval) => last = next,
@@ -70,14 +70,14 @@ impl<I: Intake> LocalScrape<I> {
         let (target, instance) = (self.target.clone(), self.instance.clone());
         let read = tokio::task::spawn_blocking(move || scrape(&*target, &instance, last, now_ns())).await;
         let Ok(scraped) = read else {
-            tracing::error!(job = self.target.job(), "a scrape ended by a bug; the next one begins without state");
+            tracing::error!(job = self.target.job(), "a scrape panicked; resetting the target's state");
             return PreviousScrape::default();
         };
         let (source, items, length) = (self.target.source(), scraped.items, scraped.last.raw.len() as u64);
         if scraped.cut > 0 {
             self.telemetry.dropped(Signal::Metrics, "scrape_limits", u64::from(scraped.cut));
         }
-        let offered = IncomingFrame {
+        let frame = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::Series,
             items,
@@ -88,9 +88,9 @@ impl<I: Intake> LocalScrape<I> {
         };
         let (intake, telemetry, job) = (self.intake.clone(), self.telemetry.clone(), self.target.job());
         let append = async move {
-            intake.accept(offered).await.inspect_err(|refusal| {
+            intake.accept(frame).await.inspect_err(|refusal| {
                 telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), u64::from(items));
-                tracing::warn!(job, "a scrape of {items} samples is dropped: {refusal}");
+                tracing::warn!(job, "dropping a scrape of {items} samples: {refusal}");
             })?;
             telemetry.accepted(source, Signal::Metrics, u64::from(items), length);
             Ok(())
@@ -110,7 +110,7 @@ struct Scraped {
     at_ns: u64,
 }
 
-/// One reading of a target as a request.
+/// Reads a target once and encodes its samples as a request.
 fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_ns: u64) -> Scraped {
     let at_ms = i64::try_from(at_ns / 1_000_000).unwrap_or(i64::MAX);
     let begun = Instant::now();
@@ -118,7 +118,7 @@ fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_n
     let mut writer = new();
     let read = target.read(&mut writer, at_ms);
     if let Err(why) = &read {
-        tracing::warn!(job = target.job(), "nothing could be read: {why}");
+        tracing::warn!(job = target.job(), "the scrape failed: {why}");
         // A scrape succeeds or fails as a whole.
         writer = new();
     }
@@ -141,7 +141,7 @@ fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_n
     Scraped { last: PreviousScrape { raw: writer.finish(), hashes }, items, cut, at_ns }
 }
 
-/// Ends the series of the last scrape that are not in this one.
+/// Writes staleness markers for the series of the last scrape that are missing from this one.
 fn stale(writer: &mut SeriesWriter, before: &PreviousScrape, now: &HashSet<u64>, at_ms: i64) {
     if before.hashes.is_subset(now) {
         return;
@@ -180,7 +180,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use store::intake::{Refusal, RefusalClass};
 
-    /// Gives the next list of rows at each reading; none of them: an error.
+    /// Returns the next list of samples at each scrape. An empty list is an error.
     struct Script(AtomicUsize, Vec<Vec<(&'static str, f64)>>);
 
     impl LocalTarget for Script {
@@ -194,7 +194,7 @@ mod tests {
             let round = self.0.fetch_add(1, Ordering::SeqCst);
             let rows = self.1.get(round.min(self.1.len() - 1)).cloned().unwrap_or_default();
             rows.iter().for_each(|(device, value)| writer.sample("m", &[("device", device)], *value, at_ms));
-            if rows.is_empty() { Err("the script has nothing".to_owned()) } else { Ok(()) }
+            if rows.is_empty() { Err("scripted failure".to_owned()) } else { Ok(()) }
         }
     }
 
@@ -211,19 +211,19 @@ mod tests {
         fn serves(&self, _: Signal) -> bool {
             true
         }
-        async fn accept(&self, offered: IncomingFrame) -> Result<(), Refusal> {
+        async fn accept(&self, frame: IncomingFrame) -> Result<(), Refusal> {
             self.written.send_modify(|n| *n += 1);
             if *self.full.lock().unwrap() {
                 let message = "full".to_owned();
                 return Err(Refusal { class: RefusalClass::Exhausted, reason: "full", message, retry_after: None });
             }
-            assert_eq!((offered.signal, offered.kind), (Signal::Metrics, Kind::Series));
-            self.kept.lock().unwrap().push((offered.items, offered.body.concat()));
+            assert_eq!((frame.signal, frame.kind), (Signal::Metrics, Kind::Series));
+            self.kept.lock().unwrap().push((frame.items, frame.body.concat()));
             Ok(())
         }
     }
 
-    /// `name{device} value` of each sample, in order.
+    /// Formats each sample as `name{device} value`, in order.
     fn shown(raw: &[u8]) -> Vec<String> {
         let series = parts(raw).filter_map(|part| match part.unwrap() {
             Part::Series(series) => Some(series),
@@ -289,7 +289,7 @@ mod tests {
         let (kept, _) = rounds(vec![vec![("a", 1.0)], vec![]], false, 3).await;
         let kept = kept.lock().unwrap();
         assert_eq!(shown(&kept[1].1)[..2], ["m{a} stale", "up{} 0"]);
-        assert_eq!(shown(&kept[2].1)[0], "up{} 0", "ended once, not at each round");
+        assert_eq!(shown(&kept[2].1)[0], "up{} 0", "the staleness marker is written only once");
     }
 
     #[tokio::test]

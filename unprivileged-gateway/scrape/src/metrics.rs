@@ -1,7 +1,8 @@
 //! Scrapes one target's metrics and appends them.
 //!
-//! `model::scrape` parses the body. If the WAL refuses the record, the series cache is rolled back ([`TargetCache::roll_back`]), so staleness
-//! stays right. Bodies above [`INLINE_BYTES`] are parsed on a blocking thread.
+//! `model::scrape` parses the body. If the WAL refuses the record, the series cache is rolled back
+//! ([`TargetCache::roll_back`]), so that staleness markers stay correct. Bodies above [`INLINE_BYTES`] are parsed on a
+//! blocking thread.
 
 use crate::client::{Client, FetchError, ScrapeResponse, TargetConnection, negotiate};
 use crate::left_out;
@@ -20,7 +21,7 @@ use telemetry::Telemetry;
 use telemetry::source::Source;
 use tokio::time::Instant;
 
-/// Bodies up to this size are parsed on the async task: about a millisecond. Unit: bytes.
+/// Bodies up to this size are parsed on the async task, which takes about a millisecond.
 const INLINE_BYTES: usize = 128 << 10;
 
 /// Scrapes metrics into the WAL.
@@ -35,19 +36,19 @@ pub struct MetricsScraper<I> {
 
 /// A target's state from one scrape to the next.
 pub struct ScrapeState {
-    line: TargetConnection,
+    connection: TargetConnection,
     series: TargetCache,
     unsynced: Unsynced,
 }
 
 impl Default for ScrapeState {
     fn default() -> ScrapeState {
-        ScrapeState { line: TargetConnection::default(), series: blank(), unsynced: Unsynced::default() }
+        ScrapeState { connection: TargetConnection::default(), series: empty_cache(), unsynced: Unsynced::default() }
     }
 }
 
-/// An empty cache. The seed keeps targets from crafting hash collisions.
-fn blank() -> TargetCache {
+/// Creates an empty cache. The seed keeps targets from crafting hash collisions.
+fn empty_cache() -> TargetCache {
     static SEED: LazyLock<u64> = LazyLock::new(|| fastrand::u64(..));
     TargetCache::new(*SEED)
 }
@@ -67,50 +68,52 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
         if let Some(since) = scrape.since {
             counters.interval(target.interval, since);
         }
-        let how = how_for(settings, target, self.keep_created_timestamps.load(Ordering::Relaxed));
+        let how = options_for(settings, target, self.keep_created_timestamps.load(Ordering::Relaxed));
         let begun = Instant::now();
-        let answer = match &scrape.watched.forbidden {
+        let response = match &scrape.watched.forbidden {
             Some(why) => Err(FetchError::new("target_limit", &**why)),
             None => {
                 let accept = negotiate::accept(&settings.protocols, how.native_histograms, how.names);
-                let hurried = (scrape.timeout < target.timeout)
+                let with_shorter_timeout = (scrape.timeout < target.timeout)
                     .then(|| Box::new(Target { timeout: scrape.timeout, ..Target::clone(target) }));
-                self.client.get(hurried.as_deref().unwrap_or(target), settings, &accept, &mut state.line).await
+                self.client
+                    .get(with_shorter_timeout.as_deref().unwrap_or(target), settings, &accept, &mut state.connection)
+                    .await
             }
         };
         let stamp = ScrapeTime { at_ms: scrape.at_ms, duration: *scrape.took.get_or_init(|| begun.elapsed()) };
-        let authorization = answer.as_ref().ok().and_then(|answer| answer.authorization.clone());
-        // Messages about the page quote it, and it may repeat a credential.
+        let authorization = response.as_ref().ok().and_then(|response| response.authorization.clone());
+        // Error messages quote the response, which may repeat a credential.
         let secrets = || crate::client::secrets_of(target, settings, authorization.as_ref());
-        let is_cut = answer.as_ref().is_ok_and(|answer| answer.is_cut);
-        let read = match answer {
-            Ok(answer) => {
-                let page = read(&how, target, answer, settings, stamp, &mut state.series).await;
-                page.map_err(|fault| fault.masked(&secrets()))
+        let is_cut = response.as_ref().is_ok_and(|response| response.is_cut);
+        let read = match response {
+            Ok(response) => {
+                let page = read(&how, target, response, settings, stamp, &mut state.series).await;
+                page.map_err(|failure| failure.masked(&secrets()))
             }
-            Err(fault) => {
-                if let Some(line) = self.denied.first(&scrape.watched.job, target, settings, &fault) {
-                    tracing::warn!("{line}");
+            Err(failure) => {
+                if let Some(warning) = self.denied.first(&scrape.watched.job, target, settings, &failure) {
+                    tracing::warn!("{warning}");
                 }
-                Err(fault)
+                Err(failure)
             }
         };
         let (page, error) = match read {
             Ok(page) => (page, None),
-            Err(fault) => {
+            Err(failure) => {
                 let mut body = Vec::new();
                 let sums = state.series.failed(&how, &target.labels, stamp, &mut body);
-                (ScrapeRecord { body, sums }, Some(fault))
+                (ScrapeRecord { body, sums }, Some(failure))
             }
         };
-        counters.scraped(&page.sums, begun.elapsed(), error.as_ref().map(|fault| fault.reason));
+        counters.scraped(&page.sums, begun.elapsed(), error.as_ref().map(|failure| failure.reason));
         let sums = page.sums;
         let written = self.write(scrape, page, &state.unsynced, begun).await;
         if written.is_err() {
             state.series.roll_back();
         }
-        if let Some(fault) = error {
-            return Err(fault.into());
+        if let Some(failure) = error {
+            return Err(failure.into());
         }
         written.map_err(|text| ScrapeFailure::Ours("refused", text))?;
         match left_out::describe(&sums, is_cut, state.series.name_of_too_large()) {
@@ -127,13 +130,14 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
             scrape.at_ms,
             &mut body,
         );
-        // A refusal by the WAL is counted; there is no sender to report it to.
+        // A refusal by the WAL is only counted, because there is no sender to report it to.
         let _ = self.write(scrape, ScrapeRecord { body, sums }, &state.unsynced, Instant::now()).await;
     }
 }
 
 impl<I: Intake> MetricsScraper<I> {
-    /// Counts what a successful scrape has left out and shows it at the target. Errors: that was every sample.
+    /// Counts the samples that a successful scrape has skipped, and sets the target's warning. Fails if all samples
+    /// were skipped.
     fn report_left_out(
         &self,
         scrape: &ScheduledScrape,
@@ -148,13 +152,13 @@ impl<I: Intake> MetricsScraper<I> {
             self.telemetry.scrapes().page_cut();
         }
         if sums.left_out() == sums.kept {
-            return Err(ScrapeFailure::Target(format!("no sample is kept: {text}")));
+            return Err(ScrapeFailure::Target(format!("no samples were stored: {text}")));
         }
         let _ = scrape.warning.set(text);
         Ok(())
     }
 
-    /// Appends to the WAL and waits for the sync. Errors: the WAL refused the record, and it is lost.
+    /// Appends to the WAL and waits for the sync. Fails if the WAL refuses the record, which is then lost.
     async fn write(
         &self,
         scrape: &ScheduledScrape,
@@ -172,10 +176,10 @@ impl<I: Intake> MetricsScraper<I> {
                     let append = self.append(scrape, body.slice_ref(whole), frame.items, left);
                     unsynced.wait(unsynced::deadline(begun, target.interval), append).await
                 }
-                // The frames of a large scrape must not pile up before the disk.
+                // The frames of a large scrape must not pile up in memory while they wait for the disk.
                 Cow::Owned(part) => self.append(scrape, part.into(), frame.items, left).await,
             };
-            appended.map_err(|refusal| format!("{left} samples are dropped: {refusal}"))?;
+            appended.map_err(|refusal| format!("{left} of the scrape's samples were dropped: {refusal}"))?;
             left = left.saturating_sub(frame.items);
         }
         Ok(())
@@ -190,7 +194,7 @@ impl<I: Intake> MetricsScraper<I> {
         left: u32,
     ) -> impl Future<Output = Result<(), Refusal>> + Send + use<I> {
         let length = body.len() as u64;
-        let offered = IncomingFrame {
+        let frame = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::Series,
             items,
@@ -206,7 +210,7 @@ impl<I: Intake> MetricsScraper<I> {
         let (intake, telemetry) = (self.intake.clone(), self.telemetry.clone());
         async move {
             let begun = Instant::now();
-            intake.accept(offered).await.inspect_err(|refusal| {
+            intake.accept(frame).await.inspect_err(|refusal| {
                 telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), left.into());
             })?;
             telemetry.scrapes().appended(begun.elapsed());
@@ -216,8 +220,8 @@ impl<I: Intake> MetricsScraper<I> {
     }
 }
 
-/// The parser's options from the settings of a job.
-pub fn how(settings: &Settings, beginnings: bool) -> ScrapeOptions {
+/// Returns the parser's options for the settings of a job.
+pub fn how(settings: &Settings, keep_created_timestamps: bool) -> ScrapeOptions {
     let limits = &settings.limits;
     ScrapeOptions {
         rules: settings.metric_relabel.clone(),
@@ -235,45 +239,45 @@ pub fn how(settings: &Settings, beginnings: bool) -> ScrapeOptions {
         track_timestamps_staleness: settings.track_timestamps_staleness,
         native_histograms: settings.native_histograms,
         classic_histograms: settings.classic_histograms,
-        beginnings,
+        beginnings: keep_created_timestamps,
     }
 }
 
-/// Returns the options of a job with what one of its targets overrides.
-fn how_for(settings: &Settings, target: &Target, beginnings: bool) -> ScrapeOptions {
+/// Returns the options of a job with the overrides of one of its targets.
+fn options_for(settings: &Settings, target: &Target, keep_created_timestamps: bool) -> ScrapeOptions {
     ScrapeOptions {
         native_histograms: target.options.native_histograms.unwrap_or(settings.native_histograms),
         classic_histograms: target.options.classic_histograms.unwrap_or(settings.classic_histograms),
-        ..how(settings, beginnings)
+        ..how(settings, keep_created_timestamps)
     }
 }
 
-/// The record of a body. On an error `series` is as it was.
+/// Converts a response to a record. On an error, `series` is unchanged.
 async fn read(
     how: &ScrapeOptions,
     target: &Arc<Target>,
-    mut answer: ScrapeResponse,
+    mut response: ScrapeResponse,
     settings: &Settings,
     stamp: ScrapeTime,
     series: &mut TargetCache,
 ) -> Result<ScrapeRecord, FetchError> {
-    let format = negotiate::format(&answer.content_type, settings.fallback)?;
-    if answer.is_cut {
-        let mut page = Vec::from(std::mem::take(&mut answer.body));
+    let format = negotiate::format(&response.content_type, settings.fallback)?;
+    if response.is_cut {
+        let mut page = Vec::from(std::mem::take(&mut response.body));
         end_cut_page(&mut page, format);
-        answer.body = page.into();
+        response.body = page.into();
     }
-    if answer.body.len() <= INLINE_BYTES {
-        return parse(how, target, &answer, format, stamp, series);
+    if response.body.len() <= INLINE_BYTES {
+        return parse(how, target, &response, format, stamp, series);
     }
-    let (how, target, mut moved) = (how.clone(), target.clone(), std::mem::replace(series, blank()));
+    let (how, target, mut moved) = (how.clone(), target.clone(), std::mem::replace(series, empty_cache()));
     let work = tokio::task::spawn_blocking(move || {
-        let page = parse(&how, &target, &answer, format, stamp, &mut moved);
+        let page = parse(&how, &target, &response, format, stamp, &mut moved);
         (page, moved)
     });
-    let (page, back) = work.await.map_err(|_| {
-        FetchError::new("broken", "reading the body ended by a bug; the next scrape begins without state")
-    })?;
+    let (page, back) = work
+        .await
+        .map_err(|_| FetchError::new("broken", "parsing the response panicked; resetting the target's state"))?;
     *series = back;
     page
 }
@@ -281,16 +285,16 @@ async fn read(
 fn parse(
     how: &ScrapeOptions,
     target: &Target,
-    answer: &ScrapeResponse,
+    response: &ScrapeResponse,
     format: Format,
     stamp: ScrapeTime,
     series: &mut TargetCache,
 ) -> Result<ScrapeRecord, FetchError> {
-    // Every series gets the target's labels. Only a small page is worth spare capacity to avoid a copy.
-    let growth = if answer.body.len() <= INLINE_BYTES { 4 } else { 2 };
-    let mut body = Vec::with_capacity(growth * answer.body.len());
+    // Every series gets the target's labels. Spare capacity that avoids a copy is worthwhile only for a small response.
+    let growth = if response.body.len() <= INLINE_BYTES { 4 } else { 2 };
+    let mut body = Vec::with_capacity(growth * response.body.len());
     let sums = series
-        .scraped(how, &target.labels, &answer.body, format, stamp, &mut body)
+        .scraped(how, &target.labels, &response.body, format, stamp, &mut body)
         .map_err(|failure| FetchError::new(failure.reason, failure.text))?;
     Ok(ScrapeRecord { body, sums })
 }

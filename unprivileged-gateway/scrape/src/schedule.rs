@@ -1,14 +1,14 @@
-//! When a target is scraped: at an offset within its interval that follows from its key, by the wall clock.
+//! Computes when a target is scraped. Its offset within the interval follows from its key and the wall clock.
 //!
-//! So targets are spread over the interval, and restarts and other nodes use the same times. Offsets are rounded, so that the targets of a busy
-//! gateway share its wake-ups.
+//! This spreads targets over the interval, and restarts and other nodes use the same times. Offsets are rounded, so
+//! that the targets of a busy gateway share its wake-ups.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// A scrape that starts this close to its tick gets the tick as its timestamp: evenly spaced samples compress better at every receiver. Never more
-/// than a thousandth of the interval. Unit: milliseconds.
+/// A scrape that starts this close to its tick gets the tick as its timestamp, because evenly spaced samples compress
+/// better. The tolerance is at most a thousandth of the interval.
 const TOLERANCE_MS: i64 = 10;
 
 /// Offsets are multiples of the interval divided by this, or of [`STEP_MS_MAX`] if that is less.
@@ -19,7 +19,7 @@ pub fn millis(interval: Duration) -> i64 {
     i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).max(1)
 }
 
-/// The first tick at or after `from_ms`. Times are Unix milliseconds; `key` is `discovery::Target::key`.
+/// Returns the first tick at or after `from_ms`. Times are Unix milliseconds, and `key` is `discovery::Target::key`.
 pub fn next_slot(key: u64, interval: Duration, from_ms: i64) -> i64 {
     let interval = millis(interval);
     let step = (interval / STEPS).clamp(1, STEP_MS_MAX);
@@ -29,11 +29,12 @@ pub fn next_slot(key: u64, interval: Duration, from_ms: i64) -> i64 {
 
 /// Intervals above this are long enough that a restart or a hand-over must not cost a scrape.
 const LONG_INTERVAL_MS: i64 = 3_600_000;
-/// How long after its tick a target with a long interval is still scraped by a gateway that has just got it.
+/// How long after its tick a target with a long interval is still scraped by a gateway that has just taken it over.
 const CATCH_UP_MS: i64 = 300_000;
 
-/// When a target that this process has not scraped yet is due. A tick of a long interval that has just passed may have
-/// fallen into a restart or a hand-over, so it is made up for, at the price of a second scrape if it has not.
+/// Returns when a target that this process has not scraped yet is due. If a tick of a long interval has just passed, it
+/// may have been missed during a restart or a hand-over. The target is then due at once, at the risk of a duplicate
+/// scrape.
 pub fn first_slot(key: u64, interval: Duration, now_ms: i64) -> i64 {
     let (next, length) = (next_slot(key, interval, now_ms + 1), millis(interval));
     let has_just_passed = now_ms - (next - length) <= CATCH_UP_MS.min(length / 100);
@@ -46,23 +47,24 @@ pub fn last_tick(due_ms: i64, interval: Duration, now_ms: i64) -> (i64, u64) {
     (due_ms + passed * millis(interval), passed.unsigned_abs())
 }
 
-/// The timestamp of the samples: the tick, if the scrape began close enough to it.
+/// Returns the timestamp of the samples, which is the tick if the scrape began close enough to it.
 pub fn sample_timestamp(tick_ms: i64, begun_ms: i64, interval: Duration) -> i64 {
     let near = TOLERANCE_MS.min(millis(interval) / 1000);
     if (begun_ms - tick_ms).abs() <= near { tick_ms } else { begun_ms }
 }
 
-/// Least time after a tick at which a scrape may still begin. Unit: milliseconds.
+/// A scrape may always begin this long after its tick, however short its interval is.
 const LATE_MS: i64 = 500;
 
-/// Whether to skip this tick. A gateway short of CPU scrapes as many targets as it can on time, instead of all of them late. The limit is a tenth of
-/// the interval, or half of it for a target that was skipped last time, so that no target is always skipped.
-pub fn too_late(tick_ms: i64, begun_ms: i64, interval: Duration, left_out: bool) -> bool {
-    let share = if left_out { 2 } else { 10 };
+/// Returns whether to skip this tick. A gateway that is short of CPU scrapes as many targets as it can on time, instead
+/// of all of them late. The limit is a tenth of the interval, or half of it for a target that was skipped last time, so
+/// that no target is always skipped.
+pub fn too_late(tick_ms: i64, begun_ms: i64, interval: Duration, was_skipped: bool) -> bool {
+    let share = if was_skipped { 2 } else { 10 };
     begun_ms - tick_ms > (millis(interval) / share).max(LATE_MS)
 }
 
-/// Entries by due time. An entry cannot be removed: the loop checks whether it is still valid.
+/// A queue of entries ordered by due time. Entries cannot be removed, so the loop checks whether each is still valid.
 #[derive(Debug)]
 pub struct DueQueue<T>(BinaryHeap<Reverse<(i64, T)>>);
 
@@ -77,12 +79,12 @@ impl<T: Ord> DueQueue<T> {
         self.0.push(Reverse((at_ms, what)));
     }
 
-    /// The time of the next entry.
+    /// Returns the time of the next entry.
     pub fn next_ms(&self) -> Option<i64> {
         self.0.peek().map(|Reverse((at_ms, _))| *at_ms)
     }
 
-    /// The next entry, without removing it.
+    /// Returns the next entry without removing it.
     pub fn next(&self) -> Option<(i64, &T)> {
         self.0.peek().map(|Reverse((at_ms, what))| (*at_ms, what))
     }
@@ -105,7 +107,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_restart_at_any_moment_keeps_the_phase(key: u64, millis in 100_u64..=86_400_000, from in 0..i64::MAX / 4, later in 0..10_000_000_i64) {
+        fn a_restart_at_any_moment_keeps_the_phase(
+            key: u64,
+            millis in 100_u64..=86_400_000,
+            from in 0..i64::MAX / 4,
+            later in 0..10_000_000_i64,
+        ) {
             let interval = Duration::from_millis(millis);
             let length = millis as i64;
             let first = next_slot(key, interval, from);
@@ -136,18 +143,18 @@ mod tests {
         assert_eq!(
             sample_timestamp(10_000, 10_002, Duration::from_secs(1)),
             10_002,
-            "a thousandth of a short interval is less"
+            "the tolerance is at most a thousandth of the interval"
         );
     }
 
     #[test]
-    fn a_tenth_of_the_interval_is_late_and_half_of_it_for_a_target_that_was_left_out() {
-        let late = |late_ms: i64, seconds, left_out| {
-            too_late(10_000, 10_000 + late_ms, Duration::from_secs(seconds), left_out)
+    fn a_tenth_of_the_interval_is_late_and_half_of_it_for_a_target_that_was_skipped() {
+        let late = |late_ms: i64, seconds, was_skipped| {
+            too_late(10_000, 10_000 + late_ms, Duration::from_secs(seconds), was_skipped)
         };
         assert_eq!([3_000, 3_001].map(|ms| late(ms, 30, false)), [false, true]);
         assert_eq!([3_001, 15_001].map(|ms| late(ms, 30, true)), [false, true]);
-        assert_eq!([500, 501].map(|ms| late(ms, 1, false)), [false, true], "a hiccup is worth a late sample");
+        assert_eq!([500, 501].map(|ms| late(ms, 1, false)), [false, true], "a short interval still allows 500 ms");
     }
 
     #[test]

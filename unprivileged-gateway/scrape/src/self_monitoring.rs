@@ -1,6 +1,6 @@
-//! The gateway's own metrics as series: what `/metrics` exposes, read by the gateway itself.
+//! Scrapes the gateway's own `/metrics` within the process.
 //!
-//! It prints and parses the exposition, some hundred KiB, so it cannot differ from a scrape from outside.
+//! It prints and parses the whole exposition of a few hundred KiB, so the result cannot differ from an external scrape.
 
 use crate::LocalTarget;
 use model::exposition::ParseError;
@@ -33,8 +33,9 @@ impl LocalTarget for SelfMetrics {
 
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
         let body = self.telemetry.exposition(Format::Classic, &self.status.snapshot());
-        let body = body.map_err(|e| format!("the metrics could not be printed: {e}"))?;
-        copy(&body, writer, at_ms).map_err(|fault| format!("the own metrics cannot be read: {}", fault.in_text(&body)))
+        let body = body.map_err(|e| format!("cannot encode the gateway's metrics: {e}"))?;
+        copy(&body, writer, at_ms)
+            .map_err(|fault| format!("cannot parse the gateway's metrics: {}", fault.in_text(&body)))
     }
 }
 
@@ -106,6 +107,6 @@ mod tests {
             Part::Family(family) if family.name == "bulkhead_accepted_records_total" => Some(*family),
             _ => None,
         });
-        assert!(meaning.is_some_and(|family| family.kind.name() == "counter" && family.help.contains("on the disk")));
+        assert!(meaning.is_some_and(|family| family.kind.name() == "counter" && family.help.contains("synced")));
     }
 }

@@ -1,4 +1,4 @@
-//! Starts scraping: providers publish targets in the registry, and one loop scrapes them into the WAL.
+//! Starts scraping. Providers publish targets in the registry, and one loop scrapes them into the WAL.
 
 use crate::ActiveTarget;
 use crate::client::{Client, ScrapeResponse, secrets_of};
@@ -23,14 +23,15 @@ use telemetry::{StatusSource, Telemetry, now_ns};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The registry that discovery writes to, and the status of the scrape loop. Cheap to clone; the web UI reads both.
+/// The registry that discovery writes to, and the status of the scrape loop. The web UI reads both. It is cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub struct Targets {
     pub registry: JobRegistry,
     pub loop_status: LoopStatus,
-    /// Some destination takes created timestamps.
+    /// Whether any destination accepts created timestamps.
     pub beginnings: Arc<AtomicBool>,
-    /// Of the scrape loop.
+    /// The client of the scrape loop.
     pub client: Arc<OnceLock<Client>>,
 }
 
@@ -48,7 +49,7 @@ impl Targets {
     ///
     /// Returns the response, and the secrets that must be masked in it before it is shown.
     pub async fn fetch_text(&self, active: &ActiveTarget) -> Result<(ScrapeResponse, SecretMask), String> {
-        let client = self.client.get().ok_or("nothing is scraped")?;
+        let client = self.client.get().ok_or("scraping is not running")?;
         let (target, settings) = (&active.target, &active.settings);
         let response = client.get(target, settings, "text/plain", &mut Default::default()).await.map_err(|e| e.text)?;
         let secrets = secrets_of(target, settings, response.authorization.as_ref());
@@ -56,7 +57,7 @@ impl Targets {
     }
 }
 
-/// Everything that scraping needs of the gateway.
+/// The dependencies of scraping.
 pub struct Parts<'a> {
     pub config: &'a Config,
     pub store: &'a Store,
@@ -68,7 +69,7 @@ pub struct Parts<'a> {
     pub stopped: &'a watch::Receiver<bool>,
 }
 
-/// The loop over all targets in the registry.
+/// Runs the loop over all targets in the registry.
 pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Output = ()> + Send + use<> {
     let task = MetricsScraper {
         client: targets.client(parts).clone(),
@@ -80,29 +81,29 @@ pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Outp
     let loop_status = targets.loop_status.clone();
     parts.telemetry.scrapes().watch(move || loop_status.pools());
     parts.owner.watch(targets.registry.clone(), targets.loop_status.lag_check());
-    let rounds = ScrapeLoop {
+    let scrape_loop = ScrapeLoop {
         registry: targets.registry.clone(),
         owner: parts.owner.clone(),
         task: Arc::new(task),
         clock: Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX)),
         loop_status: targets.loop_status.clone(),
     };
-    rounds.run(parts.stopped.clone())
+    scrape_loop.run(parts.stopped.clone())
 }
 
-/// Publishes the targets that the configuration lists. Errors: a rule that `gateway check` refuses too.
+/// Publishes the targets that the configuration lists. Fails on an invalid rule, which `gateway check` also rejects.
 pub fn listed(parts: &Parts<'_>, registry: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let listed = parts.config.scrape.as_ref().map(|scrape| scrape.listed.clone()).unwrap_or_default();
     Ok(StaticProvider::new(&listed, DnsResolver::system())?.run(registry.clone(), parts.stopped.clone()))
 }
 
-/// Publishes the targets that are in files. Errors: a rule that `gateway check` refuses too.
+/// Publishes the targets that are listed in files. Fails on an invalid rule, which `gateway check` also rejects.
 pub fn files(parts: &Parts<'_>, registry: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let files = parts.config.scrape.as_ref().map(|scrape| scrape.files.clone()).unwrap_or_default();
     Ok(FileSdProvider::new(&files)?.run(registry.clone(), parts.stopped.clone()))
 }
 
-/// Publishes the targets that HTTP servers list. Errors: a rule that `gateway check` refuses too.
+/// Publishes the targets that HTTP servers list. Fails on an invalid rule, which `gateway check` also rejects.
 pub fn http(parts: &Parts<'_>, targets: &Targets) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let jobs = parts.config.scrape.as_ref().map(|scrape| scrape.http.clone()).unwrap_or_default();
     Ok(HttpSdProvider::new(&jobs)?.run(targets.lookup_clients(parts), targets.registry.clone(), parts.stopped.clone()))

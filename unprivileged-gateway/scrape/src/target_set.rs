@@ -1,7 +1,8 @@
 //! The targets that this node scrapes, and when each is due.
 //!
-//! Changes do not affect scrapes in flight. A removed target's series pass to a new target with the same labels; without one they get
-//! staleness markers with the time of its next tick, a little more than an interval after that. Time is an argument.
+//! Changes do not affect scrapes in flight. A removed target's series pass to a new target with the same labels.
+//! Without one, they get staleness markers with the time of the next tick, which are written a little more than an
+//! interval later. The module never reads a clock.
 
 use crate::schedule::{DueQueue, first_slot, last_tick, millis, next_slot};
 use discovery::{Job, Jobs, Settings, Target, TargetOwnership};
@@ -11,14 +12,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use telemetry::scrape::DiscoveryCounts;
 
-/// Maximum time between the timestamp of a removed target's staleness markers and their writing. Receivers reject
+/// The maximum time between the timestamp of a removed target's staleness markers and their writing. Receivers reject
 /// samples that are much older.
 const MARKER_DELAY_MAX_MS: i64 = 300_000;
 
-/// A target that this node scrapes, as users may see it.
+/// A target that this node scrapes, with its status for users.
 #[derive(Debug)]
 pub struct ActiveTarget {
-    /// Id of the job.
+    /// The ID of the job.
     pub job: Arc<str>,
     pub settings: Arc<Settings>,
     pub target: Arc<Target>,
@@ -30,23 +31,23 @@ pub struct ActiveTarget {
 /// The result of the last scrape.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LastScrape {
-    /// Unix milliseconds; none: it was not scraped yet.
+    /// The start of the scrape in Unix milliseconds, or `None` if the target has not been scraped yet.
     pub begun_ms: Option<i64>,
     pub took: Duration,
-    /// None: it succeeded.
+    /// This is `None` if the scrape succeeded.
     pub error: Option<Arc<str>>,
-    /// The first of the scrapes that have failed in a row.
+    /// The start of the first of the consecutive failed scrapes.
     pub down_since_ms: Option<i64>,
-    /// Why this gateway has skipped it since; not a fault of the target.
+    /// Why this gateway has skipped a later scrape. This is not a fault of the target.
     pub skipped: Option<Arc<str>>,
-    /// Which samples of a successful scrape were left out, and why.
+    /// The warning about the skipped samples of a successful scrape.
     pub warning: Option<Arc<str>>,
     /// The WAL has refused every scrape since this one.
     pub is_outdated: bool,
 }
 
 impl ActiveTarget {
-    /// A target without a loop, for tests.
+    /// Creates a target without a loop, for tests.
     pub fn fake(job: &Job, at: usize, last: LastScrape) -> Arc<ActiveTarget> {
         let (id, settings, target) = (job.id.clone(), job.settings.clone(), job.targets[at].clone());
         Arc::new(ActiveTarget { job: id, settings, target, forbidden: None, last: Arc::new(Mutex::new(last)) })
@@ -60,7 +61,7 @@ impl ActiveTarget {
         *lock(&self.last) = last;
     }
 
-    /// `is_lost` says that the target was scraped and nothing of it was stored.
+    /// `is_lost` is true if the target was scraped but none of its samples were stored.
     pub(super) fn set_skipped(&self, why: &str, is_lost: bool) {
         let mut last = lock(&self.last);
         last.skipped = Some(why.into());
@@ -69,14 +70,14 @@ impl ActiveTarget {
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Plain values, replaced in one step each: a panic elsewhere cannot leave them half changed.
+    // The values are replaced in one step, so a panic elsewhere cannot leave them half changed.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A target's state between scrapes. A scrape holds the lock.
 pub(super) type SavedState<M> = Arc<tokio::sync::Mutex<M>>;
 
-/// Something to do now.
+/// An action that is due.
 pub(super) enum DueAction<M> {
     Request {
         watched: Arc<ActiveTarget>,
@@ -85,22 +86,22 @@ pub(super) enum DueAction<M> {
         /// The earlier ticks that passed while the loop did not run.
         skipped: u64,
     },
-    /// The target is gone; its series end with this time.
+    /// The target was removed, and its series get staleness markers with this time.
     End { watched: Arc<ActiveTarget>, state: SavedState<M>, at_ms: i64 },
 }
 
 struct ScheduledTarget<M> {
     watched: Arc<ActiveTarget>,
     state: SavedState<M>,
-    /// The time of its valid queue entry; other entries are outdated.
+    /// The time of the target's valid queue entry. Its other entries are outdated.
     due_ms: i64,
-    /// Set once it has left the registry: the timestamp of its staleness markers.
+    /// The timestamp of the staleness markers. It is set once the target has left the registry.
     removed_at: Option<i64>,
 }
 
 struct JobTargets {
     job: Arc<Job>,
-    /// By [`Target::key`].
+    /// The IDs of the job's targets by [`Target::key`].
     members: HashMap<u64, u64>,
 }
 
@@ -126,13 +127,13 @@ impl<M: Default> TargetSet<M> {
         }
     }
 
-    /// When the next entry is due, and the interval of its target; zero if that target is gone.
+    /// Returns when the next entry is due and the interval of its target, which is zero if the target was removed.
     pub(super) fn next(&self) -> Option<(i64, Duration)> {
         let (at_ms, id) = self.queue.next()?;
         Some((at_ms, self.by_id.get(id).map_or(Duration::ZERO, |entry| entry.watched.target.interval)))
     }
 
-    /// All active targets, by job and address.
+    /// Returns all active targets, sorted by job and address.
     pub(super) fn watched(&self) -> Vec<Arc<ActiveTarget>> {
         let mut all: Vec<_> =
             self.by_id.values().filter(|entry| entry.removed_at.is_none()).map(|entry| entry.watched.clone()).collect();
@@ -147,37 +148,37 @@ impl<M: Default> TargetSet<M> {
         all
     }
 
-    /// Compares the published jobs with the current targets. `owners_changed`: unchanged jobs are checked too.
+    /// Compares the published jobs with the current targets. With `owners_changed`, unchanged jobs are checked too.
     pub(super) fn read(&mut self, jobs: &Jobs, owner: &dyn TargetOwnership, owners_changed: bool, now_ms: i64) {
-        let news: Vec<&Arc<Job>> = jobs
+        let changed_jobs: Vec<&Arc<Job>> = jobs
             .values()
             .filter(|job| {
                 owners_changed || self.by_job.get(&job.id).is_none_or(|job_targets| !Arc::ptr_eq(&job_targets.job, job))
             })
             .collect();
         self.tally.syncs += 1;
-        for job in &news {
+        for job in &changed_jobs {
             let known = self.by_job.get(&job.id).map(|job_targets| &job_targets.job);
             let other = |known: &Arc<Job>| !Arc::ptr_eq(&known.settings, &job.settings);
             self.tally.reloads += u64::from(known.is_some_and(other));
             let new = known.is_none_or(|known| !Arc::ptr_eq(known, job));
             self.tally.failed += u64::from(new && job.problem.is_some());
         }
-        let gone: Vec<Arc<str>> = self.by_job.keys().filter(|id| !jobs.contains_key(*id)).cloned().collect();
-        // Removals before additions: a target may move from one job to another.
-        for id in gone {
+        let removed: Vec<Arc<str>> = self.by_job.keys().filter(|id| !jobs.contains_key(*id)).cloned().collect();
+        // Removals come before additions, because a target may move from one job to another.
+        for id in removed {
             let members = self.by_job.remove(&id).map(|job_targets| job_targets.members).unwrap_or_default();
             members.into_values().for_each(|entry| self.mark_removed(entry, now_ms));
         }
         let ours = |job: &Job, target: &Target| !job.settings.clustered || owner.owns(target.key);
-        for job in &news {
+        for job in &changed_jobs {
             let Some(job_targets) = self.by_job.get_mut(&job.id) else { continue };
             let listed: HashSet<u64> = job.targets.iter().map(|target| target.key).collect();
             let stays: HashSet<u64> = job.targets.iter().filter(|t| ours(job, t)).map(|target| target.key).collect();
             let out: Vec<(u64, u64)> = job_targets.members.extract_if(|key, _| !stays.contains(key)).collect();
             for (key, entry) in out {
                 match listed.contains(&key) {
-                    // Another node scrapes it now: its series continue there.
+                    // Another node scrapes the target now and continues its series.
                     true => {
                         self.by_id.remove(&entry);
                         self.tally.moved += 1;
@@ -186,7 +187,7 @@ impl<M: Default> TargetSet<M> {
                 }
             }
         }
-        for job in news {
+        for job in changed_jobs {
             self.add_targets(job, &ours, now_ms);
         }
         let shared = jobs.values().filter(|job| job.settings.clustered);
@@ -212,12 +213,13 @@ impl<M: Default> TargetSet<M> {
         let limit = job.settings.limits.targets;
         let forbidden: Option<Arc<str>> = (limit > 0 && job.targets.len() as u64 > limit).then(|| {
             format!(
-                "the job has {} targets and may have {limit}: none is scraped; raise its limit or narrow its selection",
+                "the job has {} targets but its limit is {limit}, so none is scraped; raise the limit or narrow its \
+                 selection",
                 job.targets.len()
             )
             .into()
         });
-        // A target whose key changes may now have another owner: then its series continue there, and must not end here.
+        // A target whose key changes may now have another owner. Its series then continue there and must not end here.
         if !self.leaving.is_empty() {
             for target in job.targets.iter().filter(|target| !ours(job, target)) {
                 if let Some(id) = self.leaving.remove(&target.labels) {
@@ -275,8 +277,8 @@ impl<M: Default> TargetSet<M> {
         self.by_job.insert(job.id.clone(), JobTargets { job: job.clone(), members });
     }
 
-    /// The wall clock was set by `step_ms`. Everything stays due at the same real time, so no scrape is lost; the
-    /// scrape after that is at its usual offset again.
+    /// Adjusts the schedule after the wall clock was stepped by `step_ms`. Everything stays due at the same real time,
+    /// so no scrape is lost. The scrape after that is at its usual offset again.
     pub(super) fn shift(&mut self, step_ms: i64) {
         self.queue.clear();
         for (id, entry) in &mut self.by_id {
@@ -286,7 +288,7 @@ impl<M: Default> TargetSet<M> {
         }
     }
 
-    /// The next action that is due.
+    /// Removes and returns the next action that is due.
     pub(super) fn due(&mut self, now_ms: i64) -> Option<DueAction<M>> {
         while let Some((at_ms, id)) = self.queue.due(now_ms) {
             let Some(entry) = self.by_id.get_mut(&id).filter(|entry| entry.due_ms == at_ms) else { continue };

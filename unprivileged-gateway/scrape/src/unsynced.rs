@@ -1,28 +1,28 @@
 //! Lets a target's next scrape begin while the WAL is still syncing the last one.
 //!
 //! A sync may take longer than a short interval. A frame is appended when [`Unsynced::wait`] is first polled, so frames
-//! stay in order, and only the wait for its sync continues in the background. If that sync fails, its samples are counted
-//! as dropped, and staleness markers among them are not written again.
+//! stay in order, and only the wait for its sync continues in the background. If that sync fails, its samples are
+//! counted as dropped, and staleness markers among them are not written again.
 
 use std::sync::Arc;
 use std::time::Duration;
 use store::intake::Refusal;
 use tokio::time::{Instant, timeout_at};
 
-/// Maximum number of scrapes of one target that wait in the background. A further one delays the target.
+/// The maximum number of scrapes of one target that wait in the background. A further one delays the target.
 const WAITING_MAX: usize = 32;
 
-/// The scrapes of one target that wait for their sync; each holds a reference.
+/// Counts the scrapes of one target that wait for their sync. Each of them holds a reference.
 #[derive(Default)]
 pub(super) struct Unsynced(Arc<()>);
 
-/// Returns how long a scrape that has begun at `begun` may wait without delaying the next one.
+/// Returns the time until which a scrape that began at `begun` may wait without delaying the next one.
 pub(super) fn deadline(begun: Instant, interval: Duration) -> Instant {
     begun + (interval - interval / 5).min(Duration::from_secs(60))
 }
 
 impl Unsynced {
-    /// Runs `append`, which must count its own result. If it has not ended by `deadline`, it is taken to succeed.
+    /// Runs `append`, which must count its own result. If it has not finished by `deadline`, it is assumed to succeed.
     pub(super) async fn wait(
         &self,
         deadline: Instant,

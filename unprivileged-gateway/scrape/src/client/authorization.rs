@@ -11,24 +11,24 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// The token sources of all OAuth 2.0 jobs, by the address of their settings.
 #[derive(Default)]
-pub(super) struct AuthHeaders(Mutex<HashMap<usize, Owned>>);
+pub(super) struct AuthHeaders(Mutex<HashMap<usize, CachedTokenSource>>);
 
-/// Tokens, and the settings they were fetched for: another job may reuse the address.
-type Owned = (Weak<Access>, Arc<TokenSource>);
+/// A token source with the settings that it belongs to, because another job may reuse their address.
+type CachedTokenSource = (Weak<Access>, Arc<TokenSource>);
 
 impl AuthHeaders {
-    /// The header's value, never printed. None: the job has no credential.
+    /// Returns the header's value, marked as sensitive, or `None` if the job has no credential.
     pub(super) async fn header(&self, access: &Arc<Access>) -> Result<Option<HeaderValue>, FetchError> {
-        let unread = |e: SecretError| FetchError::new("credential", e.to_string());
+        let read_error = |e: SecretError| FetchError::new("credential", e.to_string());
         let text = match &access.credential {
             Credential::None => return Ok(None),
             Credential::Basic { user, password } => {
                 format!(
                     "Basic {}",
-                    base64::encode(format!("{user}:{}", password.read().map_err(unread)?.expose()).as_bytes())
+                    base64::encode(format!("{user}:{}", password.read().map_err(read_error)?.expose()).as_bytes())
                 )
             }
-            Credential::Token { scheme, token } => format!("{scheme} {}", token.read().map_err(unread)?.expose()),
+            Credential::Token { scheme, token } => format!("{scheme} {}", token.read().map_err(read_error)?.expose()),
             Credential::OAuth2(_) => {
                 let token = self.tokens(access)?.token().await.map_err(|why| FetchError::new("credential", why))?;
                 format!("Bearer {}", token.expose())
@@ -37,7 +37,7 @@ impl AuthHeaders {
         secret_header(&text).map(Some)
     }
 
-    /// The target rejected the credential: a fetched token is fetched again next time.
+    /// Invalidates a fetched token that the target has rejected, so that the next scrape fetches a new one.
     pub(super) async fn refused(&self, access: &Arc<Access>) {
         if let (Credential::OAuth2(_), Ok(tokens)) = (&access.credential, self.tokens(access))
             && let Ok(token) = tokens.token().await
@@ -47,20 +47,20 @@ impl AuthHeaders {
     }
 
     fn tokens(&self, access: &Arc<Access>) -> Result<Arc<TokenSource>, FetchError> {
-        let Credential::OAuth2(who) = &access.credential else {
-            return Err(FetchError::new("credential", "this job has no OAuth 2.0"));
+        let Credential::OAuth2(oauth2) = &access.credential else {
+            return Err(FetchError::new("credential", "the job does not use OAuth 2.0"));
         };
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = Arc::as_ptr(access) as usize;
-        if let Some((owner, tokens)) = known.get(&place)
+        let address = Arc::as_ptr(access) as usize;
+        if let Some((owner, tokens)) = known.get(&address)
             && std::ptr::eq(owner.as_ptr(), Arc::as_ptr(access))
         {
             return Ok(tokens.clone());
         }
-        let tokens = TokenSource::new((**who).clone());
+        let tokens = TokenSource::new((**oauth2).clone());
         let tokens = Arc::new(tokens.map_err(|e| FetchError::new("credential", e.to_string()))?);
         known.retain(|_, (owner, _)| owner.strong_count() > 0);
-        known.insert(place, (Arc::downgrade(access), tokens.clone()));
+        known.insert(address, (Arc::downgrade(access), tokens.clone()));
         Ok(tokens)
     }
 }

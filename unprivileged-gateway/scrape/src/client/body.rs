@@ -1,9 +1,11 @@
 //! Reads the body of a scrape target within its size limit and the memory that scraping may use.
 //!
-//! Small bodies are charged to the memory budget. One that outgrows a sixteenth of it moves to one of [`LARGE_SLOTS`] slots outside of the budget, so
-//! it delays neither small targets nor senders. Targets whose last scrape failed share one of these slots.
-//! A body that exceeds the limit of its job is an error. Without a limit it is cut at the size of the budget, and the rest
-//! is read and discarded, so that a response that breaks off or never ends is still an error.
+//! Small bodies are charged to the memory budget. A body that outgrows a sixteenth of the budget moves to one of
+//! [`LARGE_SLOTS`] slots outside it, so it delays neither small targets nor senders. Targets whose last scrape failed
+//! share one of these slots.
+//!
+//! A body that exceeds the limit of its job is an error. Without a limit, it is truncated at the size of the budget.
+//! The rest is read and discarded, so that an interrupted or endless response is still an error.
 //!
 //! Limitation: a compressed body is in memory in both forms until it is decompressed.
 
@@ -23,19 +25,19 @@ use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// Step sizes of decompression. Unit: bytes.
+/// The minimum and maximum size of a decompression step, in bytes.
 const STEP_MIN: u64 = 4 << 10;
 const STEP_MAX: u64 = 256 << 10;
 const LARGE_SLOTS: usize = 2;
-/// Address space that a large body reserves at most, so that it is not copied as it grows. Unit: bytes.
+/// The maximum address space that a large body reserves to avoid copies as it grows, in bytes.
 const RESERVE_MAX: u64 = 1 << 30;
-/// How much of an error's body is read, and how long it is waited for.
+/// The size limit and the timeout for reading the body of an error response.
 const EXCERPT_BYTES: usize = 4 << 10;
 const EXCERPT_WAIT: Duration = Duration::from_millis(500);
 
 pub(super) type Response = http1::Response<Box<dyn ByteStream>>;
 
-/// What the bodies of all targets share.
+/// The memory that the bodies of all targets share.
 pub(super) struct Memory {
     budget: Budget,
     large: Arc<Semaphore>,
@@ -56,7 +58,7 @@ impl Memory {
 #[derive(Debug)]
 pub struct Reservation {
     pub(super) permit: Permit,
-    /// Empty while the body is small.
+    /// This is empty while the body is small.
     slots: Vec<OwnedSemaphorePermit>,
 }
 
@@ -65,13 +67,13 @@ impl Reservation {
         !self.slots.is_empty()
     }
 
-    /// Waits for a slot of large bodies, and gives the budget back.
-    async fn enlarge(&mut self, memory: &Memory, line: &mut TargetConnection) {
+    /// Waits for a slot for large bodies, and releases the budget.
+    async fn enlarge(&mut self, memory: &Memory, connection: &mut TargetConnection) {
         if self.is_large() {
             return;
         }
-        (line.step, line.is_large) = (RequestPhase::Budget, true);
-        for slots in line.failed.then_some(&memory.large_of_failed).into_iter().chain([&memory.large]) {
+        (connection.step, connection.is_large) = (RequestPhase::Budget, true);
+        for slots in connection.failed.then_some(&memory.large_of_failed).into_iter().chain([&memory.large]) {
             // Neither semaphore is ever closed.
             self.slots.extend(slots.clone().acquire_owned().await);
         }
@@ -84,23 +86,23 @@ impl Reservation {
         buffer: &mut Vec<u8>,
         (bytes, max): (u64, u64),
         memory: &Memory,
-        line: &mut TargetConnection,
+        connection: &mut TargetConnection,
     ) {
         if memory.is_large(bytes) {
-            self.enlarge(memory, line).await;
-            // Pages that are not written to cost nothing. Without them the buffer grows in steps.
+            self.enlarge(memory, connection).await;
+            // Untouched pages cost nothing. If the reservation fails, the buffer grows in steps.
             let _ = buffer.try_reserve_exact((max.min(RESERVE_MAX) as usize + 1).saturating_sub(buffer.len()));
         }
     }
 }
 
-/// The beginning of an error's body, on one line.
+/// Returns the beginning of an error response's body as one line.
 pub(super) async fn excerpt(response: &mut Response, deadline: Instant) -> Option<String> {
     let wait = EXCERPT_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
     let first = timeout(wait, response.data()).await.ok()?.ok()??;
     let mut bytes = Vec::new();
     match first[..] {
-        // The stream may be cut; what was decompressed up to there is shown.
+        // The stream may be truncated. The part that could be decompressed is shown.
         [0x1f, 0x8b, ..] => {
             _ = flate2::read::GzDecoder::new(&first[..]).take(EXCERPT_BYTES as u64).read_to_end(&mut bytes)
         }
@@ -110,12 +112,12 @@ pub(super) async fn excerpt(response: &mut Response, deadline: Instant) -> Optio
     Some(text.split_whitespace().collect::<Vec<_>>().join(" ")).filter(|text| !text.is_empty())
 }
 
-/// Reads and decompresses the body. `limit` is the job's, or 0.
+/// Reads and decompresses the body. `limit` is the job's limit, or 0 for none.
 pub(super) async fn read(
     response: &mut Response,
     limit: u64,
     memory: &Memory,
-    line: &mut TargetConnection,
+    connection: &mut TargetConnection,
     deadline: Instant,
 ) -> Result<ScrapeResponse, FetchError> {
     let max = if limit == 0 { memory.budget.limit() } else { limit };
@@ -123,29 +125,29 @@ pub(super) async fn read(
         return Err(too_large(limit));
     }
     let mut reservation = Reservation { permit: memory.budget.permit(BudgetShare::Scrape), slots: Vec::new() };
-    // Before a byte is read, so that it holds none of the budget while it waits.
-    if line.is_large || memory.is_large(response.announced()) {
-        reservation.enlarge(memory, line).await;
+    // The slot is taken before anything is read, so that the body holds no budget while it waits.
+    if connection.is_large || memory.is_large(response.announced()) {
+        reservation.enlarge(memory, connection).await;
     }
-    let mut body = gather(response, max, &mut reservation, memory, line).await?;
+    let mut body = gather(response, max, &mut reservation, memory, connection).await?;
     let mut taken = body.len() as u64;
     if limit > 0 && taken > limit {
         return Err(too_large(limit));
     }
     while taken > max
-        && let Some(data) = response.data().await.map_err(|e| broke_off(taken, &e))?
+        && let Some(data) = response.data().await.map_err(|e| interrupted(taken, &e))?
     {
         taken += data.len() as u64;
-        line.step = RequestPhase::Body(taken);
+        connection.step = RequestPhase::Body(taken);
     }
     if is_gzip(&response.head.content_encoding, &body)? {
-        body = unpack(body, max, &mut reservation, memory, line, deadline).await?;
+        body = decompress(body, max, &mut reservation, memory, connection, deadline).await?;
     }
     let is_cut = body.len() as u64 > max;
     if limit > 0 && is_cut {
         return Err(too_large(limit));
     }
-    line.is_large = memory.is_large(body.len() as u64);
+    connection.is_large = memory.is_large(body.len() as u64);
     let content_type = std::mem::take(&mut response.head.content_type);
     Ok(ScrapeResponse { content_type, body, is_cut, reservation, authorization: None })
 }
@@ -158,9 +160,10 @@ fn is_gzip(encoding: &str, body: &[u8]) -> Result<bool, FetchError> {
     }
     match encoding.to_ascii_lowercase().as_str() {
         "gzip" | "x-gzip" => Ok(body.starts_with(&[0x1f, 0x8b])),
-        "br" | "deflate" | "zstd" if std::str::from_utf8(body).is_err() => {
-            Err(FetchError::new("broken", format!("the body is packed as {encoding:?}, and only gzip was accepted")))
-        }
+        "br" | "deflate" | "zstd" if std::str::from_utf8(body).is_err() => Err(FetchError::new(
+            "broken",
+            format!("the response has Content-Encoding {encoding:?}, but only gzip is supported"),
+        )),
         _ => Ok(false),
     }
 }
@@ -168,44 +171,44 @@ fn is_gzip(encoding: &str, body: &[u8]) -> Result<bool, FetchError> {
 fn too_large(limit: u64) -> FetchError {
     FetchError::new(
         "body_limit",
-        format!("the body is larger than {}: raise `limits.body` of the job", print_size(limit)),
+        format!("the response is larger than {}; raise `limits.body` of the job", print_size(limit)),
     )
 }
 
-fn broke_off(taken: u64, error: &std::io::Error) -> FetchError {
-    FetchError::new("broken", format!("the body broke off after {taken} bytes: {error}"))
+fn interrupted(taken: u64, error: &std::io::Error) -> FetchError {
+    FetchError::new("broken", format!("the response was interrupted after {taken} bytes: {error}"))
 }
 
-/// Returns at most `max` bytes and one more.
+/// Reads at most `max + 1` bytes of the body.
 async fn gather(
     response: &mut Response,
     max: u64,
     reservation: &mut Reservation,
     memory: &Memory,
-    line: &mut TargetConnection,
+    connection: &mut TargetConnection,
 ) -> Result<Bytes, FetchError> {
     let mut taken = 0;
     let (mut first, mut all) = (Bytes::new(), Vec::new());
     while taken <= max && !response.has_ended() {
         let mut data = pin!(response.data());
         let next = poll_fn(|context| {
-            // While the budget is exhausted the body is not polled: its bytes stay in the TCP window.
+            // While the budget is exhausted, the body is not polled, so TCP flow control holds the target back.
             if !reservation.is_large() && !reservation.permit.poll_capacity(context) {
-                line.step = RequestPhase::Budget;
+                connection.step = RequestPhase::Budget;
                 return Poll::Pending;
             }
-            line.step = RequestPhase::Body(taken);
+            connection.step = RequestPhase::Body(taken);
             data.as_mut().poll(context)
         });
-        let Some(mut data) = next.await.map_err(|e| broke_off(taken, &e))? else { break };
+        let Some(mut data) = next.await.map_err(|e| interrupted(taken, &e))? else { break };
         data.truncate(usize::try_from((max - taken).saturating_add(1)).unwrap_or(usize::MAX));
         taken += data.len() as u64;
         if !reservation.is_large() {
             reservation.permit.force_charge(data.len() as u64);
         }
-        reservation.reserve(&mut all, (taken, max), memory, line).await;
+        reservation.reserve(&mut all, (taken, max), memory, connection).await;
         match first.is_empty() && all.is_empty() {
-            // Most bodies come in one piece, which is never copied.
+            // Most bodies arrive in one chunk, which is never copied.
             true => first = data,
             false => {
                 all.extend_from_slice(&std::mem::take(&mut first));
@@ -216,37 +219,37 @@ async fn gather(
     Ok(if all.is_empty() { first } else { Bytes::from(all) })
 }
 
-/// Returns at most `max` bytes and one more.
-async fn unpack(
-    packed: Bytes,
+/// Decompresses to at most `max + 1` bytes.
+async fn decompress(
+    compressed: Bytes,
     max: u64,
     reservation: &mut Reservation,
     memory: &Memory,
-    line: &mut TargetConnection,
+    connection: &mut TargetConnection,
     deadline: Instant,
 ) -> Result<Bytes, FetchError> {
-    let taken = packed.len() as u64;
-    let mut size = promised(&packed).clamp(STEP_MIN, STEP_MAX);
-    let mut decoder = flate2::bufread::MultiGzDecoder::new(packed.reader());
+    let taken = compressed.len() as u64;
+    let mut size = declared_size(&compressed).clamp(STEP_MIN, STEP_MAX);
+    let mut decoder = flate2::bufread::MultiGzDecoder::new(compressed.reader());
     let mut out = Vec::new();
     loop {
-        // One byte more than allowed, to distinguish "exactly full" from "too large".
+        // One byte more than allowed is read, to distinguish "exactly full" from "too large".
         let more = size.min(max.saturating_add(1) - out.len() as u64);
         let bytes = out.len() as u64 + more;
-        reservation.reserve(&mut out, (bytes, max), memory, line).await;
+        reservation.reserve(&mut out, (bytes, max), memory, connection).await;
         if !reservation.is_large() {
-            line.step = RequestPhase::Budget;
+            connection.step = RequestPhase::Budget;
             let max_wait = deadline.saturating_duration_since(Instant::now());
             reservation.permit.grow(more, max_wait).await.map_err(|short: BudgetExceeded| {
                 let reason = if matches!(short, BudgetExceeded::Busy { .. }) { FetchError::BUSY } else { "memory" };
                 FetchError::new(reason, short.to_string())
             })?;
         }
-        line.step = RequestPhase::Body(taken);
+        connection.step = RequestPhase::Body(taken);
         out.reserve_exact(more as usize);
         let read = catch_unwind(AssertUnwindSafe(|| decoder.by_ref().take(more).read_to_end(&mut out)));
         match read {
-            Err(_) => return Err(unreadable("the decoder gave up")),
+            Err(_) => return Err(unreadable("the decoder panicked")),
             Ok(Err(e)) => return Err(unreadable(e)),
             Ok(Ok(read)) if (read as u64) < more || out.len() as u64 > max => break,
             Ok(Ok(_)) => {}
@@ -259,11 +262,11 @@ async fn unpack(
     Ok(Bytes::from(out))
 }
 
-/// The size that the last four bytes of a gzip file declare, plus one, so that a correct body is read in one step.
-fn promised(packed: &[u8]) -> u64 {
-    packed.last_chunk().map_or(0, |size| u64::from(u32::from_le_bytes(*size)) + 1)
+/// Returns the size that the gzip trailer declares, plus one, so that a valid body is read in one step.
+fn declared_size(compressed: &[u8]) -> u64 {
+    compressed.last_chunk().map_or(0, |size| u64::from(u32::from_le_bytes(*size)) + 1)
 }
 
 fn unreadable(why: impl std::fmt::Display) -> FetchError {
-    FetchError::new("broken", format!("the packed body cannot be read: {why}"))
+    FetchError::new("broken", format!("cannot decompress the response: {why}"))
 }

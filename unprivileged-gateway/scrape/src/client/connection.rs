@@ -12,25 +12,27 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 
-/// A connection that was idle for longer is closed rather than used: firewalls forget it, and a late error costs a scrape.
+/// A connection that was idle for longer is not reused, because firewalls may have dropped it and the error would cost
+/// a scrape.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
-/// An open connection.
 pub(super) struct OpenConnection {
     pub(super) stream: Box<dyn ByteStream>,
     pub(super) link: Link,
-    pub(super) place: ConnectionSlot,
+    pub(super) slot: ConnectionSlot,
 }
 
-/// Where a connection leads, and with which settings it was opened.
+/// The peer of a connection, and the settings with which it was opened.
 pub(super) struct Link {
     endpoint: Origin,
     peer: SocketAddr,
     opened: Instant,
-    /// It is absent for plain HTTP without a proxy, which outlasts a change of the job's settings.
+    /// This is `None` for plain HTTP without a proxy, so that such a connection survives a change of the job's
+    /// settings.
     connector: Option<Arc<Connector>>,
     generation: u64,
-    /// Whether a name was involved, which may move. Most targets are addresses and skip that check.
+    /// Whether the address came from a name, which may later resolve differently. Most targets are IP addresses and
+    /// skip that check.
     may_move: bool,
 }
 
@@ -40,12 +42,12 @@ impl OpenConnection {
         endpoint: &Origin,
         connector: &Arc<Connector>,
         dialer: &Dialer<'_>,
-        place: ConnectionSlot,
+        slot: ConnectionSlot,
     ) -> OpenConnection {
         let connector = (endpoint.https || dialer.proxy().is_some()).then(|| connector.clone());
         let (endpoint, opened, generation) = (endpoint.clone(), Instant::now(), dialer.generation());
         let may_move = !endpoint.is_ip() || dialer.proxy().is_some();
-        OpenConnection { stream, link: Link { endpoint, peer, opened, connector, generation, may_move }, place }
+        OpenConnection { stream, link: Link { endpoint, peer, opened, connector, generation, may_move }, slot }
     }
 }
 
@@ -54,7 +56,7 @@ impl OpenConnection {
 pub struct TargetConnection {
     idle: Option<Box<(OpenConnection, Instant)>>,
     pub(super) step: RequestPhase,
-    /// The last request had no response: the next one waits for a slot of the failing targets.
+    /// The last request failed, so the next one waits for one of the slots for failing targets.
     pub(super) failed: bool,
     /// The last body was too large for the shared memory budget.
     pub(super) is_large: bool,
@@ -67,7 +69,8 @@ pub struct TargetConnection {
 }
 
 impl TargetConnection {
-    /// Returns the idle connection if it is still open, has the current settings, and leads where the name does.
+    /// Returns the idle connection if it is still open, has the current settings, and the name still resolves to its
+    /// peer.
     pub(super) async fn reuse(
         &mut self,
         endpoint: &Origin,
@@ -85,7 +88,7 @@ impl TargetConnection {
             && has_same_settings
             && since.elapsed() < IDLE_MAX
             && (!link.may_move || dialer.leads_to(link.peer, link.opened.elapsed()).await);
-        // An idle connection receives nothing: EOF or a byte means that it is unusable.
+        // An idle connection receives nothing, so EOF or any byte means that it is unusable.
         (is_current && open.stream.read(&mut [0]).now_or_never().is_none()).then_some(open)
     }
 
@@ -103,10 +106,10 @@ impl TargetConnection {
         self.idle = Some(Box::new((open, Instant::now())));
     }
 
-    /// The error for a timeout: whether the target or this gateway caused it, and in which phase.
+    /// Builds the error for a timeout. It names the phase, and whether the target or this gateway was the cause.
     pub(super) fn timeout_error(&self, timeout: Duration) -> FetchError {
         let reason = match self.step {
-            // A target that did not respond last time stays down until a slot is free to try again.
+            // A target that failed last time stays down until a slot is free for a retry.
             RequestPhase::Queue if self.failed => "timeout",
             RequestPhase::Queue | RequestPhase::Budget => FetchError::BUSY,
             _ => "timeout",
@@ -118,15 +121,15 @@ impl TargetConnection {
 /// The progress of a request, for the message of a timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum RequestPhase {
-    /// Waiting for a free connection of ours.
+    /// The request waits for a connection slot.
     #[default]
     Queue,
     Connecting(Step),
-    /// Sent, and nothing received.
-    Answer,
+    /// The request is sent, and nothing has been received.
+    Response,
     /// This many bytes of the body were received, before decompression.
     Body(u64),
-    /// Waiting for space in the memory budget.
+    /// The request waits for capacity in the memory budget.
     Budget,
 }
 
@@ -134,11 +137,12 @@ impl RequestPhase {
     fn missing(self) -> String {
         match self {
             RequestPhase::Queue => {
-                "no connection was free: too many others wait for their targets; raise the limit of open files".into()
+                "no connection slot was free because too many scrapes are in progress; raise the limit of open files"
+                    .into()
             }
             RequestPhase::Connecting(step) => step.unfinished().into(),
-            RequestPhase::Answer => "connected, but no answer began".into(),
-            RequestPhase::Body(bytes) => format!("the answer did not end: {bytes} bytes had come"),
+            RequestPhase::Response => "connected, but received no response".into(),
+            RequestPhase::Body(bytes) => format!("the response was incomplete after {bytes} bytes"),
             RequestPhase::Budget => "no space in the memory budget for the response; raise memory.budget".into(),
         }
     }

@@ -14,11 +14,11 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 /// The connectors of all jobs, by the address of their settings and by whether the host is the target's own.
 pub(super) struct Connectors {
     names: DnsResolver,
-    known: Mutex<HashMap<(usize, bool), Entry>>,
+    known: Mutex<HashMap<(usize, bool), CachedConnector>>,
 }
 
 /// The weak reference keeps the address of the settings from being reused while the entry exists.
-type Entry = (Weak<Access>, Arc<Connector>);
+type CachedConnector = (Weak<Access>, Arc<Connector>);
 
 impl Connectors {
     pub(super) fn new(names: DnsResolver) -> Connectors {
@@ -42,15 +42,15 @@ impl Connectors {
     }
 }
 
-pub(super) async fn dial(dialer: &Dialer<'_>, line: &mut TargetConnection) -> Result<Connection, FetchError> {
-    line.step = RequestPhase::Connecting(Step::Resolve);
+pub(super) async fn dial(dialer: &Dialer<'_>, connection: &mut TargetConnection) -> Result<Connection, FetchError> {
+    connection.step = RequestPhase::Connecting(Step::Resolve);
     let mut addresses = dialer.resolve(Freshness::Current).await?;
-    if let Some(last) = addresses.iter().position(|address| Some(*address) == line.peer) {
-        addresses.rotate_left(last + usize::from(line.failed));
+    if let Some(last) = addresses.iter().position(|address| Some(*address) == connection.peer) {
+        addresses.rotate_left(last + usize::from(connection.failed));
     }
     let mut report = |progress| {
         if let Progress::Began(step, address) = progress {
-            (line.step, line.peer) = (RequestPhase::Connecting(step), Some(address));
+            (connection.step, connection.peer) = (RequestPhase::Connecting(step), Some(address));
         }
     };
     Ok(dialer.connect(&addresses, &mut report).await?)
@@ -79,7 +79,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// Starts a target on `127.0.0.HOST` whose page is that number. Returns its port.
+    /// Starts a target on `127.0.0.HOST` that responds with that number. Returns its port.
     async fn serve(host: u8, port: u16, status: Arc<AtomicU16>) -> u16 {
         let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, host], port))).await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -109,7 +109,7 @@ mod tests {
         let (labels, preset) =
             (Labels::new([("__address__", &*format!("my_db:{port}"))]), TargetDefaults::new("t", &settings));
         let job = discovery::relabel::job("t", settings.clone(), preset, &Default::default(), [labels]);
-        let mut line = TargetConnection::default();
+        let mut connection = TargetConnection::default();
         for (step, (listed, first_status, seconds, expected)) in [
             (&[1, 2][..], 200, 0, "1"),
             (&[2, 1], 200, 30, "1"),
@@ -131,9 +131,9 @@ mod tests {
             tokio::time::pause();
             tokio::time::advance(Duration::from_secs(seconds)).await;
             tokio::time::resume();
-            let result = client.get(&job.targets[0], &settings, "*/*", &mut line).await;
-            let found =
-                result.map_or_else(|e| e.reason.into(), |page| String::from_utf8_lossy(&page.body).into_owned());
+            let result = client.get(&job.targets[0], &settings, "*/*", &mut connection).await;
+            let found = result
+                .map_or_else(|e| e.reason.into(), |response| String::from_utf8_lossy(&response.body).into_owned());
             assert_eq!(found, expected, "step {step}");
         }
     }

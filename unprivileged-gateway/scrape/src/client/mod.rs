@@ -32,7 +32,6 @@ use std::time::Duration;
 use store::budget::Budget;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Most redirects in a row.
 const REDIRECTS_MAX: usize = 10;
 /// The maximum length of an error's text.
 const ERROR_BYTES_MAX: usize = 512;
@@ -40,7 +39,7 @@ const ERROR_BYTES_MAX: usize = 512;
 const TARGET_LIST: &str = "application/json";
 const AGENT: &str = concat!("Bulkhead/", env!("CARGO_PKG_VERSION"));
 
-/// Scrapes targets. Cheap to clone; one serves the whole gateway.
+/// The client that scrapes all targets of the gateway. It is cheap to clone.
 #[derive(Clone)]
 pub struct Client(Arc<Inner>);
 
@@ -54,33 +53,33 @@ struct Inner {
 /// A target's response with status 200.
 #[derive(Debug)]
 pub struct ScrapeResponse {
-    /// As sent; empty if it was not.
+    /// The `Content-Type` header, or an empty string if it is missing.
     pub content_type: String,
-    /// Decompressed.
+    /// The decompressed body.
     pub body: Bytes,
-    /// The job has no limit and the body was larger than the memory budget: this is only its beginning.
+    /// The body is truncated, because it exceeded the memory budget and the job has no limit.
     pub is_cut: bool,
-    /// The memory reserved for the body: drop it with the body.
+    /// The memory reserved for the body. It should be dropped together with the body.
     pub reservation: Reservation,
     /// The credential that the request carried, which the body may repeat.
     pub authorization: Option<HeaderValue>,
 }
 
-/// Why there is no usable response. Nothing of it was used.
+/// The reason why a request yielded no usable response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct FetchError {
-    /// From a small fixed set: `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`, `body_limit`, `memory`,
-    /// `broken`, and [`FetchError::BUSY`].
+    /// The reason is one of `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`,
+    /// `body_limit`, `memory`, `broken` and [`FetchError::BUSY`].
     pub reason: &'static str,
-    /// For users: what happened, and where.
+    /// The message for users.
     pub text: String,
     /// The status of the response, if that is the reason.
     pub status: Option<StatusCode>,
 }
 
 impl FetchError {
-    /// This gateway had no connection or no memory free in time: nothing is known of the target.
+    /// This gateway had no free connection or memory in time, so the state of the target is unknown.
     pub const BUSY: &'static str = "busy";
 
     pub(crate) fn new(reason: &'static str, text: impl Into<String>) -> FetchError {
@@ -95,29 +94,29 @@ impl FetchError {
     }
 }
 
-/// Where a request goes, and whether it may carry credentials.
+/// The destination of a request, and whether it may carry credentials.
 struct RequestTarget {
     endpoint: Origin,
-    /// The header `Host` has no port.
+    /// The `Host` header has no port.
     is_port_implied: bool,
-    /// Path and query.
+    /// The path and the query.
     path: String,
     access: Arc<Access>,
-    /// The header that tells the server how much time it has, and its value.
+    /// The name and value of the header that passes the timeout or the refresh interval to the server.
     time_header: (&'static str, Duration),
-    /// Still at the discovered address: credentials and client certificates may be sent.
+    /// The request still goes to the discovered address, so credentials and client certificates may be sent.
     same_host: bool,
 }
 
-/// What one exchange led to.
+/// The result of one exchange.
 enum Reply {
-    Answer(ScrapeResponse),
-    /// The value of `Location`.
-    Elsewhere(String),
+    Response(ScrapeResponse),
+    /// A redirect, with the value of `Location`.
+    Redirect(String),
 }
 
 impl Client {
-    /// Bodies are charged to `budget`. Raises the process's limit of open files as far as allowed.
+    /// Creates a client that charges bodies to `budget`. It raises the process's limit of open files as far as allowed.
     pub fn new(budget: Budget, names: DnsResolver) -> Client {
         let sockets = connection_limit::ConnectionLimit::new(net::bind::raise_limit());
         Client(Arc::new(Inner {
@@ -128,7 +127,7 @@ impl Client {
         }))
     }
 
-    /// One GET of the target within its timeout. `line`: the state of the last request to the same target.
+    /// Sends one GET request to the target. `state` is kept from the last request to the same target.
     ///
     /// The timeout is wall time up to the last byte. Errors name the step that failed. Any status but 200 is an error.
     pub async fn get(
@@ -136,19 +135,19 @@ impl Client {
         target: &Target,
         settings: &Settings,
         accept: &str,
-        line: &mut TargetConnection,
+        state: &mut TargetConnection,
     ) -> Result<ScrapeResponse, FetchError> {
         let begun = Instant::now();
         let deadline = begun + target.timeout;
-        line.step = RequestPhase::Queue;
-        let requested = until(deadline, self.follow(target, settings, accept, line, deadline)).await;
-        let answer = requested.unwrap_or_else(|| Err(line.timeout_error(target.timeout)));
-        line.failed = answer.is_err();
-        let authorization = line.authorization.take();
-        let answer = line.name_proxy(answer);
-        match answer {
+        state.step = RequestPhase::Queue;
+        let requested = until(deadline, self.follow(target, settings, accept, state, deadline)).await;
+        let result = requested.unwrap_or_else(|| Err(state.timeout_error(target.timeout)));
+        state.failed = result.is_err();
+        let authorization = state.authorization.take();
+        let result = state.name_proxy(result);
+        match result {
             Ok(response) => Ok(ScrapeResponse { authorization, ..response }),
-            Err(fault) => Err(fault.masked(&secrets_of(target, settings, authorization.as_ref()))),
+            Err(error) => Err(error.masked(&secrets_of(target, settings, authorization.as_ref()))),
         }
     }
 
@@ -157,10 +156,10 @@ impl Client {
         target: &Target,
         settings: &Settings,
         accept: &str,
-        line: &mut TargetConnection,
+        state: &mut TargetConnection,
         deadline: Instant,
     ) -> Result<ScrapeResponse, FetchError> {
-        let mut way = RequestTarget {
+        let mut destination = RequestTarget {
             endpoint: Origin { https: target.https, address: target.address.clone() },
             is_port_implied: target.options.is_port_implied,
             path: target.path.to_string(),
@@ -171,24 +170,26 @@ impl Client {
             },
             same_host: true,
         };
-        if settings.only_addresses && !way.endpoint.is_ip() {
-            let text =
-                format!("{} is not an IP address: targets that pods name themselves are not looked up", way.endpoint);
+        if settings.only_addresses && !destination.endpoint.is_ip() {
+            let text = format!(
+                "{} is not an IP address; host names in targets that pods declare themselves are not resolved",
+                destination.endpoint
+            );
             return Err(FetchError::new("name", text));
         }
         for _ in 0..=REDIRECTS_MAX {
-            let reply = self.once(&way, settings, accept, line, deadline).await;
-            if way.same_host && matches!(&reply, Err(fault) if fault.reason == "unauthorized") {
-                self.0.authorizations.refused(&way.access).await;
+            let reply = self.once(&destination, settings, accept, state, deadline).await;
+            if destination.same_host && matches!(&reply, Err(error) if error.reason == "unauthorized") {
+                self.0.authorizations.refused(&destination.access).await;
             }
             match reply? {
-                Reply::Answer(answer) => return Ok(answer),
-                Reply::Elsewhere(to) if settings.follow_redirects => way = way.redirected(&to)?,
-                Reply::Elsewhere(to) => {
+                Reply::Response(response) => return Ok(response),
+                Reply::Redirect(to) if settings.follow_redirects => destination = destination.redirected(&to)?,
+                Reply::Redirect(to) => {
                     let to = config::mask_url(&to);
                     return Err(FetchError::new(
                         "redirect",
-                        format!("it sends us to {to:?}, and the job follows no redirects"),
+                        format!("the target redirects to {to:?}, but the job does not follow redirects"),
                     ));
                 }
             }
@@ -196,39 +197,40 @@ impl Client {
         Err(FetchError::new("redirect", format!("more than {REDIRECTS_MAX} redirects in a row")))
     }
 
-    /// One exchange: over the idle connection, or over a new one.
+    /// Performs one exchange over the idle connection or a new one.
     async fn once(
         &self,
-        way: &RequestTarget,
+        destination: &RequestTarget,
         settings: &Settings,
         accept: &str,
-        line: &mut TargetConnection,
+        state: &mut TargetConnection,
         deadline: Instant,
     ) -> Result<Reply, FetchError> {
-        let connector = self.0.connectors.get(&way.access, way.same_host);
-        let dialer = connector.dialer(&way.endpoint, Alpn::Http1)?;
-        let authorization = if way.same_host { self.0.authorizations.header(&way.access).await? } else { None };
-        if way.same_host {
-            line.authorization.clone_from(&authorization);
+        let connector = self.0.connectors.get(&destination.access, destination.same_host);
+        let dialer = connector.dialer(&destination.endpoint, Alpn::Http1)?;
+        let authorization =
+            if destination.same_host { self.0.authorizations.header(&destination.access).await? } else { None };
+        if destination.same_host {
+            state.authorization.clone_from(&authorization);
         }
-        line.proxy = dialer.proxy().cloned();
-        if let Some(open) = line.reuse(&way.endpoint, &connector, &dialer).await {
-            line.step = RequestPhase::Answer;
-            let request = way.request(accept, authorization.as_ref(), &dialer)?;
-            let requested = self.exchange(open, request, settings, line, deadline).await;
-            // The target may have closed the connection just as the request was sent; a GET can be repeated.
-            if !(requested.is_err() && line.step == RequestPhase::Answer) {
+        state.proxy = dialer.proxy().cloned();
+        if let Some(open) = state.reuse(&destination.endpoint, &connector, &dialer).await {
+            state.step = RequestPhase::Response;
+            let request = destination.request(accept, authorization.as_ref(), &dialer)?;
+            let requested = self.exchange(open, request, settings, state, deadline).await;
+            // The target may have closed the connection just as the request was sent. A GET can safely be retried.
+            if !(requested.is_err() && state.step == RequestPhase::Response) {
                 return requested;
             }
         }
-        let request = way.request(accept, authorization.as_ref(), &dialer)?;
-        line.step = RequestPhase::Queue;
-        let place = self.0.sockets.place(line.failed).await;
-        // Connecting has a large state, which a scrape over an open connection need not allocate.
-        let opened = Box::pin(dial::dial(&dialer, line)).await?;
-        line.step = RequestPhase::Answer;
-        let open = connection::OpenConnection::new(opened, &way.endpoint, &connector, &dialer, place);
-        self.exchange(open, request, settings, line, deadline).await
+        let request = destination.request(accept, authorization.as_ref(), &dialer)?;
+        state.step = RequestPhase::Queue;
+        let slot = self.0.sockets.slot(state.failed).await;
+        // The future for connecting is large. Boxing it saves that memory in scrapes over an open connection.
+        let opened = Box::pin(dial::dial(&dialer, state)).await?;
+        state.step = RequestPhase::Response;
+        let open = connection::OpenConnection::new(opened, &destination.endpoint, &connector, &dialer, slot);
+        self.exchange(open, request, settings, state, deadline).await
     }
 
     async fn exchange(
@@ -236,16 +238,16 @@ impl Client {
         open: connection::OpenConnection,
         request: Request<()>,
         settings: &Settings,
-        line: &mut TargetConnection,
+        state: &mut TargetConnection,
         deadline: Instant,
     ) -> Result<Reply, FetchError> {
-        let connection::OpenConnection { stream, link, mut place } = open;
+        let connection::OpenConnection { stream, link, mut slot } = open;
         let mut response = http1::send(stream, &request).await.map_err(|e| broken(&e))?;
-        let reply = self.read(&mut response, settings, line, deadline).await?;
+        let reply = self.read(&mut response, settings, state, deadline).await?;
         if let Some(stream) = response.into_idle()
-            && self.0.sockets.may_keep(&mut place)
+            && self.0.sockets.may_keep(&mut slot)
         {
-            line.store_idle(connection::OpenConnection { stream, link, place });
+            state.store_idle(connection::OpenConnection { stream, link, slot });
         }
         Ok(reply)
     }
@@ -254,16 +256,16 @@ impl Client {
         &self,
         response: &mut body::Response,
         settings: &Settings,
-        line: &mut TargetConnection,
+        state: &mut TargetConnection,
         deadline: Instant,
     ) -> Result<Reply, FetchError> {
         let status = response.head.status;
         // Servers send 408 as they close an idle connection, so the request may be repeated on a new one.
         if status != StatusCode::REQUEST_TIMEOUT {
-            line.step = RequestPhase::Body(0);
+            state.step = RequestPhase::Body(0);
         }
         if is_redirect(status) && !response.head.location.is_empty() {
-            return Ok(Reply::Elsewhere(std::mem::take(&mut response.head.location)));
+            return Ok(Reply::Redirect(std::mem::take(&mut response.head.location)));
         }
         if status != StatusCode::OK {
             let reason = if status == StatusCode::UNAUTHORIZED { "unauthorized" } else { "status" };
@@ -271,7 +273,7 @@ impl Client {
             let error = FetchError::new(reason, format!("server returned HTTP status {status}{excerpt}"));
             return Err(FetchError { status: Some(status), ..error });
         }
-        body::read(response, settings.limits.body, &self.0.memory, line, deadline).await.map(Reply::Answer)
+        body::read(response, settings.limits.body, &self.0.memory, state, deadline).await.map(Reply::Response)
     }
 }
 
@@ -287,7 +289,7 @@ impl ListClient for Client {
             match self.get(server, settings, TARGET_LIST, &mut TargetConnection::default()).await {
                 Ok(response) => Ok(Box::new(response) as ListBody),
                 Err(error) if error.reason == "body_limit" => Err(format!(
-                    "it is larger than the limit of {} bytes, or than `memory.budget`",
+                    "the response is larger than the limit of {} bytes or than `memory.budget`",
                     settings.limits.body
                 )),
                 Err(error) => Err(error.text),
@@ -309,7 +311,8 @@ pub(crate) fn secrets_of(target: &Target, settings: &Settings, authorization: Op
     secrets
 }
 
-/// The result of `work` by the deadline. A gateway that notices the deadline late first reads what has arrived meanwhile.
+/// Runs `work` until the deadline. If the gateway notices the deadline late, it first reads the data that has arrived
+/// meanwhile.
 async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
     const LATE: Duration = Duration::from_millis(100);
     let mut work = Box::pin(work);
@@ -322,7 +325,7 @@ async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T>
 fn broken(error: &std::io::Error) -> FetchError {
     // A malformed line is quoted, and must not be shortened before its secrets are masked.
     let why = if error.kind() == std::io::ErrorKind::InvalidData { error.to_string() } else { chain(error) };
-    FetchError::new("broken", format!("the exchange broke off: {why}"))
+    FetchError::new("broken", format!("the request failed: {why}"))
 }
 
 fn is_redirect(status: StatusCode) -> bool {
@@ -330,7 +333,7 @@ fn is_redirect(status: StatusCode) -> bool {
 }
 
 impl RequestTarget {
-    /// The request line and the headers. `authorization`: the credential.
+    /// Builds the request line and the headers.
     fn request(
         &self,
         accept: &str,
@@ -353,39 +356,48 @@ impl RequestTarget {
         if let Some((proxy, headers)) = dialer.forwarding_proxy().zip(request.headers_mut()) {
             proxy.authorize(headers).map_err(|why| FetchError::new("credential", why))?;
         }
-        request.body(()).map_err(|e| FetchError::new("name", format!("{}{} is no URL: {e}", self.endpoint, self.path)))
+        request
+            .body(())
+            .map_err(|e| FetchError::new("name", format!("{}{} is not a valid URL: {e}", self.endpoint, self.path)))
     }
 
-    /// Where `Location` points. No credentials are sent to another scheme, host or port.
+    /// Returns the destination of a redirect. No credentials are sent to another scheme, host or port.
     fn redirected(self, to: &str) -> Result<RequestTarget, FetchError> {
         let bad = |why: &dyn std::fmt::Display| {
-            FetchError::new("redirect", format!("it sends us to {:?}: {why}", config::mask_url(to)))
+            FetchError::new("redirect", format!("invalid redirect to {:?}: {why}", config::mask_url(to)))
         };
-        let here = url::Url::parse(&format!("{}{}", self.endpoint, self.path)).map_err(|e| bad(&e))?;
-        let there = here.join(to).map_err(|e| bad(&e))?;
-        let (https, host) = match (there.scheme(), there.host_str()) {
+        let current = url::Url::parse(&format!("{}{}", self.endpoint, self.path)).map_err(|e| bad(&e))?;
+        let next = current.join(to).map_err(|e| bad(&e))?;
+        let (https, host) = match (next.scheme(), next.host_str()) {
             ("http", Some(host)) => (false, host),
             ("https", Some(host)) => (true, host),
-            _ => return Err(bad(&"only http and https are spoken here")),
+            _ => return Err(bad(&"only http and https are supported")),
         };
-        let port = there.port_or_known_default().unwrap_or(if https { 443 } else { 80 });
-        let query = there.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let home = self.same_host && here.origin() == there.origin();
-        let address = if home { self.endpoint.address.clone() } else { format!("{host}:{port}").into() };
-        let path = format!("{}{query}", there.path());
-        let is_port_implied = if home { self.is_port_implied } else { there.port().is_none() };
-        Ok(RequestTarget { endpoint: Origin { https, address }, is_port_implied, path, same_host: home, ..self })
+        let port = next.port_or_known_default().unwrap_or(if https { 443 } else { 80 });
+        let query = next.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let is_same_host = self.same_host && current.origin() == next.origin();
+        let address = if is_same_host { self.endpoint.address.clone() } else { format!("{host}:{port}").into() };
+        let path = format!("{}{query}", next.path());
+        let is_port_implied = if is_same_host { self.is_port_implied } else { next.port().is_none() };
+        Ok(RequestTarget {
+            endpoint: Origin { https, address },
+            is_port_implied,
+            path,
+            same_host: is_same_host,
+            ..self
+        })
     }
 }
 
-/// `10` or `0.5`, as Prometheus writes it.
+/// Formats a duration in seconds as Prometheus does, such as `10` or `0.5`.
 fn seconds(timeout: Duration) -> String {
     timeout.as_secs_f64().to_string()
 }
 
 fn secret_header(text: &str) -> Result<HeaderValue, FetchError> {
-    let mut value = HeaderValue::from_str(text)
-        .map_err(|_| FetchError::new("credential", "the credential holds characters that no header can carry"))?;
+    let mut value = HeaderValue::from_str(text).map_err(|_| {
+        FetchError::new("credential", "the credential contains characters that are invalid in an HTTP header")
+    })?;
     value.set_sensitive(true);
     Ok(value)
 }

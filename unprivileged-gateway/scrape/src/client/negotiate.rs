@@ -1,4 +1,4 @@
-//! Content negotiation: which exposition formats are requested, and which one was received.
+//! Negotiates the exposition format with a target.
 
 use super::FetchError;
 use discovery::Protocol;
@@ -10,16 +10,17 @@ use std::sync::LazyLock;
 /// All supported formats, best first.
 const ALL: [Protocol; 5] =
     [Protocol::Protobuf, Protocol::OpenMetrics1, Protocol::OpenMetrics0, Protocol::Text1, Protocol::Text0];
-/// The first format's `q` in tenths; each further one has a tenth less.
+/// The `q` value of the first format, in tenths. Each further format gets one tenth less.
 const FIRST_TENTHS: usize = 6;
 
-/// Returns the header `Accept`. Without `protocols` all formats are accepted, protobuf only for `native_histograms`.
+/// Returns the `Accept` header. Without `protocols`, all text formats are accepted, and protobuf only with
+/// `native_histograms`.
 pub fn accept(protocols: &[Protocol], native_histograms: bool, names: Names) -> Cow<'static, str> {
     const NAMES: [Names; 4] = [Names::Underscores, Names::Utf8, Names::Dots, Names::Values];
-    static USUAL: LazyLock<[[String; 2]; 4]> =
+    static DEFAULT_HEADERS: LazyLock<[[String; 2]; 4]> =
         LazyLock::new(|| NAMES.map(|names| [ranges(&ALL[1..], names), ranges(&ALL, names)]));
     match NAMES.iter().position(|known| *known == names).filter(|_| protocols.is_empty()) {
-        Some(at) => Cow::Borrowed(&USUAL[at][usize::from(native_histograms)]),
+        Some(at) => Cow::Borrowed(&DEFAULT_HEADERS[at][usize::from(native_histograms)]),
         None => Cow::Owned(ranges(protocols, names)),
     }
 }
@@ -32,7 +33,7 @@ fn ranges(protocols: &[Protocol], names: Names) -> String {
 
 fn media_type(protocol: Protocol, names: Names) -> String {
     let (media, has_escaping) = match protocol {
-        // Go's client library escapes with underscores unless the format that it chooses says otherwise.
+        // Go's client library escapes with underscores unless the chosen format has another `escaping` parameter.
         Protocol::Protobuf => (
             "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited",
             names != Names::Underscores,
@@ -45,9 +46,8 @@ fn media_type(protocol: Protocol, names: Names) -> String {
     if has_escaping { format!("{media};escaping={}", names.parameter()) } else { media.to_owned() }
 }
 
-/// The format from `Content-Type`, or the job's fallback.
-///
-/// Errors: there is no fallback.
+/// Returns the format for `Content-Type`, or else the job's fallback. Fails if the type is unknown and there is no
+/// fallback.
 pub fn format(content_type: &str, fallback: Option<Protocol>) -> Result<Format, FetchError> {
     let mut parts = content_type.split(';').map(|part| part.trim().to_ascii_lowercase());
     let media = parts.next().unwrap_or_default();
@@ -72,8 +72,9 @@ pub fn format(content_type: &str, fallback: Option<Protocol>) -> Result<Format, 
         Some(Protocol::Text1 | Protocol::Text0) => Ok(Format::Text),
         None => {
             let shown: String = content_type.chars().take(100).collect();
-            let text =
-                format!("the content type {shown:?} is no form of exposition, and the job has no fallback protocol");
+            let text = format!(
+                "the content type {shown:?} is not a supported exposition format, and the job has no fallback protocol"
+            );
             Err(FetchError::new("content_type", text))
         }
     }

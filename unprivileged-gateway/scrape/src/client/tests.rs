@@ -1,4 +1,4 @@
-//! The client against correct and faulty endpoints: sockets on loopback that send exactly what a test gives them.
+//! Tests the client against correct and faulty endpoints on loopback, which send exactly the bytes of a script.
 
 use super::*;
 use config::{Secret, SecretSource};
@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What an endpoint does with the next request on any connection.
+/// An endpoint's reaction to the next request on any connection.
 #[derive(Clone)]
 enum ScriptedResponse {
     Bytes(Vec<u8>),
@@ -18,7 +18,7 @@ enum ScriptedResponse {
     Last(Vec<u8>),
     /// Sends this and then nothing more.
     Silence(Vec<u8>),
-    /// Sends this again and again.
+    /// Sends the first bytes once and then repeats the second ones forever.
     Endless(Vec<u8>, Vec<u8>),
 }
 
@@ -126,8 +126,8 @@ async fn fetch(script: ScriptedResponse) -> Result<(String, usize), FetchError> 
 
 async fn scrape_with(script: ScriptedResponse, settings: Settings) -> Result<(String, usize), FetchError> {
     let host = FakeTarget::new(vec![script]).await;
-    let answer = client().get(&host.target(), &settings, "*/*", &mut TargetConnection::default()).await?;
-    Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.reservation.permit.bytes() as usize))
+    let response = client().get(&host.target(), &settings, "*/*", &mut TargetConnection::default()).await?;
+    Ok((String::from_utf8_lossy(&response.body).into_owned(), response.reservation.permit.bytes() as usize))
 }
 
 #[tokio::test]
@@ -137,10 +137,10 @@ async fn one_connection_serves_many_requests_with_the_headers_of_prometheus() {
         ScriptedResponse::Bytes(ok("", b"a 2\n")),
     ])
     .await;
-    let (client, target, mut line) = (client(), host.target(), TargetConnection::default());
-    let first = client.get(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
+    let (client, target, mut connection) = (client(), host.target(), TargetConnection::default());
+    let first = client.get(&target, &Settings::default(), "text/plain", &mut connection).await.unwrap();
     assert_eq!((first.content_type.as_str(), &first.body[..]), ("text/plain", &b"a 1\n"[..]));
-    let second = client.get(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
+    let second = client.get(&target, &Settings::default(), "text/plain", &mut connection).await.unwrap();
     assert_eq!(&second.body[..], b"a 2\n");
     assert_eq!(*host.connections.lock().unwrap(), 1);
     let head = &host.requested()[0];
@@ -160,32 +160,32 @@ async fn one_connection_serves_many_requests_with_the_headers_of_prometheus() {
 async fn a_connection_that_was_closed_meanwhile_costs_no_scrape() {
     let host =
         FakeTarget::new(vec![ScriptedResponse::Last(ok("", b"a 1\n")), ScriptedResponse::Last(ok("", b"a 2\n"))]).await;
-    let (client, target, mut line) = (client(), host.target(), TargetConnection::default());
+    let (client, target, mut connection) = (client(), host.target(), TargetConnection::default());
     for wanted in ["a 1\n", "a 2\n"] {
-        let answer = client.get(&target, &Settings::default(), "*/*", &mut line).await.unwrap();
-        assert_eq!(answer.body, wanted.as_bytes());
+        let response = client.get(&target, &Settings::default(), "*/*", &mut connection).await.unwrap();
+        assert_eq!(response.body, wanted.as_bytes());
     }
 }
 
 #[tokio::test]
 async fn gzip_body_is_decompressed_and_charged_exactly() {
     let text = "a_metric{label=\"value\"} 1\n".repeat(40_000);
-    let answer = fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
-    assert_eq!(answer, Ok((text.clone(), text.len())));
-    // Chunked, in pieces that do not end at lines.
+    let response = fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
+    assert_eq!(response, Ok((text.clone(), text.len())));
+    // The chunks do not end at line boundaries.
     let chunks: String =
         text.as_bytes().chunks(7777).map(|c| format!("{:x}\r\n{}\r\n", c.len(), String::from_utf8_lossy(c))).collect();
-    let answer = fetch(ScriptedResponse::Bytes(
+    let response = fetch(ScriptedResponse::Bytes(
         format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n").into(),
     ))
     .await;
-    assert_eq!(answer, Ok((text.clone(), text.len())));
+    assert_eq!(response, Ok((text.clone(), text.len())));
 }
 
 #[tokio::test]
 async fn unusable_responses_fail_with_their_reason() {
     let limited = Settings { limits: Limits { body: 1000, ..Limits::default() }, ..Settings::default() };
-    let fault = |result: Result<(String, usize), FetchError>| result.expect_err("no answer");
+    let fault = |result: Result<(String, usize), FetchError>| result.expect_err("the scrape fails");
     let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
     let endless = ScriptedResponse::Endless(
         chunked.clone(),
@@ -199,7 +199,7 @@ async fn unusable_responses_fail_with_their_reason() {
     assert_eq!(
         fault(scrape_with(ScriptedResponse::Silence(announced), limited.clone()).await).reason,
         "body_limit",
-        "before a byte is read"
+        "the announced length is checked before the body is read"
     );
     let packed = ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&[b'x'; 2000])));
     assert_eq!(fault(scrape_with(packed, limited).await).reason, "body_limit");
@@ -212,9 +212,9 @@ async fn unusable_responses_fail_with_their_reason() {
     let short =
         fault(fetch(ScriptedResponse::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
     assert_eq!(short.reason, "broken");
-    assert!(short.text.contains("broke off after 4 bytes"), "{short}");
+    assert!(short.text.contains("interrupted after 4 bytes"), "{short}");
     let not_packed = fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", b"a 1\n"))).await);
-    assert!(not_packed.text.contains("packed body cannot be read"), "{not_packed}");
+    assert!(not_packed.text.contains("cannot decompress"), "{not_packed}");
     let cut: Vec<u8> = gzip(&[b'x'; 5000]).into_iter().take(20).collect();
     assert_eq!(fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason, "broken");
     assert_eq!(fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: br\r\n", b"\x8b"))).await).reason, "broken");
@@ -229,20 +229,20 @@ async fn unusable_responses_fail_with_their_reason() {
     assert_eq!(
         fault(fetch(ScriptedResponse::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason,
         "status",
-        "only 200 is a scrape"
+        "only status 200 is a success"
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_names_the_phase_it_reached() {
-    let slow = |script| async { fetch(script).await.expect_err("too slow") };
+    let slow = |script| async { fetch(script).await.expect_err("the scrape times out") };
     let silent = slow(ScriptedResponse::Silence(Vec::new())).await;
     assert_eq!(
         (silent.reason, silent.text.as_str()),
-        ("timeout", "timed out after 20s: connected, but no answer began")
+        ("timeout", "timed out after 20s: connected, but received no response")
     );
     let stalled = slow(ScriptedResponse::Silence(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na 1\n".to_vec())).await;
-    assert_eq!(stalled.text, "timed out after 20s: the answer did not end: 4 bytes had come");
+    assert_eq!(stalled.text, "timed out after 20s: the response was incomplete after 4 bytes");
 }
 
 #[tokio::test(start_paused = true)]
@@ -294,14 +294,14 @@ fn moved(to: &str) -> ScriptedResponse {
 async fn credential_follows_a_redirect_only_on_the_same_host() {
     let elsewhere = FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]).await;
     let home = FakeTarget::new(vec![moved("/other?x=1"), moved(&format!("http://{}/there", elsewhere.address))]).await;
-    let answer =
+    let response =
         client().get(&home.target(), &with_token(true), "*/*", &mut TargetConnection::default()).await.unwrap();
-    assert_eq!(&answer.body[..], b"a 1\n");
+    assert_eq!(&response.body[..], b"a 1\n");
     let requested = home.requested();
     assert!(requested[1].starts_with("GET /other?x=1 "), "{}", requested[1]);
     assert!(requested.iter().all(|head| head.contains("Bearer hunter2")));
     assert!(elsewhere.requested()[0].starts_with("GET /there "));
-    assert!(!elsewhere.requested()[0].contains("hunter2"), "a credential left its target");
+    assert!(!elsewhere.requested()[0].contains("hunter2"), "the credential was sent to another host");
 }
 
 #[tokio::test]
@@ -329,8 +329,8 @@ async fn target_from_a_pod_annotation_is_not_resolved() {
 #[tokio::test]
 async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
     let token = |text: &str| ScriptedResponse::Last(ok("", format!(r#"{{ "access_token": "{text}" }}"#).as_bytes()));
-    // Token requests have a body, which this server does not read: it closes the connection after each response.
-    let counter = FakeTarget::new(vec![token("first"), token("second")]).await;
+    // This server does not read the body of a token request, so it closes the connection after each response.
+    let token_server = FakeTarget::new(vec![token("first"), token("second")]).await;
     let refusal = b"HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n".to_vec();
     let home = FakeTarget::new(vec![
         ScriptedResponse::Bytes(ok("", b"a 1\n")),
@@ -339,19 +339,19 @@ async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
     ])
     .await;
     let secret = |text: &str| SecretSource::Inline(Secret::new(text));
-    let who = net::oauth2::OAuth2 {
+    let oauth2 = net::oauth2::OAuth2 {
         client_id: secret("me"),
         client_secret: secret("hunter2"),
-        token_url: format!("http://{}/token", counter.address),
+        token_url: format!("http://{}/token", token_server.address),
         scopes: Vec::new(),
         endpoint_params: Vec::new(),
         connection: Default::default(),
     };
-    let access = Access { credential: Credential::OAuth2(Box::new(who)), ..Access::default() };
+    let access = Access { credential: Credential::OAuth2(Box::new(oauth2)), ..Access::default() };
     let settings = Settings { access: access.into(), ..Settings::default() };
-    let (client, target, mut line) = (client(), home.target(), TargetConnection::default());
+    let (client, target, mut connection) = (client(), home.target(), TargetConnection::default());
     for good in [true, false, true] {
-        assert_eq!(client.get(&target, &settings, "*/*", &mut line).await.is_ok(), good);
+        assert_eq!(client.get(&target, &settings, "*/*", &mut connection).await.is_ok(), good);
     }
     let shown: Vec<bool> = home.requested().iter().map(|head| head.contains("Bearer first")).collect();
     assert_eq!(shown, [true, true, false]);
@@ -364,27 +364,27 @@ async fn response_that_arrived_in_time_counts_even_if_read_late() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let target = target(&listener.local_addr().unwrap().to_string(), Duration::from_millis(300));
     let (requested, was_requested) = tokio::sync::oneshot::channel();
-    let (answered, was_answered) = std::sync::mpsc::channel();
+    let (responded, has_responded) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let (mut socket, _) = listener.accept().unwrap();
         let mut head = [0; 4096];
         let _ = std::io::Read::read(&mut socket, &mut head).unwrap();
         requested.send(()).unwrap();
         socket.write_all(&ok("", b"a 1\n")).unwrap();
-        answered.send(socket).unwrap();
+        responded.send(socket).unwrap();
     });
     let begun = std::time::Instant::now();
     let busy = async {
         was_requested.await.unwrap();
-        let socket = was_answered.recv().unwrap();
+        let socket = has_responded.recv().unwrap();
         while begun.elapsed() < 2 * target.timeout {
             std::hint::spin_loop();
         }
         socket
     };
-    let (client, settings, mut line) = (client(), Settings::default(), TargetConnection::default());
-    let (answer, _socket) = tokio::join!(client.get(&target, &settings, "*/*", &mut line), busy);
-    assert_eq!(&answer.expect("it was there").body[..], b"a 1\n");
+    let (client, settings, mut connection) = (client(), Settings::default(), TargetConnection::default());
+    let (response, _socket) = tokio::join!(client.get(&target, &settings, "*/*", &mut connection), busy);
+    assert_eq!(&response.expect("the response arrived in time").body[..], b"a 1\n");
 }
 
 #[tokio::test]
@@ -394,23 +394,23 @@ async fn a_body_without_a_limit_is_cut_at_the_budget_and_a_large_body_holds_no_b
     let broken = ScriptedResponse::Last(plain[..2 << 20].to_vec());
     let [plain, packed] = [plain, packed].map(ScriptedResponse::Bytes);
     let host = FakeTarget::new(vec![plain.clone(), packed, plain, broken]).await;
-    let (budget, mut line) = (Budget::new(1 << 20), TargetConnection::default());
+    let (budget, mut connection) = (Budget::new(1 << 20), TargetConnection::default());
     let client = Client::new(budget.clone(), DnsResolver::system());
     for (limit, length, is_cut) in [(0, (1 << 20) + 1, true), (0, (1 << 20) + 1, true), (4 << 20, 3 << 20, false)] {
         let settings = Settings { limits: Limits { body: limit, ..Limits::default() }, ..Settings::default() };
-        let answer = client.get(&host.target(), &settings, "*/*", &mut line).await.unwrap();
-        assert_eq!((answer.body.len(), answer.is_cut, budget.used()), (length, is_cut, 0));
+        let response = client.get(&host.target(), &settings, "*/*", &mut connection).await.unwrap();
+        assert_eq!((response.body.len(), response.is_cut, budget.used()), (length, is_cut, 0));
     }
-    let error = client.get(&host.target(), &Settings::default(), "*/*", &mut line).await.unwrap_err();
-    assert!(error.text.contains("broke off"), "{error}");
+    let error = client.get(&host.target(), &Settings::default(), "*/*", &mut connection).await.unwrap_err();
+    assert!(error.text.contains("interrupted"), "{error}");
 }
 
 #[tokio::test]
 async fn an_odd_content_encoding_counts_only_if_the_body_agrees() {
     let (plain, packed) = (b"a 1\n".to_vec(), gzip(b"a 1\n"));
     for (encoding, body) in [("UTF-8", &plain), ("deflate", &plain), ("GZIP", &plain), ("x-gzip", &packed)] {
-        let answer = fetch(ScriptedResponse::Bytes(ok(&format!("Content-Encoding: {encoding}\r\n"), body))).await;
-        assert_eq!(answer.map(|(text, _)| text).as_deref(), Ok("a 1\n"), "{encoding}");
+        let response = fetch(ScriptedResponse::Bytes(ok(&format!("Content-Encoding: {encoding}\r\n"), body))).await;
+        assert_eq!(response.map(|(text, _)| text).as_deref(), Ok("a 1\n"), "{encoding}");
     }
 }
 
@@ -419,9 +419,9 @@ async fn a_408_on_a_kept_connection_and_a_long_redirect_cost_no_scrape() {
     let (page, path) = (ScriptedResponse::Bytes(ok("", b"a 1\n")), format!("/{}", "a".repeat(3000)));
     let closing = ScriptedResponse::Last(b"HTTP/1.1 408 Timeout\r\n\r\n".to_vec());
     let host = FakeTarget::new(vec![page.clone(), closing, moved(&path), page]).await;
-    let (client, mut line) = (client(), TargetConnection::default());
+    let (client, mut connection) = (client(), TargetConnection::default());
     for _ in 0..2 {
-        client.get(&host.target(), &Settings::default(), "*/*", &mut line).await.unwrap();
+        client.get(&host.target(), &Settings::default(), "*/*", &mut connection).await.unwrap();
     }
     assert!(host.requested()[3].starts_with(&format!("GET {path} ")));
 }

@@ -1,20 +1,20 @@
-//! Disks and network interfaces: one row of counters per device.
+//! Collects the counters of disks and network interfaces.
 //!
-//! Devices that node-exporter leaves out are left out here: partitions, RAM and loop disks, and the loopback interface. The number of
-//! devices is limited.
+//! Like node-exporter, it skips partitions, RAM and loop disks, and the loopback interface. The number of devices is
+//! limited.
 
 use super::SampleWriter;
 use super::files::{HostReadError, Root, malformed, number};
 use model::series::Type::{self, Counter, Gauge};
 
-/// Devices of one table that become series.
+/// The maximum number of disks, and of network interfaces, that become series.
 const DEVICES_MAX: usize = 1024;
-/// Bytes of a sector of `/proc/diskstats`, whatever the disk's own.
+/// The sector size of `/proc/diskstats`, which does not depend on the disk.
 const SECTOR_BYTES: f64 = 512.0;
 /// The time unit of `/proc/diskstats`, in seconds.
 const MILLISECOND: f64 = 0.001;
 
-/// Column after the device's name, family, kind, factor, help.
+/// The index of a column after the device name, and its family, type, scale factor and help text.
 type Column = (usize, &'static str, Type, f64, &'static str);
 
 const DISK: [Column; 17] = [
@@ -49,34 +49,35 @@ const DISK: [Column; 17] = [
     ),
 ];
 
-pub(super) fn disks(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn disks(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("diskstats")?;
     let mut rows = Vec::new();
     for line in text.lines() {
         let mut words = line.split_ascii_whitespace().skip(2);
-        let device = words.next().ok_or_else(|| malformed("diskstats", "device on a line"))?;
-        if is_part_or_memory(device) || rows.len() == DEVICES_MAX {
+        let device = words.next().ok_or_else(|| malformed("diskstats", "a device name on each line"))?;
+        if is_excluded_disk(device) || rows.len() == DEVICES_MAX {
             continue;
         }
         let numbers: Option<Vec<f64>> = words.map(number).collect();
-        let numbers =
-            numbers.filter(|numbers| numbers.len() >= 11).ok_or_else(|| malformed("diskstats", "counters"))?;
+        let numbers = numbers
+            .filter(|numbers| numbers.len() >= 11)
+            .ok_or_else(|| malformed("diskstats", "at least 11 counters per device"))?;
         rows.push((device.to_owned(), numbers));
     }
     for (at, family, kind, factor, help) in DISK {
         let name = format!("node_disk_{family}");
         // Kernels before 4.18 and 5.5 have fewer columns.
-        let there: Vec<_> = rows.iter().filter_map(|(device, numbers)| Some((device, numbers.get(at)?))).collect();
-        if !there.is_empty() {
-            page.family(&name, kind, help);
+        let values: Vec<_> = rows.iter().filter_map(|(device, numbers)| Some((device, numbers.get(at)?))).collect();
+        if !values.is_empty() {
+            out.family(&name, kind, help);
         }
-        there.into_iter().for_each(|(device, value)| page.row(&name, &[("device", device)], value * factor));
+        values.into_iter().for_each(|(device, value)| out.row(&name, &[("device", device)], value * factor));
     }
     Ok(())
 }
 
-/// node-exporter's `^(ram|loop|fd|(h|s|v|xv)d[a-z]|nvme\d+n\d+p)\d+$`.
-fn is_part_or_memory(device: &str) -> bool {
+/// Implements node-exporter's filter `^(ram|loop|fd|(h|s|v|xv)d[a-z]|nvme\d+n\d+p)\d+$`.
+fn is_excluded_disk(device: &str) -> bool {
     let stem = device.trim_end_matches(|c: char| c.is_ascii_digit());
     if stem.len() == device.len() {
         return false;
@@ -95,14 +96,17 @@ fn is_part_or_memory(device: &str) -> bool {
 const RECEIVED: [&str; 8] = ["bytes", "packets", "errs", "drop", "fifo", "frame", "compressed", "multicast"];
 const SENT: [&str; 8] = ["bytes", "packets", "errs", "drop", "fifo", "colls", "carrier", "compressed"];
 
-pub(super) fn network(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn network(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("net/dev")?;
     let mut rows = Vec::new();
     for line in text.lines().skip(2) {
-        // A name may hold a colon, a number may not.
-        let (device, numbers) = line.rsplit_once(':').ok_or_else(|| malformed("net/dev", "interface on a line"))?;
+        // An interface name may contain a colon, but a number cannot.
+        let (device, numbers) =
+            line.rsplit_once(':').ok_or_else(|| malformed("net/dev", "an interface name on each line"))?;
         let numbers: Option<Vec<f64>> = numbers.split_ascii_whitespace().map(number).collect();
-        let numbers = numbers.filter(|numbers| numbers.len() >= 16).ok_or_else(|| malformed("net/dev", "counters"))?;
+        let numbers = numbers
+            .filter(|numbers| numbers.len() >= 16)
+            .ok_or_else(|| malformed("net/dev", "at least 16 counters per interface"))?;
         if device.trim() != "lo" && rows.len() < DEVICES_MAX {
             rows.push((device.trim().to_owned(), numbers));
         }
@@ -111,9 +115,9 @@ pub(super) fn network(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), Ho
         RECEIVED.iter().map(|part| format!("receive_{part}")).chain(SENT.iter().map(|part| format!("transmit_{part}")));
     for (at, column) in columns.enumerate() {
         let name = format!("node_network_{column}_total");
-        page.family(&name, Counter, &format!("Network device statistic {column}."));
+        out.family(&name, Counter, &format!("Network device statistic {column}."));
         for (device, numbers) in &rows {
-            page.row(&name, &[("device", device)], numbers.get(at).copied().unwrap_or(0.0));
+            out.row(&name, &[("device", device)], numbers.get(at).copied().unwrap_or(0.0));
         }
     }
     Ok(())
@@ -121,16 +125,16 @@ pub(super) fn network(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), Ho
 
 #[cfg(test)]
 mod tests {
-    use super::is_part_or_memory;
+    use super::is_excluded_disk;
 
     #[test]
-    fn partitions_and_memory_disks_are_left_out_and_disks_are_not() {
+    fn partitions_and_memory_disks_are_skipped_and_disks_are_not() {
         for device in ["sda1", "vda15", "xvdb2", "hdc9", "loop0", "ram12", "fd0", "nvme0n1p3", "nvme10n2p11"] {
-            assert!(is_part_or_memory(device), "{device}");
+            assert!(is_excluded_disk(device), "{device}");
         }
         for device in ["sda", "vda", "nvme0n1", "dm-0", "md127", "sr0", "zram0", "mmcblk0p1", "sdaa1", "nvme0c0n1", "7"]
         {
-            assert!(!is_part_or_memory(device), "{device}");
+            assert!(!is_excluded_disk(device), "{device}");
         }
     }
 }

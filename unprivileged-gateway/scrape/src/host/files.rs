@@ -4,10 +4,10 @@ use std::fmt;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Largest file that is read, in bytes: `/proc/stat` of a machine with many interrupts is some hundred KiB.
+/// The maximum size of a file. `/proc/stat` of a machine with many interrupts has several hundred KiB.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Where `/proc` is.
+/// The location of `/proc`.
 #[derive(Clone, Debug)]
 pub struct Root {
     proc: PathBuf,
@@ -19,16 +19,16 @@ impl Default for Root {
     }
 }
 
-/// Why a part is missing from a scrape; a label, so the set is closed.
+/// The reason why a collector failed. It is a label value, so the set is fixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// There is no such file: this kernel was built without it.
+    /// The file does not exist, because the kernel was built without it.
     Missing,
-    /// This user may not read it.
+    /// The gateway's user may not read the file.
     Denied,
-    /// Reading failed.
+    /// Reading failed for another reason.
     Failed,
-    /// It does not look as the kernel's documentation describes.
+    /// The content does not match the kernel's documentation.
     Malformed,
     TooLarge,
     /// A file system did not respond in time, such as a dead network mount.
@@ -48,7 +48,7 @@ impl Reason {
     }
 }
 
-/// A part that could not be read.
+/// The error of a collector.
 #[derive(Debug)]
 pub(super) struct HostReadError {
     pub(super) what: String,
@@ -58,17 +58,17 @@ pub(super) struct HostReadError {
 
 impl fmt::Display for HostReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} cannot be read ({}): {}", self.what, self.reason.name(), self.detail)
+        write!(f, "cannot read {} ({}): {}", self.what, self.reason.name(), self.detail)
     }
 }
 
 impl Root {
-    /// A tree that looks like `/proc`, for tests.
+    /// Uses another directory in place of `/proc`, for tests.
     pub fn at(proc: &Path) -> Root {
         Root { proc: proc.to_owned() }
     }
 
-    /// The text of `/proc/NAME`; invalid UTF-8 is replaced.
+    /// Reads `/proc/NAME`, and replaces invalid UTF-8.
     pub(super) fn read(&self, name: &str) -> Result<String, HostReadError> {
         let path = self.proc.join(name);
         let unread = |reason, detail: String| HostReadError { what: path.display().to_string(), reason, detail };
@@ -76,7 +76,7 @@ impl Root {
         let read = std::fs::File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
         match read {
             Ok(_) if bytes.len() as u64 > FILE_BYTES_MAX => {
-                Err(unread(Reason::TooLarge, format!("it has more than {FILE_BYTES_MAX} bytes")))
+                Err(unread(Reason::TooLarge, format!("the file is larger than {FILE_BYTES_MAX} bytes")))
             }
             Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
             Err(error) => Err(unread(
@@ -91,9 +91,9 @@ impl Root {
     }
 }
 
-/// A collector's error for a file that it cannot parse.
+/// Builds the error for a file that a collector cannot parse.
 pub(super) fn malformed(file: &str, expected: &str) -> HostReadError {
-    HostReadError { what: format!("/proc/{file}"), reason: Reason::Malformed, detail: format!("no {expected} in it") }
+    HostReadError { what: format!("/proc/{file}"), reason: Reason::Malformed, detail: format!("expected {expected}") }
 }
 
 pub(super) fn number(text: &str) -> Option<f64> {

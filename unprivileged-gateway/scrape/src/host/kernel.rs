@@ -1,7 +1,9 @@
-//! Kernel metrics: processors, memory, load, pressure, counters.
+//! Collects the kernel's metrics for CPUs, memory, load, pressure and other counters.
 //!
-//! Each function is one of node-exporter's collectors: it reads and parses its whole file, and only then writes rows.
-//! Limitation: names and units are those of node-exporter 1.5; only the comparison test detects renames in later versions.
+//! Each function is one of node-exporter's collectors. It reads and parses its whole file before it writes any sample.
+//!
+//! Limitation: names and units are those of node-exporter 1.5. Only the comparison test detects renames in later
+//! versions.
 
 use super::SampleWriter;
 use super::files::{HostReadError, Root, malformed, number};
@@ -9,14 +11,14 @@ use model::series::Type::{Counter, Gauge, Unknown};
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Ticks of `/proc/stat` in a second; Linux shows this unit to programs whatever the kernel's own.
+/// The time unit of `/proc/stat` (`USER_HZ`), which does not depend on the kernel's own tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Bytes of a unit of `/proc/meminfo`.
+/// The unit of `/proc/meminfo`, in bytes.
 const KIB: f64 = 1024.0;
-/// Most fields of one file that become series.
+/// The maximum number of fields of one file that become series.
 const FIELDS_MAX: usize = 512;
 
-pub(super) fn cpu(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn cpu(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     const MODES: [&str; 8] = ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal"];
     let text = root.read("stat")?;
     let mut cpus = Vec::new();
@@ -24,30 +26,31 @@ pub(super) fn cpu(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostRe
         let mut words = line.split_ascii_whitespace();
         let cpu = words.next().and_then(|word| word.strip_prefix("cpu")).unwrap_or_default();
         let times: Option<Vec<f64>> = words.map(|word| Some(number(word)? / TICKS_PER_SECOND)).collect();
-        let times = times.filter(|times| times.len() >= 4).ok_or_else(|| malformed("stat", "processor times"))?;
+        let times =
+            times.filter(|times| times.len() >= 4).ok_or_else(|| malformed("stat", "at least 4 times per CPU"))?;
         if !cpu.is_empty() {
             cpus.push((cpu.to_owned(), times));
         }
     }
     if cpus.is_empty() {
-        return Err(malformed("stat", "processor"));
+        return Err(malformed("stat", "a line for each CPU"));
     }
     let (all, client) = ("node_cpu_seconds_total", "node_cpu_guest_seconds_total");
-    page.family(all, Counter, "Seconds the CPUs spent in each mode.");
-    page.family(client, Counter, "Seconds the CPUs spent in guests (VMs) for each mode.");
+    out.family(all, Counter, "Seconds the CPUs spent in each mode.");
+    out.family(client, Counter, "Seconds the CPUs spent in guests (VMs) for each mode.");
     for (cpu, times) in &cpus {
         let time = |at: usize| times.get(at).copied().unwrap_or(0.0);
         for (at, mode) in MODES.into_iter().enumerate() {
-            page.row(all, &[("cpu", cpu), ("mode", mode)], time(at));
+            out.row(all, &[("cpu", cpu), ("mode", mode)], time(at));
         }
         for (at, mode) in [(8, "user"), (9, "nice")] {
-            page.row(client, &[("cpu", cpu), ("mode", mode)], time(at));
+            out.row(client, &[("cpu", cpu), ("mode", mode)], time(at));
         }
     }
     Ok(())
 }
 
-pub(super) fn stat(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn stat(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let rows = [
         ("btime", "node_boot_time_seconds", Gauge, "Node boot time, in unixtime."),
         ("ctxt", "node_context_switches_total", Counter, "Total number of context switches."),
@@ -66,21 +69,21 @@ pub(super) fn stat(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostR
     for (key, name, kind, help) in rows {
         values.push((name, kind, help, value(key).ok_or_else(|| malformed("stat", key))?));
     }
-    values.into_iter().for_each(|(name, kind, help, value)| page.one(name, kind, help, value));
+    values.into_iter().for_each(|(name, kind, help, value)| out.one(name, kind, help, value));
     Ok(())
 }
 
-pub(super) fn load(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn load(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("loadavg")?;
     let loads: Option<Vec<f64>> = text.split_ascii_whitespace().take(3).map(number).collect();
-    let loads = loads.filter(|loads| loads.len() == 3).ok_or_else(|| malformed("loadavg", "three averages"))?;
+    let loads = loads.filter(|loads| loads.len() == 3).ok_or_else(|| malformed("loadavg", "three load averages"))?;
     for (minutes, value) in ["1", "5", "15"].into_iter().zip(loads) {
-        page.one(&format!("node_load{minutes}"), Gauge, &format!("{minutes}m load average."), value);
+        out.one(&format!("node_load{minutes}"), Gauge, &format!("{minutes}m load average."), value);
     }
     Ok(())
 }
 
-pub(super) fn memory(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn memory(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("meminfo")?;
     let mut fields = Vec::new();
     for line in text.lines().take(FIELDS_MAX) {
@@ -88,8 +91,9 @@ pub(super) fn memory(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), Hos
             let mut words = rest.split_ascii_whitespace();
             Some((key, number(words.next()?)?, words.next()))
         });
-        let (key, value, unit) = parsed.ok_or_else(|| malformed("meminfo", "field and number on a line"))?;
-        // `Active(anon)` is Active_anon.
+        let (key, value, unit) =
+            parsed.ok_or_else(|| malformed("meminfo", "a field name and a number on each line"))?;
+        // `Active(anon)` becomes `Active_anon`.
         let key = key.replace('(', "_").replace(')', "");
         fields.push(match unit {
             Some(_) => (format!("{key}_bytes"), value * KIB),
@@ -97,21 +101,21 @@ pub(super) fn memory(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), Hos
         });
     }
     if fields.is_empty() {
-        return Err(malformed("meminfo", "field"));
+        return Err(malformed("meminfo", "at least one field"));
     }
     for (field, value) in fields.iter().filter(|(field, _)| is_name(field)) {
         let (name, help) = (format!("node_memory_{field}"), format!("Memory information field {field}."));
-        page.one(&name, Gauge, &help, *value);
+        out.one(&name, Gauge, &help, *value);
     }
     Ok(())
 }
 
-/// May this be part of a metric's name?
+/// Returns whether the text is valid as a part of a metric name.
 pub(super) fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-pub(super) fn vmstat(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn vmstat(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("vmstat")?;
     let mut fields = Vec::new();
     let mut seen = BTreeSet::new();
@@ -121,17 +125,20 @@ pub(super) fn vmstat(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), Hos
             || field.starts_with("pswp")
             || (field.starts_with("pg") && field.contains("fault"));
         if wanted && is_name(field) && seen.insert(field) && fields.len() < FIELDS_MAX {
-            fields.push((field, number(value.trim()).ok_or_else(|| malformed("vmstat", "number behind each field"))?));
+            fields.push((
+                field,
+                number(value.trim()).ok_or_else(|| malformed("vmstat", "a number after each field name"))?,
+            ));
         }
     }
     for (field, value) in fields {
         let help = format!("/proc/vmstat information field {field}.");
-        page.one(&format!("node_vmstat_{field}"), Unknown, &help, value);
+        out.one(&format!("node_vmstat_{field}"), Unknown, &help, value);
     }
     Ok(())
 }
 
-pub(super) fn pressure(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn pressure(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let rows = [
         ("cpu", "some", "cpu_waiting", "Total time in seconds that processes have waited for CPU time"),
         ("io", "some", "io_waiting", "Total time in seconds that processes have waited due to IO congestion"),
@@ -154,40 +161,40 @@ pub(super) fn pressure(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), H
                 text.strip_prefix(line)?.split_ascii_whitespace().find_map(|word| word.strip_prefix("total="))
             })
             .and_then(number);
-        let micros = micros.ok_or_else(|| malformed(&file, "total"))?;
+        let micros = micros.ok_or_else(|| malformed(&file, "a `total` field"))?;
         values.push((format!("node_pressure_{part}_seconds_total"), help, micros / 1e6));
     }
-    values.into_iter().for_each(|(name, help, value)| page.one(&name, Counter, help, value));
+    values.into_iter().for_each(|(name, help, value)| out.one(&name, Counter, help, value));
     Ok(())
 }
 
-pub(super) fn file_descriptors(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn file_descriptors(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("sys/fs/file-nr")?;
     let numbers: Vec<f64> = text.split_ascii_whitespace().filter_map(number).collect();
     let [allocated, _, maximum] = numbers[..] else { return Err(malformed("sys/fs/file-nr", "three numbers")) };
-    page.one("node_filefd_allocated", Gauge, "File descriptor statistics: allocated.", allocated);
-    page.one("node_filefd_maximum", Gauge, "File descriptor statistics: maximum.", maximum);
+    out.one("node_filefd_allocated", Gauge, "File descriptor statistics: allocated.", allocated);
+    out.one("node_filefd_maximum", Gauge, "File descriptor statistics: maximum.", maximum);
     Ok(())
 }
 
-pub(super) fn entropy(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn entropy(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let of = |file: &str| {
         let path = format!("sys/kernel/random/{file}");
-        root.read(&path).and_then(|text| number(text.trim()).ok_or_else(|| malformed(&path, "number")))
+        root.read(&path).and_then(|text| number(text.trim()).ok_or_else(|| malformed(&path, "a number")))
     };
     let (available, size) = (of("entropy_avail")?, of("poolsize")?);
-    page.one("node_entropy_available_bits", Gauge, "Bits of available entropy.", available);
-    page.one("node_entropy_pool_size_bits", Gauge, "Bits of entropy pool.", size);
+    out.one("node_entropy_available_bits", Gauge, "Bits of available entropy.", available);
+    out.one("node_entropy_pool_size_bits", Gauge, "Bits of entropy pool.", size);
     Ok(())
 }
 
-pub(super) fn time(_: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn time(_: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
-    page.one("node_time_seconds", Gauge, "System time in seconds since epoch (1970).", now);
+    out.one("node_time_seconds", Gauge, "System time in seconds since epoch (1970).", now);
     Ok(())
 }
 
-pub(super) fn uname(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
+pub(super) fn uname(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let of = |file: &str| root.read(&format!("sys/kernel/{file}")).map(|text| text.trim_end_matches('\n').to_owned());
     let texts = ["ostype", "osrelease", "version", "hostname", "domainname"].map(of);
     let [sysname, release, version, nodename, domainname] = texts;
@@ -199,7 +206,7 @@ pub(super) fn uname(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), Host
         ("nodename", &*nodename?),
         ("domainname", &*domainname?),
     ];
-    page.family("node_uname_info", Gauge, "Labeled system information as provided by the uname system call.");
-    page.row("node_uname_info", &labels, 1.0);
+    out.family("node_uname_info", Gauge, "Labeled system information as provided by the uname system call.");
+    out.row("node_uname_info", &labels, 1.0);
     Ok(())
 }

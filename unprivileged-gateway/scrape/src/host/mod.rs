@@ -1,8 +1,8 @@
-//! The host's basics under node-exporter's names: processor, memory, disks, network, pressure, file systems.
+//! Collects basic host metrics under node-exporter's names: CPU, memory, disks, network, pressure and file systems.
 //!
-//! A collector is one function that reads its files whole and then writes its rows, so a file that cannot be read takes only its own
-//! rows away. Names, labels and exclusions are those of Debian's node-exporter 1.5, and a test compares both on the same machine.
-//! Hardware metrics (temperatures, RAID, link speed) are left to node-exporter.
+//! A collector is a function that reads its files completely before it writes samples, so an unreadable file affects
+//! only that collector. Names, labels and exclusions are those of Debian's node-exporter 1.5, and a test compares the
+//! two on the same machine. Hardware metrics (temperatures, RAID, link speed) are left to node-exporter.
 
 mod devices;
 mod files;
@@ -40,7 +40,7 @@ impl SampleWriter<'_> {
         self.writer.sample(name, labels, value, self.at_ms);
     }
 
-    /// A family of one series without labels.
+    /// Writes a family that has one series without labels.
     fn one(&mut self, name: &str, kind: Type, help: &str, value: f64) {
         self.family(name, kind, help);
         self.row(name, &[], value);
@@ -49,7 +49,7 @@ impl SampleWriter<'_> {
 
 type Collector = fn(&Root, &mut SampleWriter<'_>) -> Result<(), HostReadError>;
 
-/// Node-exporter's names of what is read, in its order; `filesystem` is read on a thread of its own.
+/// The collectors with node-exporter's names and in its order. `filesystem` is separate because it uses its own thread.
 const COLLECTORS: [(&str, Collector); 14] = [
     ("cpu", kernel::cpu),
     ("diskstats", devices::disks),
@@ -72,7 +72,7 @@ pub struct Host {
     root: Root,
     mounts: Mounts,
     telemetry: Telemetry,
-    /// What could not be read in the last round: logged once, not each round.
+    /// The errors of the last scrape, so that a lasting error is logged only once.
     reported_errors: Mutex<BTreeMap<&'static str, Reason>>,
 }
 
@@ -81,11 +81,11 @@ impl Host {
         Host { root, mounts: Mounts::default(), telemetry, reported_errors: Mutex::default() }
     }
 
-    fn collect(&self, name: &'static str, page: &mut SampleWriter<'_>, outcomes: &mut Vec<(&'static str, bool, f64)>) {
+    fn collect(&self, name: &'static str, out: &mut SampleWriter<'_>, outcomes: &mut Vec<(&'static str, bool, f64)>) {
         let begun = Instant::now();
         let read = match COLLECTORS.iter().find(|(known, _)| *known == name) {
-            Some((_, collector)) => collector(&self.root, page),
-            None => self.mounts.collect(&self.root, page),
+            Some((_, collector)) => collector(&self.root, out),
+            None => self.mounts.collect(&self.root, out),
         };
         outcomes.push((name, read.is_ok(), begun.elapsed().as_secs_f64()));
         let mut reported = self.reported_errors.lock().unwrap_or_else(PoisonError::into_inner);
@@ -96,7 +96,7 @@ impl Host {
             Err(unread) => {
                 self.telemetry.host_unread(name, unread.reason.name());
                 if reported.insert(name, unread.reason) != Some(unread.reason) {
-                    tracing::warn!(collector = name, "{unread}; the host's metrics go without it");
+                    tracing::warn!(collector = name, "{unread}; skipping this collector");
                 }
             }
         }
@@ -113,21 +113,21 @@ impl LocalTarget for Host {
     }
 
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
-        let mut page = SampleWriter { writer, at_ms };
+        let mut out = SampleWriter { writer, at_ms };
         let mut outcomes = Vec::new();
         for name in COLLECTORS.iter().map(|(name, _)| *name).chain(["filesystem"]) {
-            self.collect(name, &mut page, &mut outcomes);
+            self.collect(name, &mut out, &mut outcomes);
         }
         let (duration, success) = ("node_scrape_collector_duration_seconds", "node_scrape_collector_success");
-        page.family(duration, Type::Gauge, "Duration of a collector.");
-        page.family(success, Type::Gauge, "Whether a collector succeeded.");
+        out.family(duration, Type::Gauge, "Duration of a collector.");
+        out.family(success, Type::Gauge, "Whether a collector succeeded.");
         for (name, ok, seconds) in &outcomes {
-            page.row(duration, &[("collector", name)], *seconds);
-            page.row(success, &[("collector", name)], f64::from(u8::from(*ok)));
+            out.row(duration, &[("collector", name)], *seconds);
+            out.row(success, &[("collector", name)], f64::from(u8::from(*ok)));
         }
         match outcomes.iter().any(|(_, ok, _)| *ok) {
             true => Ok(()),
-            false => Err("nothing below /proc could be read".to_owned()),
+            false => Err("cannot read any file in /proc".to_owned()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Host metrics read from made-up files, and compared with Debian's node-exporter on this machine.
+//! Tests the host metrics with fake files, and compares them with Debian's node-exporter on the same machine.
 
 use super::*;
 use model::series::{Part, parts};
@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use telemetry::StatusSnapshot;
 
-/// `name{label="value",...}` to value; and names to types.
+/// The values by `name{label="value",...}`, and the types by name.
 type Values = BTreeMap<String, f64>;
 type Types = BTreeMap<String, &'static str>;
 
@@ -29,27 +29,27 @@ fn read(host: &Host) -> (Values, Types) {
                 let labels = series.labels.iter().filter(|(label, _)| *label != "__name__");
                 let labels: Vec<String> = labels.map(|(label, value)| format!("{label}={value:?}")).collect();
                 let known = values.insert(format!("{}{{{}}}", series.name(), labels.join(",")), series.samples[0].1);
-                assert_eq!(known, None, "{} twice", series.name());
+                assert_eq!(known, None, "duplicate series of {}", series.name());
             }
         }
     }
     (values, types)
 }
 
-/// A small `/proc`.
+/// Creates a fake `/proc` with these files.
 fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (name, text) in files {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     }
-    folder
+    directory
 }
 
 #[test]
-fn unreadable_file_is_left_out_and_counted_with_its_reason() {
-    let folder = tree(&[
+fn unreadable_file_is_skipped_and_counted_with_its_reason() {
+    let directory = tree(&[
         ("loadavg", "0.50 1.25 2.00 3/123 4567\n"),
         (
             "stat",
@@ -59,10 +59,10 @@ fn unreadable_file_is_left_out_and_counted_with_its_reason() {
         ("vmstat", "nr_free_pages 1\npgfault 2\noom_kill 0\npgscan_kswapd 9\n"),
         ("self/mounts", "proc /proc proc rw 0 0\n"),
     ]);
-    let big = std::fs::File::create(folder.path().join("diskstats")).unwrap();
+    let big = std::fs::File::create(directory.path().join("diskstats")).unwrap();
     big.set_len(5 << 20).unwrap();
     let telemetry = Telemetry::new();
-    let host = Host::new(Root::at(folder.path()), telemetry.clone());
+    let host = Host::new(Root::at(directory.path()), telemetry.clone());
     let (values, types) = read(&host);
     let of = |series: &str| *values.get(series).unwrap_or_else(|| panic!("no {series} in {values:?}"));
     assert_eq!((of("node_load1{}"), of("node_load15{}")), (0.5, 2.0));
@@ -72,7 +72,8 @@ fn unreadable_file_is_left_out_and_counted_with_its_reason() {
     assert_eq!((of("node_memory_Active_anon_bytes{}"), of("node_memory_HugePages_Total{}")), (2048.0, 3.0));
     assert_eq!((of("node_vmstat_pgfault{}"), types["node_vmstat_pgfault"]), (2.0, ""));
     assert!(!values.contains_key("node_vmstat_nr_free_pages{}") && !values.contains_key("node_vmstat_pgscan_kswapd{}"));
-    // procs_running is missing from `stat`, so none of its rows is there; `cpu` read the same file and is.
+    // The `stat` collector fails because `procs_running` is missing. The `cpu` collector reads the same file and
+    // succeeds.
     assert!(!values.contains_key("node_context_switches_total{}"));
     let success = |collector: &str| of(&format!("node_scrape_collector_success{{collector={collector:?}}}"));
     assert_eq!((success("cpu"), success("stat"), success("pressure"), success("diskstats")), (1.0, 0.0, 0.0, 0.0));
@@ -96,7 +97,7 @@ fn no_byte_in_any_file_causes_a_panic() {
         names.iter().map(|name| (*name, std::fs::read(Path::new("/proc").join(name)).unwrap_or_default())).collect();
     let mut rng = fastrand::Rng::with_seed(7);
     for _ in 0..60 {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (name, bytes) in &real {
             let mut bytes = bytes.clone();
             bytes.truncate(rng.usize(0..=bytes.len()));
@@ -106,17 +107,17 @@ fn no_byte_in_any_file_causes_a_panic() {
                     *byte = rng.u8(..);
                 }
             }
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, bytes).unwrap();
         }
         let mut writer = SeriesWriter::new(&[]);
-        let _ = Host::new(Root::at(folder.path()), Telemetry::new()).read(&mut writer, 0);
+        let _ = Host::new(Root::at(directory.path()), Telemetry::new()).read(&mut writer, 0);
         assert!(parts(&writer.finish()).all(|part| part.is_ok()));
     }
 }
 
-/// Debian's exporter on a free loopback port; stopped on drop.
+/// Debian's exporter on a free loopback port. It is stopped on drop.
 struct Exporter {
     child: Child,
     port: u16,
@@ -130,13 +131,14 @@ impl Drop for Exporter {
 }
 
 impl Exporter {
-    /// `BULKHEAD_NODE_EXPORTER_BIN`, or what `scripts/lib.sh` unpacks. `None`: it is unavailable, and the reason was printed.
+    /// Starts `BULKHEAD_NODE_EXPORTER_BIN` or the binary that `scripts/lib.sh` unpacks. If neither exists, prints a
+    /// skip notice and returns `None`.
     fn start() -> Option<Exporter> {
         let binary = std::env::var_os("BULKHEAD_NODE_EXPORTER_BIN").map(PathBuf::from).or_else(unpacked);
         let Some(binary) = binary else {
-            // Not through println!, which the harness keeps from the screen while a test passes.
-            let skip = "\nSKIP names_labels_types_and_values_are_those_of_debians_node_exporter: no prometheus-node-exporter; \
-                        let apt-get download it, or set BULKHEAD_NODE_EXPORTER_BIN\n";
+            // `println!` would be captured by the test harness while the test passes.
+            let skip = "\nSKIP names_labels_types_and_values_are_those_of_debians_node_exporter: no \
+                prometheus-node-exporter; let apt-get download it, or set BULKHEAD_NODE_EXPORTER_BIN\n";
             std::io::stdout().write_all(skip.as_bytes()).unwrap();
             return None;
         };
@@ -175,7 +177,7 @@ impl Exporter {
     }
 }
 
-/// The function of `scripts/lib.sh` that all scripts use.
+/// Unpacks the exporter with the function of `scripts/lib.sh` that all scripts use.
 fn unpacked() -> Option<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let script = "ROOT=$PWD; . scripts/lib.sh; unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter";
@@ -188,12 +190,12 @@ fn family(series: &str) -> &str {
     series.split('{').next().unwrap_or_default()
 }
 
-/// Rounds of comparing; other programs move gauges at any time, so one calm round is enough.
+/// The maximum number of comparisons. Other programs change gauges at any time, so one matching round is enough.
 const ROUNDS_MAX: usize = 10;
 
-/// The mismatches of one round. Names, labels and types must be right in every round, so they are asserted.
+/// Returns the mismatched values of one round. Names, labels and types must match in every round, so they are asserted.
 fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
-    // Counters move between readings: ours must fall between two of theirs.
+    // Counters increase between readings, so our value must lie between two of the exporter's.
     let (before, their_types) = exporter.scrape();
     let (ours, types) = read(host);
     let (after, _) = exporter.scrape();
@@ -211,10 +213,10 @@ fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
     let mut wrong = Vec::new();
     for series in mine {
         let (one, value, other) = (before[series], ours[series], after.get(series).copied().unwrap_or(before[series]));
-        // Counters of one moment may be read a tick apart; gauges wander, though not far within milliseconds.
+        // Counters may be read a tick apart. Gauges fluctuate, but not much within milliseconds.
         let slack = if types[family(series)] == "counter" { 0.02 } else { (one.abs() * 0.1).max(8.0) };
         if value < one.min(other) - slack || value > one.max(other) + slack {
-            wrong.push(format!("{series}: {value} is not within {one} and {other}"));
+            wrong.push(format!("{series}: {value} is not between {one} and {other}"));
         }
     }
     wrong

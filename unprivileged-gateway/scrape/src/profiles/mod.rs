@@ -1,7 +1,8 @@
-//! Profiles that programs offer: fetched at an interval, as Go's `net/http/pprof` serves them.
+//! Fetches profiles at an interval from endpoints such as those of Go's `net/http/pprof`.
 //!
-//! They use the same loop and client as metrics. [`pull`] fetches; [`response`] turns cumulative profiles into differences and splits
-//! large ones. Limitation: a type that is measured while we wait (`cpu`) keeps its connection open for nearly all of the interval.
+//! It uses the same loop and client as metrics. [`pull`] fetches the profiles. [`response`] turns cumulative profiles
+//! into differences and splits large ones. Limitation: a type that is measured during the request (`cpu`) keeps its
+//! connection open for nearly all of the interval.
 
 mod pull;
 mod response;

@@ -1,6 +1,6 @@
 //! Fetches a target's profile, validates it and appends it.
 
-use super::response::{profiles, summed};
+use super::response::{cumulative_types, profiles};
 use crate::client::{Client, TargetConnection};
 use crate::scrape_loop::{ScheduledScrape, ScrapeFailure, TargetTask};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub(super) struct Puller<I> {
 /// A target's state from one profile to the next.
 #[derive(Default)]
 pub(super) struct PullState {
-    line: TargetConnection,
+    connection: TargetConnection,
     before: PreviousProfile,
 }
 
@@ -36,28 +36,28 @@ impl<I: Intake> TargetTask for Puller<I> {
         if let Some(why) = &watched.forbidden {
             return Err(ScrapeFailure::Target(why.to_string()));
         }
-        let profile = type_of(&watched.job).ok_or_else(|| bad("its job names no type of profile"))?;
+        let profile = type_of(&watched.job).ok_or_else(|| bad("the job has no profile type"))?;
         let mut target = Target::clone(&watched.target);
         if profile.is_timed() {
             // The target measures before it responds.
             target.timeout += target.interval;
         }
-        let answer = self.client.get(&target, &watched.settings, "application/octet-stream", &mut state.line).await;
-        let answer = answer?;
-        if answer.is_cut {
-            return Err(bad("its profile is larger than `memory.budget`"));
+        let response =
+            self.client.get(&target, &watched.settings, "application/octet-stream", &mut state.connection).await;
+        let response = response?;
+        if response.is_cut {
+            return Err(bad("the profile is larger than `memory.budget`"));
         }
         let mut before = std::mem::take(&mut state.before);
         let work = tokio::task::spawn_blocking(move || {
-            let made = profiles(profile, &answer.content_type, &answer.body, &mut before);
-            drop(answer);
-            (made, before)
+            let converted = profiles(profile, &response.content_type, &response.body, &mut before);
+            drop(response);
+            (converted, before)
         });
-        let (made, before) = work
-            .await
-            .map_err(|_| bad("looking into its profile ended by a bug; the next one begins without state"))?;
+        let (converted, before) =
+            work.await.map_err(|_| bad("parsing the profile panicked; resetting the target's state"))?;
         state.before = before;
-        for body in made.map_err(ScrapeFailure::Target)? {
+        for body in converted.map_err(ScrapeFailure::Target)? {
             self.keep(scrape, profile, body).await.map_err(|text| ScrapeFailure::Ours("refused", text))?;
         }
         Ok(())
@@ -68,18 +68,18 @@ impl<I: Intake> TargetTask for Puller<I> {
 }
 
 impl<I: Intake> Puller<I> {
-    /// Appends to the WAL and waits for the sync. Errors: the WAL refused the profile, and it is lost.
+    /// Appends to the WAL and waits for the sync. Fails if the WAL refuses the profile, which is then lost.
     async fn keep(&self, scrape: &ScheduledScrape, profile: Profile, body: Bytes) -> Result<(), String> {
         let target = &scrape.watched.target;
         let mut labels: Vec<(String, String)> =
             target.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         labels.push(("__name__".to_owned(), profile.name().to_owned()));
-        if !summed(profile).is_empty() {
-            // Pyroscope would take the difference again.
+        if !cumulative_types(profile).is_empty() {
+            // Otherwise Pyroscope would compute the difference again.
             labels.push(("__delta__".to_owned(), "false".to_owned()));
         }
         let length = body.len() as u64;
-        let offered = IncomingFrame {
+        let frame = IncomingFrame {
             signal: Signal::Profiles,
             kind: Kind::Pprof,
             items: 1,
@@ -93,20 +93,20 @@ impl<I: Intake> Puller<I> {
             source: Source::Scrape,
             origin: None,
         };
-        match self.intake.accept(offered).await {
+        match self.intake.accept(frame).await {
             Ok(()) => {
                 self.telemetry.accepted(Source::Scrape, Signal::Profiles, 1, length);
                 Ok(())
             }
             Err(refusal) => {
                 self.telemetry.dropped(Signal::Profiles, &format!("scrape_{}", refusal.reason), 1);
-                Err(format!("a profile is dropped: {refusal}"))
+                Err(format!("the profile was dropped: {refusal}"))
             }
         }
     }
 }
 
-/// `profiles/TYPE` or `profiles/TYPE/NAME`.
+/// Returns the profile type of a job named `profiles/TYPE` or `profiles/TYPE/NAME`.
 fn type_of(job: &str) -> Option<Profile> {
     let word = job.strip_prefix("profiles/")?.split('/').next()?;
     Profile::ALL.into_iter().find(|profile| profile.word() == word)

@@ -1,6 +1,6 @@
-//! Programs that the configuration lists: a job for each type of profile and each name.
+//! Builds a job for each profile type and each program that the configuration lists.
 //!
-//! A name is resolved at each request, so one with several addresses reaches one of them.
+//! A host name is resolved for each request. If it has several addresses, only one of them is scraped.
 
 use config::Pull;
 use discovery::Jobs;

@@ -1,7 +1,8 @@
 //! The loop that starts the scrapes of all targets when they are due.
 //!
-//! It never waits for one. A target has at most one scrape in flight, and one that is due meanwhile begins as soon as
-//! that has ended. [`TargetTask`] is the work itself: metrics or profiles. The client limits concurrency.
+//! The loop never waits for a scrape. A target has at most one scrape in flight, and one that becomes due meanwhile
+//! begins as soon as the previous one has ended. A [`TargetTask`] scrapes metrics or profiles. The client limits
+//! concurrency.
 
 use crate::client::FetchError;
 use crate::schedule::{sample_timestamp, too_late};
@@ -19,18 +20,18 @@ use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longest time between two readings of the wall clock, which may be set at any moment.
-const LOOK: Duration = Duration::from_secs(5);
-/// How long running scrapes may take at shutdown: no other member covers their ticks.
+/// The maximum time between two readings of the wall clock, which may be set at any moment.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long running scrapes may take at shutdown. They are awaited because no other member covers their ticks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why a scrape failed.
 #[derive(Debug)]
 pub enum ScrapeFailure {
-    /// The target gave no usable response: what happened, for users.
+    /// The target gave no usable response. The text is for users.
     Target(String),
     /// The timeout passed while this gateway had no connection or memory for it. The target counts as down.
     Busy(String),
-    /// This gateway failed, which proves nothing about the target: a reason from a small fixed set, and a text.
+    /// This gateway failed, so the state of the target is unknown. It holds a reason from a fixed set, and a message.
     Ours(&'static str, String),
 }
 
@@ -48,7 +49,7 @@ const CLOCK_STEP_MS: i64 = 1000;
 /// A loop that is this far behind has stalled, however long the interval of the next target is.
 const LAG_MAX: Duration = Duration::from_secs(300);
 
-/// Unix milliseconds; a test has its own clock.
+/// Returns the time in Unix milliseconds. Tests supply their own clock.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// The work for one target.
@@ -63,22 +64,22 @@ pub trait TargetTask: Send + Sync + 'static {
         memory: &mut Self::Memory,
     ) -> impl Future<Output = Result<(), ScrapeFailure>> + Send;
 
-    /// The target is gone permanently; `scrape.at_ms` is when it would have been scraped next.
+    /// Handles the permanent removal of a target. `scrape.at_ms` is the time of its next tick.
     fn target_removed(&self, scrape: &ScheduledScrape, memory: Self::Memory) -> impl Future<Output = ()> + Send;
 }
 
 /// One scrape of one target.
 pub struct ScheduledScrape {
     pub watched: Arc<ActiveTarget>,
-    /// The timestamp of the results. Unit: Unix milliseconds.
+    /// The timestamp of the results, in Unix milliseconds.
     pub at_ms: i64,
     /// The target's timeout, or less where that is needed to keep the schedule.
     pub timeout: Duration,
-    /// Since the last scrape began; none: this is the first.
+    /// The time since the previous scrape began, or `None` for the first scrape.
     pub since: Option<Duration>,
     /// How long the target took to respond, if the scrape has more work after that.
     pub took: OnceLock<Duration>,
-    /// Which samples were left out of a scrape that succeeded.
+    /// The warning about the skipped samples of a successful scrape.
     pub warning: OnceLock<String>,
 }
 
@@ -89,7 +90,7 @@ impl ScheduledScrape {
     }
 }
 
-/// The active targets, for the web UI, and the loop's counters. Cheap to clone.
+/// The active targets, for the web UI, and the loop's counters. It is cheap to clone.
 #[derive(Clone, Default)]
 pub struct LoopStatus(Arc<Inner>);
 
@@ -110,24 +111,24 @@ struct LoopSchedule {
 }
 
 impl LoopStatus {
-    /// A status without a loop, for tests.
+    /// Creates a status without a loop, for tests.
     pub fn fake(watched: Vec<Arc<ActiveTarget>>) -> LoopStatus {
         let loop_status = LoopStatus::default();
         loop_status.0.watched.store(Arc::new(watched));
         loop_status
     }
 
-    /// By job and address.
+    /// Returns the active targets, sorted by job and address.
     pub fn watched(&self) -> Arc<Vec<Arc<ActiveTarget>>> {
         self.0.watched.load_full()
     }
 
-    /// Counts of changes to the lists of targets.
+    /// Returns the counts of changes to the target lists.
     pub fn tally(&self) -> DiscoveryCounts {
         *lock(&self.0.tally)
     }
 
-    /// For `/metrics`.
+    /// Returns the values for `/metrics`.
     pub fn pools(&self) -> Pools {
         let mut by_job = BTreeMap::new();
         for watched in self.watched().iter() {
@@ -137,22 +138,25 @@ impl LoopStatus {
         Pools { tally: self.tally(), missed: self.missed(), sync_lengths, by_job }
     }
 
-    /// For the cluster's watchdog.
+    /// Returns the check that the cluster's watchdog uses.
     pub fn lag_check(&self) -> IsBehind {
         let loop_status = self.clone();
         Box::new(move |now| loop_status.is_lagging(now))
     }
 
-    /// True if the loop is two intervals, within [`LOOK`] and [`LAG_MAX`], behind its schedule: the loop or the machine has stalled.
+    /// Returns true if the loop is two intervals behind its schedule, which means that it or the machine has stalled.
+    /// The threshold is clamped between [`CLOCK_CHECK_INTERVAL`] and [`LAG_MAX`].
     pub fn is_lagging(&self, now: Instant) -> bool {
         let late = |plan: LoopSchedule| {
-            now.saturating_duration_since(plan.at) >= plan.interval.saturating_mul(2).clamp(LOOK, LAG_MAX)
+            now.saturating_duration_since(plan.at)
+                >= plan.interval.saturating_mul(2).clamp(CLOCK_CHECK_INTERVAL, LAG_MAX)
         };
         lock(&self.0.plan).is_some_and(late)
     }
 
-    /// Ticks that yielded no samples through no fault of the target, by reason: `running` (the last scrape was not over), `late` (this machine was
-    /// busy or slept), `busy`, and those of [`ScrapeFailure::Ours`].
+    /// Returns the number of ticks that yielded no samples through no fault of the target. The reasons are `running`
+    /// (the previous scrape had not finished), `late` (this machine was busy or suspended), `busy`, and those of
+    /// [`ScrapeFailure::Ours`].
     pub fn missed(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.0.missed).clone()
     }
@@ -172,7 +176,8 @@ pub struct ScrapeLoop<E> {
 }
 
 impl<E: TargetTask> ScrapeLoop<E> {
-    /// Runs until `stop` is true and running scrapes finish or time out. No series is marked stale: the next process continues them.
+    /// Runs until `stop` is true and running scrapes finish or time out. No series is marked stale, because the next
+    /// process continues them.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut registry = self.registry.changes();
         let mut owners = self.owner.changes();
@@ -188,22 +193,23 @@ impl<E: TargetTask> ScrapeLoop<E> {
             if step_ms.abs() > CLOCK_STEP_MS {
                 let direction = if step_ms < 0 { "back" } else { "forward" };
                 tracing::warn!(
-                    "the clock went {direction} by {} ms: targets are scraped at its new times",
+                    "the system clock jumped {direction} by {} ms; scraping continues with the new time",
                     step_ms.abs()
                 );
                 target_set.shift(step_ms);
             }
             if let Some(owners_changed) = changed.take() {
                 self.read(&mut target_set, owners_changed, now_ms);
-                // Reading many targets takes time.
+                // Reading many targets takes time, so the clocks are read again.
                 continue;
             }
             while let Some(due) = target_set.due(now_ms) {
                 self.send(&mut scrapes, due);
             }
             while scrapes.try_join_next().is_some() {}
-            let (next_ms, interval) = target_set.next().unwrap_or((i64::MAX, LOOK));
-            let wait = Duration::from_millis(u64::try_from(next_ms.saturating_sub(now_ms)).unwrap_or(0)).min(LOOK);
+            let (next_ms, interval) = target_set.next().unwrap_or((i64::MAX, CLOCK_CHECK_INTERVAL));
+            let wait = Duration::from_millis(u64::try_from(next_ms.saturating_sub(now_ms)).unwrap_or(0))
+                .min(CLOCK_CHECK_INTERVAL);
             *lock(&self.loop_status.0.plan) = Some(LoopSchedule { at: Instant::now() + wait, interval });
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => break,
@@ -290,8 +296,8 @@ async fn begin<M: Default>(
     let (begun_ms, last) = (clock(), watched.last());
     let mut scrape = ScheduledScrape::new(watched, sample_timestamp(tick_ms, begun_ms, interval));
     scrape.since = last.begun_ms.and_then(|before| u64::try_from(begun_ms - before).ok()).map(Duration::from_millis);
-    // A target that keeps using up a timeout as long as its interval begins a little later each time. Before that
-    // costs a tick, one scrape is ended at the next tick.
+    // If a target keeps timing out and its timeout equals its interval, each scrape begins a little later. Before that
+    // costs a tick, one scrape is cut short at the next tick.
     let delay = Duration::from_millis(u64::try_from(begun_ms - tick_ms).unwrap_or(0));
     if has_waited && last.error.is_some() && (interval / 2..interval).contains(&delay) {
         scrape.timeout = scrape.timeout.min(interval - delay);
@@ -299,7 +305,7 @@ async fn begin<M: Default>(
     Some((scrape, BorrowedState(state), begun_ms))
 }
 
-/// Shows the result of a scrape at its target.
+/// Records the result of a scrape in its target's status.
 fn record(
     scrape: &ScheduledScrape,
     result: Result<(), ScrapeFailure>,
@@ -334,7 +340,7 @@ struct BorrowedState<M: Default>(OwnedMutexGuard<M>);
 
 impl<M: Default> Drop for BorrowedState<M> {
     fn drop(&mut self) {
-        // A panic may have left the state inconsistent: the next scrape starts with a fresh one.
+        // A panic may have left the state inconsistent, so the next scrape starts with a fresh one.
         if std::thread::panicking() {
             *self.0 = M::default();
         }

@@ -1,4 +1,4 @@
-//! The scrape loop under a simulated clock: hours pass in milliseconds, and nothing depends on how busy this machine is.
+//! Tests the scrape loop with a simulated clock, so hours pass in milliseconds and machine load does not matter.
 
 use super::*;
 use discovery::relabel::{self, TargetDefaults};
@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// What happened at the endpoints: (virtual ms, instance, event).
+/// The events at the endpoints, each with its simulated time in milliseconds and its instance.
 type EventLog = Arc<Mutex<Vec<(i64, String, String)>>>;
 
 #[derive(Default)]
 struct FakeTargets {
     events: EventLog,
-    /// Instances whose scrapes last this long.
+    /// The duration of the scrapes of these instances.
     slow: BTreeMap<String, Duration>,
     /// Every scrape uses up its timeout, and then takes this long to store the result.
     storing: Option<Duration>,
-    /// Instances whose scrapes panic.
+    /// The instances whose scrapes panic.
     bad: Vec<String>,
 }
 
@@ -30,7 +30,7 @@ impl FakeTargets {
 }
 
 impl TargetTask for FakeTargets {
-    /// How often it was scraped.
+    /// The number of scrapes so far.
     type Memory = u32;
 
     async fn fetch(&self, scrape: &ScheduledScrape, memory: &mut u32) -> Result<(), ScrapeFailure> {
@@ -44,7 +44,7 @@ impl TargetTask for FakeTargets {
         if let Some(storing) = self.storing {
             sleep(scrape.timeout + storing).await;
         }
-        assert!(!self.bad.iter().any(|bad| bad == instance), "a bug");
+        assert!(!self.bad.iter().any(|bad| bad == instance), "scripted panic");
         Err(ScrapeFailure::Target("down".to_owned()))
     }
 
@@ -54,10 +54,10 @@ impl TargetTask for FakeTargets {
 }
 
 const INTERVAL: Duration = Duration::from_secs(30);
-/// When the simulated clock begins.
+/// The start of the simulated clock.
 const START_MS: i64 = 1_700_000_000_000;
 
-/// A job `id` with targets; `path` is not a label of its series.
+/// Builds the job `id` with these targets. `path` is not a label of its series.
 fn job(id: &str, path: &str, addresses: &[&str]) -> Arc<Job> {
     job_with(id, path, addresses, Settings { interval: INTERVAL, ..Settings::default() })
 }
@@ -72,7 +72,7 @@ struct LoopTest {
     registry: JobRegistry,
     events: EventLog,
     loop_status: LoopStatus,
-    /// How far the wall clock has been set.
+    /// The offset by which the wall clock has been stepped.
     step_ms: Arc<AtomicI64>,
     stop: watch::Sender<bool>,
     loop_: tokio::task::JoinHandle<()>,
@@ -86,7 +86,7 @@ impl LoopTest {
         let clock: Clock =
             Arc::new(move || START_MS + begun.elapsed().as_millis() as i64 + step.load(Ordering::Relaxed));
         let (registry, loop_status, events) = (JobRegistry::default(), LoopStatus::default(), endpoints.events.clone());
-        let rounds = ScrapeLoop {
+        let scrape_loop = ScrapeLoop {
             registry: registry.clone(),
             owner,
             task: endpoints.into(),
@@ -94,7 +94,7 @@ impl LoopTest {
             loop_status: loop_status.clone(),
         };
         let (stop, stopped) = watch::channel(false);
-        LoopTest { registry, events, loop_status, step_ms, stop, loop_: tokio::spawn(rounds.run(stopped)) }
+        LoopTest { registry, events, loop_status, step_ms, stop, loop_: tokio::spawn(scrape_loop.run(stopped)) }
     }
 
     fn publish(&self, jobs: &[&Arc<Job>]) {
@@ -133,14 +133,14 @@ async fn every_target_is_scraped_at_its_own_tick_and_carries_its_time() {
         assert!(times.iter().all(|at| *at as u64 % 30_000 == target.key % 30_000 / 100 * 100), "{times:?}");
         assert!(times.windows(2).all(|pair| pair[1] - pair[0] == 30_000));
     }
-    // Spread over the interval: no second has three times its share.
+    // The targets are spread over the interval, so no second has three times its share.
     let mut seconds = [0; 30];
     events.iter().take(500).for_each(|(at, ..)| seconds[(at / 1000 % 30) as usize] += 1);
     assert!(seconds.iter().all(|count| *count < 50), "{seconds:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_not() {
+async fn a_removed_target_ends_after_two_rounds_and_one_that_returns_does_not() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let both = job("static/a", "/", &["a:1", "b:1"]);
     loop_test.publish(&[&both]);
@@ -149,14 +149,14 @@ async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_n
     let at = |name: &str| last.iter().find(|(_, instance, _)| instance == name).unwrap().0;
     loop_test.publish(&[&job("static/a", "/", &["a:1"])]);
     loop_test.pass(29).await;
-    assert_eq!(loop_test.events(), ["a:1/ 2"], "not yet");
+    assert_eq!(loop_test.events(), ["a:1/ 2"], "no staleness markers are written yet");
     loop_test.pass(60).await;
     let events = loop_test.read();
     let ends: Vec<_> = events.iter().filter(|(_, instance, _)| instance == "b:1").collect();
     assert_eq!(
         ends,
         [&(at("b:1") + 30_000, "b:1".to_owned(), "ends after 1".to_owned())],
-        "with the time of its next tick"
+        "the markers have the time of the next tick"
     );
 
     loop_test.publish(&[&both]);
@@ -166,7 +166,7 @@ async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_n
     loop_test.publish(&[&both]);
     loop_test.read();
     loop_test.pass(120).await;
-    assert!(loop_test.events().contains(&"b:1/ 2".to_owned()), "it continues with its state");
+    assert!(loop_test.events().contains(&"b:1/ 2".to_owned()), "the target keeps its state");
     assert!(loop_test.events().iter().all(|event| !event.contains("ends")));
 }
 
@@ -209,7 +209,7 @@ async fn late_tick_is_skipped_without_marking_the_target_down() {
     let begun = Instant::now();
     loop_test.publish(&[&job]);
     loop_test.pass(1).await;
-    // Jumps over the next tick: nothing looks at the clock before 4 s after it.
+    // Jumps to 4 s after the next tick without running the loop.
     let oversleep = async || {
         let now_ms = START_MS + begun.elapsed().as_millis() as i64;
         let next_ms = crate::schedule::next_slot(job.targets[0].key, INTERVAL, now_ms);
@@ -221,7 +221,7 @@ async fn late_tick_is_skipped_without_marking_the_target_down() {
     assert_eq!((last.begun_ms, last.error, last.skipped.is_some()), (None, None, true));
     assert_eq!((loop_test.events().len(), loop_test.loop_status.missed()), (0, BTreeMap::from([("late", 1)])));
     oversleep().await;
-    assert_eq!(loop_test.events(), ["a:1/ 1"], "skipped once, it is scraped although it is as late");
+    assert_eq!(loop_test.events(), ["a:1/ 1"], "a target that was skipped once is scraped despite the same delay");
     assert_eq!(loop_test.loop_status.watched()[0].last().skipped, None);
 }
 
@@ -275,7 +275,7 @@ async fn stalled_loop_is_reported_as_lagging() {
     loop_test.publish(&[&job("static/a", "/", &["a:1", "b:1"])]);
     loop_test.pass(300).await;
     loop_test.publish(&[&job("static/a", "/", &["a:1"])]);
-    // A queue entry may outlive its target: that must not count as lag.
+    // A queue entry may outlive its target, which must not count as lag.
     for _ in 0..600 {
         sleep(Duration::from_millis(100)).await;
         assert!(!loop_test.loop_status.is_lagging(Instant::now()));
@@ -361,7 +361,7 @@ async fn a_step_of_the_clock_costs_no_scrape_and_no_marker() {
         loop_test.pass(65).await;
         let after = loop_test.read();
         for (at_ms, instance, _) in before {
-            let next = after.iter().find(|(_, other, _)| *other == instance).expect("a scrape or a marker");
+            let next = after.iter().find(|(_, other, _)| *other == instance).expect("a scrape or a marker follows");
             assert_eq!(next.0, at_ms + 30_000 + step_ms, "{after:?}");
         }
         assert_eq!(loop_test.loop_status.missed(), BTreeMap::new());
@@ -379,7 +379,7 @@ async fn every_tick_of_a_stall_is_counted_and_the_last_one_is_scraped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_daily_target_is_scraped_after_a_start_just_behind_its_tick_and_ends_soon_after_its_next_one() {
+async fn a_daily_target_is_scraped_after_a_start_just_after_its_tick_and_ends_soon_after_its_next_one() {
     const DAY: Duration = Duration::from_secs(86_400);
     let (loop_test, job) = (LoopTest::new(FakeTargets::default(), Arc::new(SingleNode)), job_every(DAY, &["a:1"]));
     let tick_ms = crate::schedule::next_slot(job.targets[0].key, DAY, START_MS);

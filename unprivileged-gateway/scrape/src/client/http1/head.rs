@@ -1,14 +1,14 @@
-//! The status line and the headers of a response.
+//! Parses the status line and the headers of a response.
 //!
-//! As in Go, the first of several headers with one name counts, and a name with a blank before its colon is another
-//! name: `Content-Length : 2` says nothing about the body.
+//! As in Go, the first of several headers with one name is used. A space before the colon is part of the name, so
+//! `Content-Length : 2` does not set the length of the body.
 
 use super::{LINE_BYTES_KEPT, Reader, Remaining, malformed, number};
 use http::StatusCode;
 use std::io;
 use tokio::io::AsyncRead;
 
-/// What a scrape needs of a response's head. A header that is missing is empty.
+/// The parts of a response's head that a scrape needs. A missing header is an empty string.
 pub(in crate::client) struct Head {
     pub(in crate::client) status: StatusCode,
     pub(in crate::client) content_type: String,
@@ -78,8 +78,8 @@ struct Headers {
     location: Option<String>,
     length: Option<u64>,
     is_chunked: bool,
-    says_close: bool,
-    says_keep_alive: bool,
+    has_close: bool,
+    has_keep_alive: bool,
 }
 
 impl Headers {
@@ -125,7 +125,7 @@ impl Headers {
                     let length = number(word, 10).filter(|length| self.length.is_none_or(|known| known == *length));
                     let invalid = || {
                         malformed(format!(
-                            "`Content-Length` is no number or differs from an earlier one: {}",
+                            "`Content-Length` is not a number or differs from an earlier one: {}",
                             quoted(value)
                         ))
                     };
@@ -136,19 +136,19 @@ impl Headers {
                 self.is_chunked = words.next_back().is_some_and(|word| word.eq_ignore_ascii_case(b"chunked"));
             }
             Name::Connection => {
-                self.says_close |= words.clone().any(|word| word.eq_ignore_ascii_case(b"close"));
-                self.says_keep_alive |= words.any(|word| word.eq_ignore_ascii_case(b"keep-alive"));
+                self.has_close |= words.clone().any(|word| word.eq_ignore_ascii_case(b"close"));
+                self.has_keep_alive |= words.any(|word| word.eq_ignore_ascii_case(b"keep-alive"));
             }
         }
         Ok(())
     }
 
     fn into_head(self, version: [u8; 2], status: StatusCode) -> io::Result<Head> {
-        let is_recent = version >= [1, 1];
+        let is_http_1_1 = version >= [1, 1];
         let body = match self.length {
             _ if matches!(status.as_u16(), 101 | 204 | 304) => Remaining::Bytes(0),
-            // HTTP/1.0 has no chunks, whatever the response says.
-            _ if self.is_chunked && is_recent => Remaining::FirstChunk,
+            // HTTP/1.0 has no chunked encoding, regardless of the headers.
+            _ if self.is_chunked && is_http_1_1 => Remaining::FirstChunk,
             Some(length) => Remaining::Bytes(length),
             None => Remaining::UntilClose,
         };
@@ -162,7 +162,7 @@ impl Headers {
             content_encoding: self.content_encoding.unwrap_or_default(),
             location,
             body,
-            stays_open: !self.says_close && (is_recent || self.says_keep_alive) && !status.is_informational(),
+            stays_open: !self.has_close && (is_http_1_1 || self.has_keep_alive) && !status.is_informational(),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! One HTTP/1 exchange that accepts every response that Go's client accepts.
+//! An HTTP/1 client that accepts every response that Go's client accepts.
 //!
 //! Embedded devices send status lines, headers and framing that hyper refuses with any of its options, so this is our
 //! own reader. A connection carries one request at a time and is kept only if its response ended exactly, so leniency
@@ -20,10 +20,10 @@ const READ_BYTES_MIN: u64 = 8 << 10;
 const READ_BYTES_MAX: u64 = 64 << 10;
 /// The rest of a longer line is skipped.
 const LINE_BYTES_KEPT: usize = 64 << 10;
-/// Maximum size of all heads of a response, and of the lines between two chunks. It is Go's limit for a head.
+/// The maximum size of all heads of a response, and of the lines between two chunks. It equals Go's limit for a head.
 const HEAD_BYTES_MAX: usize = 10 << 20;
 
-/// What remains of a body.
+/// The unread part of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Remaining {
     Bytes(u64),
@@ -105,7 +105,7 @@ impl<S: AsyncRead + Unpin> Response<S> {
     async fn next_chunk(&mut self) -> io::Result<Remaining> {
         self.reader.line_bytes = 0;
         if self.head.body != Remaining::FirstChunk && !self.reader.line().await?.is_empty() {
-            return Err(malformed("a chunk is longer than its size says"));
+            return Err(malformed("a chunk is longer than its size field"));
         }
         let digits = self.reader.line().await?.split(|byte| *byte == b';').next().unwrap_or_default();
         match number(digits, 16).ok_or_else(|| malformed("the size of a chunk is not a hexadecimal number"))? {
@@ -123,7 +123,7 @@ impl<S: AsyncRead + Unpin> Response<S> {
     }
 }
 
-/// Reads digits between blanks.
+/// Parses a number with optional surrounding whitespace.
 fn number(text: &[u8], radix: u32) -> Option<u64> {
     let digits = std::str::from_utf8(text.trim_ascii()).ok().filter(|digits| !digits.starts_with('+'))?;
     u64::from_str_radix(digits, radix).ok()

@@ -1,4 +1,4 @@
-//! Odd responses, each read whole and in pieces of a few bytes.
+//! Tests unusual responses, each read at once and in pieces of a few bytes.
 
 use super::*;
 use proptest::prelude::*;
@@ -68,8 +68,8 @@ async fn a_response_that_may_be_incomplete_is_refused_with_the_reason() {
         ("\x15\x03\x01\n", "set `scheme: https`"),
         ("OK|Server: a|", "closed before the end"),
         ("OK|x 1\n|", "a header has no colon"),
-        ("OK|Content-Length: 3|Content-Length: 4||x 1\n", "is no number or differs"),
-        ("OK|Content-Length: +4||x 1\n", "is no number or differs"),
+        ("OK|Content-Length: 3|Content-Length: 4||x 1\n", "is not a number or differs"),
+        ("OK|Content-Length: +4||x 1\n", "is not a number or differs"),
         ("OK|Content-Length: 5||x 1\n", "closed before the end"),
         ("OK|Transfer-Encoding: chunked||4|x 1\n|", "closed before the end"),
         ("OK|Transfer-Encoding: chunked||3|x 12|0||", "longer than its size"),
