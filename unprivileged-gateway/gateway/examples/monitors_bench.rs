@@ -1,9 +1,11 @@
-//! What a round over all monitors of a large cluster costs: the first one, one in which nothing changed, one in which a pod did.
+//! Measures the evaluation of all monitors in a large cluster: the first round, a round without changes, and a round
+//! after one pod changed.
 //!
 //!     cargo run --release -p gateway --example monitors_bench [ROUNDS]
 //!
-//! 500 services with 20 pods each (10,000 endpoints, 12 labels and 6 annotations a pod), 300 ServiceMonitors for one namespace each, and
-//! one for all namespaces. The first round is what every round would cost without caching: look at the ratios.
+//! The cluster has 500 services with 20 pods each (10,000 endpoints; 12 labels and 5 annotations per pod), 300
+//! ServiceMonitors for one namespace each, and one for all namespaces. The first round shows what every round would
+//! cost without caching.
 
 use config::Secret;
 use discovery::Settings;
@@ -61,13 +63,13 @@ fn cluster() -> Cluster {
         };
         let port =
             Port { name: "metrics".to_owned(), number: Some(9090), protocol: "TCP".to_owned(), ..Port::default() };
-        let piece = EndpointSet {
+        let slice = EndpointSet {
             meta: meta(&namespace, &format!("{app}-x"), 2, &app),
             service: app.as_str().into(),
             address_type: "IPv4".to_owned(),
             subsets: vec![Subset { ports: vec![port], endpoints: pods.iter().map(endpoint).collect() }],
         };
-        cluster.slices.put(piece.into());
+        cluster.slices.put(slice.into());
         cluster.services.put(Service { meta: meta(&namespace, &app, 2, &app), ..Service::default() }.into());
         pods.into_iter().for_each(|pod| drop(cluster.pods.put(pod.into())));
         if service < MONITORS {
@@ -80,7 +82,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Resident memory of this process. Unit: bytes; 0 where /proc is missing.
+/// Returns the resident memory of this process in bytes, or 0 without `/proc`.
 fn resident() -> usize {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     text.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok()).unwrap_or_default() * 4096
@@ -92,13 +94,13 @@ fn main() {
     let before = resident();
     let mut monitors = Monitors::new(Settings::default());
     let targets: usize = monitors.jobs(&cluster, &NoSecrets).values().map(|job| job.targets.len()).sum();
-    println!("{targets} targets, {} bytes each beside the objects", (resident() - before) / targets);
+    println!("{targets} targets, {} bytes each in addition to the objects", (resident() - before) / targets);
     let mut times: [Vec<Duration>; 3] = Default::default();
     for round in 0..rounds {
-        let mut timed = |lane: usize, monitors: &mut Monitors, cluster: &Cluster| {
+        let mut timed = |scenario: usize, monitors: &mut Monitors, cluster: &Cluster| {
             let start = Instant::now();
             let jobs = monitors.jobs(cluster, &NoSecrets);
-            times[lane].push(start.elapsed());
+            times[scenario].push(start.elapsed());
             jobs.len()
         };
         timed(0, &mut Monitors::new(Settings::default()), &cluster);

@@ -1,10 +1,10 @@
-//! The cost of pod metadata: the work for a request at the listener and on its way out, with and without enrichment.
+//! Measures the cost of pod metadata: the work of receiving and forwarding a request, with and without enrichment.
 //!
 //!     cargo run --release -p gateway --example names_bench [ROUNDS]
 //!
-//! 1,000 log records or spans of about 170 bytes from one pod or, as a collector sends them, from forty; ten thousand pods are known. With
-//! and without take turns, and each shows its best round: what a quiet machine would show always. Not in here: the network, the disk and
-//! TLS, which cost the same either way and would make the ratio look better.
+//! A request has 1,000 log records or spans of about 170 bytes, from one pod or, as a collector sends them, from forty.
+//! Ten thousand pods are known. The two variants alternate, and the best round of each is reported to filter out noise.
+//! Network, disk and TLS are excluded, because they cost the same in both variants and would flatter the ratio.
 
 use bytes::Bytes;
 use model::attributes::{ResumePoint, splice};
@@ -33,7 +33,7 @@ use store::enrich::{Attributor, Sender};
 
 const RECORDS: usize = 1_000;
 const PODS: u32 = 10_000;
-/// Requests a round.
+/// The number of requests per round.
 const REQUESTS: usize = 4;
 
 fn main() {
@@ -42,40 +42,40 @@ fn main() {
     println!("{rounds} rounds of {REQUESTS} x {RECORDS} records, {PODS} pods known");
     for senders in [1, 40] {
         let (logs, spans) = (logs(senders), spans(senders));
-        compare(&format!("OTLP -> OTLP, {senders} pods a request"), rounds, |named| {
-            let pods = if named { &cluster } else { &bare };
+        compare(&format!("OTLP -> OTLP, {senders} pods per request"), rounds, |enriched| {
+            let pods = if enriched { &cluster } else { &bare };
             otlp(pods, &spans)
         });
         let mut encoders = [Encoder::new(Options::default()), Encoder::new(Options::default())];
-        compare(&format!("OTLP -> Loki, {senders} pods a request"), rounds, |named| {
-            let pods = if named { &cluster } else { &bare };
-            loki(pods, &logs, &mut encoders[usize::from(named)])
+        compare(&format!("OTLP -> Loki, {senders} pods per request"), rounds, |enriched| {
+            let pods = if enriched { &cluster } else { &bare };
+            loki(pods, &logs, &mut encoders[usize::from(enriched)])
         });
     }
 }
 
-/// Prints both times and their ratio. `work` gives the bytes that would go out.
+/// Prints both times and their ratio. `work` returns the number of bytes that would be sent.
 fn compare(name: &str, rounds: usize, mut work: impl FnMut(bool) -> usize) {
     let mut best = [f64::INFINITY; 2];
     let mut bytes = [0; 2];
     for round in 0..rounds {
-        // The variant that is always second meets the end of the time slice.
-        for named in [round % 2 == 0, round % 2 == 1] {
+        // Alternate the order, because the second variant is more likely to be preempted.
+        for enriched in [round % 2 == 0, round % 2 == 1] {
             let start = Instant::now();
-            bytes[usize::from(named)] = black_box(work(named));
+            bytes[usize::from(enriched)] = black_box(work(enriched));
             let ns = start.elapsed().as_nanos() as f64 / (RECORDS * REQUESTS) as f64;
-            best[usize::from(named)] = best[usize::from(named)].min(ns);
+            best[usize::from(enriched)] = best[usize::from(enriched)].min(ns);
         }
     }
-    let [bare, named] = best;
+    let [bare, enriched] = best;
     let larger = bytes[1] as f64 / bytes[0] as f64;
     println!(
-        "{name:34} {bare:6.1} ns a record, with names {named:6.1} ns: ratio {:.3}; bytes out {larger:.3}",
-        named / bare
+        "{name:34} {bare:6.1} ns per record, enriched {enriched:6.1} ns: ratio {:.3}; bytes out {larger:.3}",
+        enriched / bare
     );
 }
 
-/// At the listener: the request is checked, its pods are found, and both go into the log's buffer.
+/// Does the listener's work: validates the request, finds its pods, and builds the WAL frame.
 fn receive(pods: &Attributor, signal: Signal, kind: (RequestKind, Kind), request: &[u8]) -> Bytes {
     black_box(check(kind.0, request).expect("a request"));
     let peer = IpAddr::from(Ipv4Addr::new(10, 0, 0, 7));
@@ -102,7 +102,7 @@ fn otlp(pods: &Attributor, request: &[u8]) -> usize {
         let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         let mut body = Vec::with_capacity(raw.len() + 512);
         if intake_meta.resources.is_empty() {
-            // Several requests are appended end to end, so the bytes are copied once either way.
+            // Delivery concatenates requests, so the bytes are copied once in both variants.
             body.extend_from_slice(raw);
         } else {
             splice(raw, &intake_meta.resources, ResumePoint::default(), usize::MAX, &mut body).expect("a request");
@@ -188,7 +188,7 @@ fn logs(senders: usize) -> Vec<u8> {
         attributes: attributes(),
         ..LogRecord::default()
     };
-    let of = |sender: usize| ResourceLogs {
+    let resource_of = |sender: usize| ResourceLogs {
         resource: resource(sender, senders),
         scope_logs: vec![ScopeLogs {
             log_records: (0..RECORDS / senders).map(record).collect(),
@@ -196,7 +196,7 @@ fn logs(senders: usize) -> Vec<u8> {
         }],
         ..ResourceLogs::default()
     };
-    ExportLogsServiceRequest { resource_logs: (0..senders).map(of).collect() }.encode_to_vec()
+    ExportLogsServiceRequest { resource_logs: (0..senders).map(resource_of).collect() }.encode_to_vec()
 }
 
 fn spans(senders: usize) -> Vec<u8> {
@@ -210,10 +210,10 @@ fn spans(senders: usize) -> Vec<u8> {
         attributes: attributes(),
         ..Span::default()
     };
-    let of = |sender: usize| ResourceSpans {
+    let resource_of = |sender: usize| ResourceSpans {
         resource: resource(sender, senders),
         scope_spans: vec![ScopeSpans { spans: (0..RECORDS / senders).map(span).collect(), ..ScopeSpans::default() }],
         ..ResourceSpans::default()
     };
-    ExportTraceServiceRequest { resource_spans: (0..senders).map(of).collect() }.encode_to_vec()
+    ExportTraceServiceRequest { resource_spans: (0..senders).map(resource_of).collect() }.encode_to_vec()
 }

@@ -1,8 +1,9 @@
-//! The allocator: mimalloc was the cheapest of those tried for small blocks that one thread takes and another frees. Large blocks go to glibc,
-//! which joins free neighbours: mimalloc would keep several blocks of every size that a request or a batch ever had.
+//! The global allocator. Small blocks use mimalloc, which was the fastest for blocks that one thread allocates and
+//! another frees. Large blocks use glibc, which merges adjacent free blocks; mimalloc would keep several blocks of
+//! every size that a request or batch ever had.
 //!
-//! Why unsafe: an allocator cannot be written without. Both return free memory only while they are busy, so an idle gateway would keep its peak,
-//! and the calls that prompt them have no safe wrappers.
+//! Why unsafe: `GlobalAlloc` is an unsafe trait. Also, both allocators release free memory only while they are busy, so
+//! an idle gateway would stay at its peak size, and the functions that force a release have no safe wrappers.
 
 #![allow(unsafe_code)]
 
@@ -13,13 +14,13 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: BySize = BySize;
 
-/// Other C libraries map and unmap each large block.
+/// The minimum size of a block for glibc. Other C libraries are not used, because they map and unmap each large block.
 const LARGE_BYTES: usize = if cfg!(target_env = "gnu") { 32 << 10 } else { usize::MAX };
-const RETURN_EVERY: Duration = Duration::from_secs(10);
+const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 struct BySize;
 
-/// Evaluates `$call` with the allocator of a block of this size.
+/// Evaluates `$call` with the allocator that is responsible for blocks of `$size` bytes.
 macro_rules! with_owner {
     ($size:expr, |$owner:ident| $call:expr) => {
         if $size < LARGE_BYTES {
@@ -32,8 +33,8 @@ macro_rules! with_owner {
     };
 }
 
-// SAFETY: the caller passes the size that a block has, so each block returns to the allocator that it came from. Both get the caller's
-// guarantees unchanged.
+// SAFETY: the caller passes the block's actual size, so each block is freed by the allocator that created it. The
+// caller's guarantees are passed on unchanged.
 unsafe impl GlobalAlloc for BySize {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: see above.
@@ -55,7 +56,8 @@ unsafe impl GlobalAlloc for BySize {
             // SAFETY: see above.
             return with_owner!(size, |owner| unsafe { owner.realloc(block, layout, size) });
         }
-        // SAFETY: the caller guarantees that `size` is valid with this alignment. The blocks are distinct, and both hold what is copied.
+        // SAFETY: the caller guarantees that `size` is valid with this alignment. The blocks do not overlap, and both
+        // are large enough for the copy.
         unsafe {
             let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
             if !moved.is_null() {
@@ -71,8 +73,8 @@ unsafe impl GlobalAlloc for BySize {
 pub(crate) fn keep_returning_memory() {
     let started = std::thread::Builder::new().name("allocator".into()).spawn(|| {
         loop {
-            std::thread::sleep(RETURN_EVERY);
-            // SAFETY: none takes a pointer, and any thread may call them at any time.
+            std::thread::sleep(RELEASE_INTERVAL);
+            // SAFETY: these functions take no pointers, and any thread may call them at any time.
             unsafe {
                 libmimalloc_sys::mi_thread_init();
                 libmimalloc_sys::mi_collect(true);
@@ -82,14 +84,14 @@ pub(crate) fn keep_returning_memory() {
         }
     });
     if let Err(error) = started {
-        tracing::warn!(%error, "free memory will stay resident: its thread cannot be started; raise the limit of processes");
+        tracing::warn!(%error, "failed to start the thread that releases free memory; raise the process limit");
     }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_block_keeps_its_bytes_while_it_grows_and_shrinks_across_the_limit() {
+    fn realloc_across_the_size_threshold_preserves_contents() {
         let mut block: Vec<u32> = Vec::new();
         (0..100_000).for_each(|n| block.push(n));
         assert!(block.iter().copied().eq(0..100_000));

@@ -1,4 +1,5 @@
-//! Exports the expiry of every `cert_file` in the configuration, read once a minute. The chain is not examined.
+//! Exports the expiry time of every `cert_file` in the configuration. The files are read once a minute, and only the
+//! first certificate of a chain is examined.
 
 use arc_swap::ArcSwap;
 use config::Config;
@@ -11,18 +12,18 @@ use std::time::Duration;
 use telemetry::{Expiries, Telemetry};
 use tokio::sync::watch;
 
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Until `stop` is true.
-pub async fn look(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, mut stop: watch::Receiver<bool>) {
+/// Updates the expiry metrics until `stop` is true.
+pub async fn watch_expiry(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, mut stop: watch::Receiver<bool>) {
     loop {
-        let now = config.load_full();
-        // Files may be on a disk that does not answer.
-        let found = tokio::task::spawn_blocking(move || expiries(&now)).await.unwrap_or_default();
+        let current = config.load_full();
+        // File access can block, for example on a network file system.
+        let found = tokio::task::spawn_blocking(move || expiries(&current)).await.unwrap_or_default();
         telemetry.certificates(found);
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -33,7 +34,7 @@ fn expiries(config: &Config) -> Expiries {
     found
 }
 
-/// What cannot be read has no row: the component that uses the file reports it.
+/// Skips unreadable files, because the component that uses the file reports the error.
 fn collect(value: &Value, path: &str, found: &mut Expiries) {
     let Value::Object(map) = value else { return };
     for (key, value) in map {
@@ -56,19 +57,19 @@ mod tests {
 
     fn certificate(year: i32) -> (String, Vec<u8>) {
         let key = rcgen::KeyPair::generate().expect("a key");
-        let mut wanted = rcgen::CertificateParams::new(["gateway".to_owned()]).expect("a name");
-        wanted.not_after = rcgen::date_time_ymd(year, 2, 3);
-        let made = wanted.self_signed(&key).expect("a certificate");
-        (made.pem(), made.der().to_vec())
+        let mut params = rcgen::CertificateParams::new(["gateway".to_owned()]).expect("a name");
+        params.not_after = rcgen::date_time_ymd(year, 2, 3);
+        let cert = params.self_signed(&key).expect("a certificate");
+        (cert.pem(), cert.der().to_vec())
     }
 
     #[test]
-    fn the_expiry_is_read_in_both_of_its_forms_and_broken_bytes_have_none() {
+    fn expiry_parses_both_time_formats_and_rejects_truncated_certificates() {
         for (year, end) in [(2031, 1_927_843_200), (2081, 3_505_766_400)] {
             let (_, der) = certificate(year);
             assert_eq!(expiry(&der), Some(end), "{year}");
             for cut in 0..der.len() {
-                assert_eq!(expiry(&der[..cut]), None, "cut after {cut} bytes");
+                assert_eq!(expiry(&der[..cut]), None, "truncated to {cut} bytes");
                 let mut altered = der.clone();
                 altered[cut] ^= 0xff;
                 let _ = expiry(&altered);
@@ -78,10 +79,10 @@ mod tests {
 
     #[test]
     fn every_certificate_of_the_configuration_is_found() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let file = folder.path().join("cert.pem");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let file = dir.path().join("cert.pem");
         std::fs::write(&file, certificate(2031).0).expect("a file");
-        let missing = folder.path().join("missing.pem");
+        let missing = dir.path().join("missing.pem");
         let tls =
             |cert: &Path| ServerTls { cert_file: cert.to_owned(), key_file: cert.to_owned(), client_ca_file: None };
         let mut config = Config { http: Http { tls: Some(tls(&file)), ..Http::default() }, ..Config::default() };

@@ -1,7 +1,7 @@
-//! The gateway program: command line, start, reload and shutdown.
+//! The gateway program: command line, startup, reload and shutdown.
 //!
-//! [`cli`] parses the arguments, [`run`] starts the daemon, [`reload`] supervises its components, [`commands`] holds all other
-//! commands. The components themselves are crates; see ARCHITECTURE.md.
+//! [`cli`] parses the arguments, [`run`] starts the daemon, [`reload`] supervises its components, and [`commands`]
+//! holds all other commands. The components themselves are separate crates; see ARCHITECTURE.md.
 
 mod banner;
 pub mod certificates;

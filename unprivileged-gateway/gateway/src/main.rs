@@ -12,7 +12,7 @@ use telemetry::logging;
 fn main() -> ExitCode {
     let invocation = match cli::parse(std::env::args_os()) {
         Ok(invocation) => invocation,
-        Err(e) => return cli::answer(&e).into(),
+        Err(e) => return cli::print_error(&e).into(),
     };
     match invocation {
         Invocation::Run { request, log_format, log_level } => {
@@ -54,29 +54,29 @@ fn main() -> ExitCode {
         },
         Invocation::Cluster { request, verb } => match locate(&request) {
             Ok(loaded) => {
-                exit_code(gateway::commands::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::cluster::run(&loaded.config, &verb, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
         Invocation::Leave { request } => match locate(&request) {
-            Ok(loaded) => exit_code(gateway::commands::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
+            Ok(loaded) => exit_code(gateway::commands::leave::run(&loaded.config, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::Targets { request, shown } => match locate(&request) {
             Ok(loaded) => {
-                exit_code(gateway::commands::targets::verb(&loaded.config, &shown, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::targets::run(&loaded.config, &shown, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
-        Invocation::Top { request, pace } => match locate(&request) {
+        Invocation::Top { request, refresh } => match locate(&request) {
             Ok(loaded) => {
-                exit_code(gateway::commands::top::verb(&loaded.config, pace, &mut io::stdout(), &mut stderr()))
+                exit_code(gateway::commands::top::run(&loaded.config, refresh, &mut io::stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
         Invocation::LogLevel { request, level } => match locate(&request) {
             Ok(loaded) => {
-                exit_code(gateway::commands::log_level::verb(&loaded.config, &level, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::log_level::run(&loaded.config, &level, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
@@ -98,13 +98,13 @@ fn main() -> ExitCode {
             }
             Err(code) => code,
         },
-        Invocation::Man { folder } => exit_code(cli::man(&folder, &mut stderr())),
+        Invocation::Man { dir } => exit_code(cli::man(&dir, &mut stderr())),
         Invocation::Completions { shell } => exit_code(cli::completions(shell, &mut stdout())),
     }
 }
 
-/// Commands print text that senders and backends have chosen. Those that write YAML, pprof or a screen escape it
-/// themselves and use `io::stdout`.
+/// Escapes control characters, because commands print text from senders and backends. Commands that write YAML, pprof
+/// or full-screen output use `io::stdout` and do their own escaping.
 fn stdout() -> impl Write {
     Escaping(io::stdout())
 }
@@ -119,18 +119,18 @@ fn exit_code(result: io::Result<Exit>) -> ExitCode {
         Ok(exit) => exit.into(),
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Success.into(),
         Err(e) => {
-            eprintln!("error: writing the answer failed: {e}");
+            eprintln!("error: cannot write the output: {e}");
             Exit::Failed.into()
         }
     }
 }
 
-/// The configuration of the gateway that a command is about.
+/// Returns the configuration of the gateway that a command should query.
 fn locate(request: &Request) -> Result<Loaded, ExitCode> {
     gateway::commands::locate::system_gateway(request).map_or_else(|| load(request), Ok)
 }
 
-/// Warnings are reported and pass; errors are all printed, and end the program.
+/// Loads the configuration and prints its warnings and errors. Returns the exit code if there are errors.
 fn load(request: &Request) -> Result<Loaded, ExitCode> {
     match config::load(request, &SystemEnvironment) {
         Ok(loaded) => {
@@ -147,7 +147,7 @@ fn demo(endpoint: &str) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("error: no event loop could be started: {e}");
+            eprintln!("error: failed to start the async runtime: {e}");
             return Exit::Failed.into();
         }
     };

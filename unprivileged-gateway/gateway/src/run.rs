@@ -1,8 +1,9 @@
 //! The lifecycle of a gateway: open, start, drain.
 //!
-//! The WAL is recovered before any listener is bound, and all listeners are bound before any component starts. On SIGTERM or Ctrl-C
-//! the gateway reports that it is not ready and serves for any `shutdown_delay`. Then the listeners stop, the
-//! destinations, and after any hand-over the membership; the last group is committed and the exit code is 0.
+//! The WAL is recovered before any listener is bound, and all listeners are bound before any component starts. On
+//! SIGTERM or Ctrl-C the gateway reports that it is not ready and keeps serving for `shutdown_delay`. Then it stops the
+//! listeners and the destinations, hands over its backlog if it is leaving, and leaves the cluster. Finally it commits
+//! the last group and exits with 0.
 
 use crate::banner::banner;
 use crate::certificates;
@@ -34,21 +35,21 @@ use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 use view::View;
 
-/// A restart is over within this time, calls in flight included.
-const DRAIN: Duration = Duration::from_secs(4);
-/// Time for the departure from the cluster, which normally takes half a second at most.
-const DEPARTURE: Duration = Duration::from_secs(1);
+/// How long shutdown waits for requests in flight.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long shutdown waits for leaving the cluster, which normally takes at most half a second.
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why the gateway did not start, and with which code it ends.
+/// An exit code and the error message to print.
 struct Failure(Exit, String);
 
-/// Runs until a signal ends it. Errors go to stderr as one sentence each.
-/// `request` is what `loaded` came from, and is read again when the configuration changes.
+/// Runs the gateway until it is stopped, and prints any error to stderr. `request` is the source of `loaded` and is
+/// read again at each reload.
 pub fn run(loaded: Loaded, request: Request) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("gateway").build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("error: no event loop could be started: {e}");
+            eprintln!("error: failed to start the async runtime: {e}");
             return Exit::Failed.into();
         }
     };
@@ -59,13 +60,13 @@ pub fn run(loaded: Loaded, request: Request) -> ExitCode {
             code
         }
     };
-    // Idle keep-alive connections and watchers hold nothing that must be kept.
+    // Only idle connections and watchers remain, and they hold no data.
     runtime.shutdown_background();
     code.into()
 }
 
 async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
-    // Without a handler, SIGHUP would end the process during recovery.
+    // Without a handler, SIGHUP would terminate the process during recovery.
     let hang_up = listen_for(SignalKind::hangup())?;
     let opened = open(&loaded)?;
     if let Some(auth) = &opened.cluster_auth {
@@ -80,7 +81,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     };
     running.systemd.stopping();
     running.status.set_phase(Phase::Draining);
-    // A second signal ends the delay.
+    // A second signal skips the rest of the delay.
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
@@ -92,7 +93,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
 /// The recovered WAL and the bound sockets; no task runs yet.
 struct Opened {
     services: SharedServices,
-    in_force: Arc<ArcSwap<Config>>,
+    active_config: Arc<ArcSwap<Config>>,
     stop: watch::Sender<bool>,
     http: TcpListener,
     listeners: BoundListeners,
@@ -103,29 +104,29 @@ struct Opened {
 
 fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let config = Arc::new(loaded.config.clone());
-    let in_force = Arc::new(ArcSwap::new(config.clone()));
+    let active_config = Arc::new(ArcSwap::new(config.clone()));
     let telemetry = Telemetry::new();
     telemetry.config_loaded(&reload::fingerprint(loaded));
     let store = Store::open(&config, telemetry.clone()).map_err(storage)?;
     let budget = Budget::new(config.memory.budget);
     let watched = kubernetes::WatchOutputs::default();
     let http = net::bind::listen("http.listen", config.http.listen).map_err(unavailable)?;
-    let page_at = http.local_addr().map_err(unavailable)?;
-    let hop = edge::receive::Parts {
+    let http_address = http.local_addr().map_err(unavailable)?;
+    let edge_parts = edge::receive::Parts {
         store: &store,
         telemetry: &telemetry,
         budget: &budget,
         storage: &config.storage.path,
         name: &config.node.name,
     };
-    let cluster_auth = edge::ClusterAuth::open(in_force.clone())
+    let cluster_auth = edge::ClusterAuth::open(active_config.clone())
         .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
     let hand_over_listener = cluster_auth
         .as_ref()
-        .map(|cluster_auth| leave::HandOverListener::open(&config, cluster_auth, &hop))
+        .map(|cluster_auth| leave::HandOverListener::open(&config, cluster_auth, &edge_parts))
         .transpose();
     let (hand_over_listener, undelivered) = hand_over_listener.map_err(unavailable)?.unzip();
-    let (cluster, engine) = Cluster::open(&config, page_at, undelivered).map_err(|e| match e {
+    let (cluster, engine) = Cluster::open(&config, http_address, undelivered).map_err(|e| match e {
         OpenError::Bind(_) => unavailable(&e),
         _ => Failure(Exit::Config, e.to_string()),
     })?;
@@ -145,7 +146,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let targets = Targets { registry: watched.registry.clone(), ..Targets::default() };
     let (stop, stopped) = watch::channel(false);
     let listener_threads = listener::start_threads(store.clone())
-        .map_err(|e| Failure(Exit::Failed, format!("the threads of the listeners cannot be started: {e}")))?;
+        .map_err(|e| Failure(Exit::Failed, format!("failed to start the listener threads: {e}")))?;
     let services = SharedServices {
         store,
         listener_threads,
@@ -162,22 +163,22 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         edges: edge::receive::Binder::default(),
     };
     let listeners = BoundListeners::of(&config, &services).map_err(unavailable)?;
-    Ok(Opened { services, in_force, stop, http, listeners, hand_over_listener, cluster_auth, engine })
+    Ok(Opened { services, active_config, stop, http, listeners, hand_over_listener, cluster_auth, engine })
 }
 
-/// What [`drain`] has to stop and wait for.
+/// Everything that [`drain`] has to stop and wait for.
 struct Running {
     store: Store,
     status: Status,
     cluster: Cluster,
-    in_force: Arc<ArcSwap<Config>>,
+    active_config: Arc<ArcSwap<Config>>,
     cluster_auth: Option<edge::ClusterAuth>,
     systemd: Systemd,
     stop: watch::Sender<bool>,
     leave_signal: leave::LeaveSignal,
     keep_alive: listener::KeepAlive,
     tasks: tokio::task::JoinSet<()>,
-    /// The tasks that keep this gateway a member of its cluster, and the signal that ends them.
+    /// The tasks that maintain cluster membership. `depart` stops them.
     membership_tasks: tokio::task::JoinSet<()>,
     depart: watch::Sender<bool>,
     supervisor: tokio::task::JoinHandle<()>,
@@ -185,16 +186,17 @@ struct Running {
 }
 
 fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::unix::Signal) -> Result<Running, Failure> {
-    let Opened { services, in_force, stop, http, listeners, hand_over_listener, cluster_auth, engine } = opened;
+    let Opened { services, active_config, stop, http, listeners, hand_over_listener, cluster_auth, engine } = opened;
     let SharedServices { store, status, telemetry, cluster, stopped, .. } = services.clone();
     let keep_alive = services.listeners.keep_alive.clone();
-    let config = in_force.load_full();
-    let page_at = http.local_addr().map_err(unavailable)?;
+    let config = active_config.load_full();
+    let http_address = http.local_addr().map_err(unavailable)?;
     let addresses = listeners.addresses();
     let view = config.local_view.as_ref().map(|v| View::new(v.max, v.window));
     let leave_signal = leave::LeaveSignal::default();
     let (reloads, reload_requests) = reloads(loaded, &request, &addresses);
-    let page = AdminListener::open(loaded, &services, view.clone(), http, &reloads, &in_force, leave_signal.clone())?;
+    let web_ui =
+        AdminListener::open(loaded, &services, view.clone(), http, &reloads, &active_config, leave_signal.clone())?;
     let supervisor = Supervisor::start(services, &config, listeners).map_err(|why| Failure(Exit::Config, why))?;
     let mut threads = Vec::new();
     if let Some(view) = &view {
@@ -203,18 +205,18 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
         );
     }
 
-    banner(loaded, &store, &page.url, &addresses);
+    banner(loaded, &store, &web_ui.url, &addresses);
     let mut tasks = tokio::task::JoinSet::new();
     if let Some(listener) = hand_over_listener {
         tasks.spawn(listener.serve(stopped.clone()));
     }
-    let admin = page.admin.clone();
+    let admin = web_ui.admin.clone();
     let (mut membership_tasks, (depart, departed)) = (tokio::task::JoinSet::new(), watch::channel(false));
     // With `transport: http` the other members reach this one on the admin port.
     let (group, until) = if cluster.over_http() { (&mut membership_tasks, &departed) } else { (&mut tasks, &stopped) };
-    group.spawn(page.admin.serve(page.listener, page.tls, ended(until.clone())));
-    tasks.spawn(store::watch(store.clone(), in_force.clone(), stopped.clone()));
-    tasks.spawn(certificates::look(in_force.clone(), telemetry.clone(), stopped.clone()));
+    group.spawn(web_ui.admin.serve(web_ui.listener, web_ui.tls, wait_for_stop(until.clone())));
+    tasks.spawn(store::watch(store.clone(), active_config.clone(), stopped.clone()));
+    tasks.spawn(certificates::watch_expiry(active_config.clone(), telemetry.clone(), stopped.clone()));
     if let Some(view) = view {
         let node = config.node.name.clone();
         tasks.spawn(view::own_traces::run(telemetry.clone(), view, node, stopped.clone()));
@@ -225,18 +227,25 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     status.set_phase(Phase::Serving);
     cluster.activate();
     let systemd = Systemd::from_environment();
-    systemd.ready(&format!("serving; the page is at {page_at}"));
-    // Keeps feeding the watchdog while calls drain; it ends only with the process.
+    systemd.ready(&format!("serving; the web UI is at {http_address}"));
+    // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
-    tokio::spawn(peers::fleet::report(in_force.clone(), store.folder().node(), telemetry.clone()));
-    let force = in_force.clone();
-    let reloader = Reloader { request, config: force, supervisor, admin, telemetry, systemd: systemd.clone(), reloads };
+    tokio::spawn(peers::fleet::report(active_config.clone(), store.folder().node(), telemetry.clone()));
+    let reloader = Reloader {
+        request,
+        config: active_config.clone(),
+        supervisor,
+        admin,
+        telemetry,
+        systemd: systemd.clone(),
+        reloads,
+    };
     let supervisor = tokio::spawn(reloader.run(reload_requests, hang_up, stopped));
     Ok(Running {
         store,
         status,
         cluster,
-        in_force,
+        active_config,
         cluster_auth,
         systemd,
         stop,
@@ -250,15 +259,15 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     })
 }
 
-/// Serves on while a load balancer learns that this gateway is not ready, and makes senders connect again.
+/// Keeps serving until load balancers have noticed that this gateway is not ready, and makes senders reconnect.
 async fn delay_shutdown(running: &Running) {
-    let Some((delay, section)) = running.in_force.load().shutdown_delay() else { return };
+    let Some((delay, section)) = running.active_config.load().shutdown_delay() else { return };
     running.keep_alive.disable();
     tracing::info!("stopping in {} ({section}.shutdown_delay)", model::quantity::print_duration(delay));
     if running.cluster.has_other_participant() {
         running.cluster.deactivate();
     }
-    // Nothing tells a pod when every load balancer has dropped it, so the wait is a fixed time.
+    // A pod cannot find out when all load balancers have removed it, so the delay is fixed.
     tokio::time::sleep(delay).await;
 }
 
@@ -266,7 +275,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
     let Running {
         store,
         cluster,
-        in_force,
+        active_config,
         cluster_auth,
         stop,
         mut tasks,
@@ -277,43 +286,47 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         ..
     } = running;
     let until = tokio::time::Instant::now() + leave::GRACE;
-    tracing::info!("draining: calls in flight finish, the log stays");
+    tracing::info!("shutting down; finishing requests in flight and keeping the WAL");
     cluster.deactivate();
     let _ = stop.send(true);
-    let drained = tokio::time::timeout(DRAIN, async { while tasks.join_next().await.is_some() {} });
+    let drained = tokio::time::timeout(DRAIN_TIMEOUT, async { while tasks.join_next().await.is_some() {} });
     let (drained, why) = tokio::join!(drained, leave::LeaveReason::find(config, is_leave_requested));
     if drained.is_err() {
-        tracing::warn!("some calls did not finish in {} s; their senders hold what was not answered", DRAIN.as_secs());
+        tracing::warn!(
+            "some requests did not finish within {} s; their senders must retry them",
+            DRAIN_TIMEOUT.as_secs()
+        );
     }
-    supervisor.await.map_err(|e| Failure(Exit::Failed, format!("waiting for destinations: {e}")))?;
-    let config = in_force.load_full();
+    supervisor.await.map_err(|e| Failure(Exit::Failed, format!("failed to stop the components: {e}")))?;
+    let config = active_config.load_full();
     let joined = tokio::task::spawn_blocking(move || {
         for thread in threads {
             if thread.join().is_err() {
-                tracing::error!("the local view ended by panic; records are still in the log");
+                tracing::error!("the local view panicked; its records remain in the WAL");
             }
         }
     });
-    joined.await.map_err(|e| Failure(Exit::Failed, format!("waiting for destinations: {e}")))?;
-    let left = match (why, &cluster_auth) {
+    joined.await.map_err(|e| Failure(Exit::Failed, format!("failed to stop the local view: {e}")))?;
+    let hand_over = match (why, &cluster_auth) {
         (Some(reason), Some(cluster_auth)) => {
-            tracing::info!("this gateway leaves permanently: {reason}");
+            tracing::info!("leaving the cluster permanently: {reason}");
             leave::LeavingNode { config: &config, store: &store, cluster_auth, cluster: &cluster, reason }
                 .leave(until)
                 .await
         }
-        // There is no successor.
+        // No other member takes over the backlog.
         _ => leave::check_undelivered(&config, &store),
     };
     let _ = depart.send(true);
-    let _ = tokio::time::timeout(DEPARTURE, async { while membership_tasks.join_next().await.is_some() {} }).await;
+    let _ =
+        tokio::time::timeout(DEPARTURE_TIMEOUT, async { while membership_tasks.join_next().await.is_some() {} }).await;
     let closing = tokio::task::spawn_blocking(move || {
         store.close();
-        let unsure = left?;
+        let unsure = hand_over?;
         leave::remove_hand_over_file(&config, &store, unsure);
         Ok(())
     });
-    let closed = closing.await.map_err(|e| Failure(Exit::Failed, format!("closing the log: {e}")))?;
+    let closed = closing.await.map_err(|e| Failure(Exit::Failed, format!("failed to close the WAL: {e}")))?;
     closed.map_err(|why| Failure(Exit::Failed, why))
 }
 
@@ -333,7 +346,7 @@ impl AdminListener {
         view: Option<View>,
         listener: TcpListener,
         reloads: &ReloadHandle,
-        in_force: &Arc<ArcSwap<Config>>,
+        active_config: &Arc<ArcSwap<Config>>,
         leave: leave::LeaveSignal,
     ) -> Result<AdminListener, Failure> {
         let http = &loaded.config.http;
@@ -348,7 +361,7 @@ impl AdminListener {
             true => format!("{base}/?token={}", token.expose()),
             false => format!("{base}/"),
         };
-        reloads.change(|shown| shown.addresses.ui = Some(base.clone()));
+        reloads.change(|config_status| config_status.addresses.ui = Some(base.clone()));
         let role = if cluster.is_alone() { "node" } else { "cluster" };
         let parts = admin::AdminContext {
             telemetry: telemetry.clone(),
@@ -357,7 +370,7 @@ impl AdminListener {
             probe: probe.clone(),
             targets: targets.clone(),
             cluster: cluster.clone(),
-            wal: Arc::new(StoreAdmin::new(store.clone(), in_force.clone(), telemetry.clone())),
+            wal: Arc::new(StoreAdmin::new(store.clone(), active_config.clone(), telemetry.clone())),
             node: NodeInfo { name: loaded.config.node.name.clone(), id: store.folder().node().to_string(), role },
             reloads: reloads.clone(),
             http: http.clone(),
@@ -376,24 +389,24 @@ fn storage(e: StoreError) -> Failure {
     Failure(Exit::Storage, e.to_string())
 }
 
-/// The configuration's status, and the channel of reload requests.
+/// Creates the shared configuration status and the channel for reload requests.
 fn reloads(loaded: &Loaded, request: &Request, listeners: &[LocalAddress]) -> (ReloadHandle, ReloadRequests) {
-    let mut shown = admin::reloads::ConfigStatus {
+    let mut config_status = admin::reloads::ConfigStatus {
         page: ConfigPage::of(loaded),
         at_start: loaded.explain(),
         overrides: request.overrides.clone(),
         loaded_ms: unix_ms(),
         ..Default::default()
     };
-    shown.addresses.take(listeners);
-    ReloadHandle::new(shown)
+    config_status.addresses.take(listeners);
+    ReloadHandle::new(config_status)
 }
 
-async fn ended(mut stopped: watch::Receiver<bool>) {
-    // The sender lives as long as `serve`; if it is dropped, that is a stop too.
+async fn wait_for_stop(mut stopped: watch::Receiver<bool>) {
+    // A dropped sender also means shutdown.
     let _ = stopped.wait_for(|s| *s).await;
 }
 
 fn listen_for(kind: SignalKind) -> Result<signal::unix::Signal, Failure> {
-    signal::unix::signal(kind).map_err(|e| Failure(Exit::Failed, format!("signals cannot be received: {e}")))
+    signal::unix::signal(kind).map_err(|e| Failure(Exit::Failed, format!("failed to install a signal handler: {e}")))
 }

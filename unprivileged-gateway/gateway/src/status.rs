@@ -1,4 +1,4 @@
-//! One snapshot of everything that is read rather than counted: logs, destinations, memory, readiness.
+//! Takes snapshots of the gateway's current state: WALs, destinations, memory and readiness.
 
 use config::Config;
 use discovery::kubernetes;
@@ -16,7 +16,7 @@ use telemetry::{
 };
 use wal::QUARANTINE;
 
-/// Where the process is in its lifecycle; decides `/-/ready` together with the log.
+/// The lifecycle phase of the process. It determines `/-/ready`, together with the state of the WALs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Phase {
@@ -25,7 +25,7 @@ pub enum Phase {
     Draining = 2,
 }
 
-/// Takes the snapshots. Cheap to clone.
+/// The source of status snapshots. It is cheap to clone.
 #[derive(Clone)]
 pub struct Status(Arc<Inner>);
 
@@ -66,18 +66,18 @@ impl Status {
         let mut why = Vec::new();
         match self.0.phase.load(Ordering::SeqCst) {
             p if p == Phase::Starting as u8 => why.push("starting: listeners are not bound yet".to_owned()),
-            p if p == Phase::Draining as u8 => why.push("draining: this process is about to end".to_owned()),
+            p if p == Phase::Draining as u8 => why.push("draining: the gateway is shutting down".to_owned()),
             _ => {}
         }
         why.extend(self.0.kubernetes.awaited());
         why.extend(self.0.cluster.awaited());
-        // Quarantine has no senders: closing it stops no client from being served.
+        // A closed quarantine does not affect readiness, because no sender writes to it.
         for log in logs.iter().filter(|l| l.served && l.name != QUARANTINE) {
             if let Some(closed) = &log.closed {
-                why.push(format!("the {} log in {} takes nothing: {closed}", log.name, self.0.path));
+                why.push(format!("the {} WAL in {} is closed: {closed}", log.name, self.0.path));
             } else if log.fill >= store::PUSH_REFUSED_FROM {
                 why.push(format!(
-                    "the {} log in {} is {:.0} % full and refuses",
+                    "the {} WAL in {} is {:.0} % full and refuses new records",
                     log.name,
                     self.0.path,
                     log.fill * 100.0
@@ -121,7 +121,7 @@ impl StatusSource for Status {
     }
 }
 
-/// The sum over a log's shards; not served if it has none.
+/// Sums the statistics of a WAL's shards. A WAL without shards is reported as not served.
 fn log_status<'a>(name: &'static str, shards: impl IntoIterator<Item = &'a wal::Log>, store: &Store) -> LogStatus {
     shards.into_iter().map(wal::Log::stats).fold(LogStatus { name, ..LogStatus::default() }, |sum, stats| LogStatus {
         name,
@@ -135,16 +135,16 @@ fn log_status<'a>(name: &'static str, shards: impl IntoIterator<Item = &'a wal::
     })
 }
 
-/// One row a destination over all its signals and shards, the worst state first.
+/// Returns one row per destination, with the worst state of all its signals and shards.
 fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> {
     let mut rows: BTreeMap<String, DestinationStatus> = BTreeMap::new();
-    let nothing = BTreeMap::new();
+    let empty = BTreeMap::new();
     for served in store.logs() {
         let log = &served.log;
-        let processed = processed.get(&served.signal).unwrap_or(&nothing);
+        let processed = processed.get(&served.signal).unwrap_or(&empty);
         let configured: BTreeMap<_, _> = log.stats().destinations.into_iter().map(|d| (d.id, d.configured)).collect();
         for (id, ledger) in served.ledgers().iter() {
-            // Removed by `wal forget` since the start: it is no longer shown.
+            // Skip destinations that `wal forget` has removed since startup.
             let Some(configured) = configured.get(id) else { continue };
             let row = rows.entry(id.to_string()).or_insert_with(|| DestinationStatus {
                 info: ledger.account().info().clone(),
@@ -155,10 +155,10 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
                 ledgers: Vec::new(),
                 condition: Condition { pace: ledger.account().pace(Instant::now()), ..Condition::default() },
             });
-            if row.ledgers.last().is_none_or(|look| look.signal != served.signal) {
+            if row.ledgers.last().is_none_or(|row_ledger| row_ledger.signal != served.signal) {
                 row.ledgers.push(ledger.look(store.shards(served.signal), processed));
             }
-            if row.ledgers.last().is_some_and(|look| look.waiting.records == 0) {
+            if row.ledgers.last().is_some_and(|row_ledger| row_ledger.waiting.records == 0) {
                 ledger.settled();
             }
             let mut health = health_among_shards(ledger, store);
@@ -172,7 +172,7 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
             if health.last_error.as_ref().map(|e| e.at_ms) > row.last_error.as_ref().map(|e| e.at_ms) {
                 row.last_error = health.last_error.clone();
             }
-            condition(&mut row.condition, health);
+            merge_health(&mut row.condition, health);
         }
     }
     let mut rows: Vec<DestinationStatus> = rows.into_values().collect();
@@ -180,8 +180,8 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
     rows
 }
 
-/// The health of one shard. A shard knows only its own requests, and may hold the records of a single program, so its
-/// refusal counts as an ordinary failure while the destination accepts other records of the signal.
+/// Returns the health of one shard. A shard sees only its own requests and may hold the records of a single program, so
+/// its refusal counts as an ordinary failure while the destination accepts other records of the signal.
 fn health_among_shards(ledger: &Ledger, store: &Store) -> Health {
     let mut health = ledger.health();
     let Some(refusal) = &health.refusal else { return health };
@@ -197,8 +197,8 @@ fn health_among_shards(ledger: &Ledger, store: &Store) -> Health {
     health
 }
 
-/// Adds what is known of one signal and shard.
-fn condition(all: &mut Condition, one: Health) {
+/// Merges the health of one signal and shard into the destination's condition.
+fn merge_health(all: &mut Condition, one: Health) {
     for (reason, rejection) in one.rejections {
         let known = all.rejections.entry(reason).or_default();
         let records = known.records + rejection.records;
@@ -215,7 +215,7 @@ fn condition(all: &mut Condition, one: Health) {
     match (&mut all.refusal, one.refusal) {
         (Some(known), Some(refusal)) => {
             known.since_ms = known.since_ms.min(refusal.since_ms);
-            // The shards of a signal follow each other.
+            // `dedup` is enough, because the shards of a signal are adjacent.
             known.signals.extend(refusal.signals);
             known.signals.dedup();
         }
@@ -268,21 +268,21 @@ mod tests {
         let ledger = |shard: usize| {
             store.shards(signal)[shard].ledger(&wal::DestinationId::new("loki", "logs")).expect("registered")
         };
-        let shown = || {
+        let summary = || {
             let row = destinations(&store, &Processed::new()).remove(0);
             (row.state, row.condition.refusal.and_then(|refusal| refusal.status), row.condition.is_quarantine_full)
         };
 
         ledger(0).refused("HTTP 403 from http://127.0.0.1:1: forbidden".to_owned(), Duration::ZERO);
-        assert_eq!(shown(), (DestinationState::Refused, Some(403), false));
-        assert_eq!(shown().0.name(), "retrying", "consumers of the API know no other word for it");
+        assert_eq!(summary(), (DestinationState::Refused, Some(403), false));
+        assert_eq!(summary().0.name(), "retrying", "the API reports the refused state as `retrying`");
         // The times have a resolution of one millisecond.
         while ledger(1).health().accepted_at_ms <= ledger(0).health().failing_since_ms {
             ledger(1).succeeded();
         }
-        assert_eq!(shown(), (DestinationState::Retrying, None, false));
+        assert_eq!(summary(), (DestinationState::Retrying, None, false));
         ledger(0).quarantine_full(true);
-        assert_eq!(shown(), (DestinationState::Stopped, None, true));
+        assert_eq!(summary(), (DestinationState::Stopped, None, true));
         store.close();
     }
 }

@@ -1,7 +1,7 @@
 //! Notifies systemd (`Type=notify` or `notify-reload`) of readiness, reloads and shutdown, and feeds its watchdog.
 //!
-//! The watchdog is fed at half its period, after the store has responded. So a deadlock causes a restart, and a full disk or a dead
-//! backend does not.
+//! The watchdog is fed at half its interval, and only after the store has responded. A deadlock therefore causes a
+//! restart, but a full disk or an unreachable backend does not.
 
 use nix::time::{ClockId, clock_gettime};
 use std::ffi::OsString;
@@ -13,19 +13,17 @@ use std::time::Duration;
 use telemetry::StatusSource;
 use tokio::time::{MissedTickBehavior, timeout};
 
-/// A notification that systemd's socket does not take within this time is lost.
+/// A notification is dropped if systemd's socket does not accept it within this time.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The connection to systemd; does nothing where systemd did not start us. Cheap to clone.
+/// The connection to systemd. It does nothing if systemd did not start the process, and is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Systemd {
     socket: Option<Arc<UnixDatagram>>,
-    /// The watchdog interval.
     watchdog: Option<Duration>,
 }
 
 impl Systemd {
-    /// From the environment.
     pub fn from_environment() -> Systemd {
         Systemd::of(|name| std::env::var_os(name), std::process::id())
     }
@@ -44,70 +42,70 @@ impl Systemd {
         });
         let socket = connected
             .inspect_err(|e| {
-                tracing::warn!("systemd cannot be notified ({}): {e}", path.to_string_lossy());
+                tracing::warn!("cannot connect to systemd's notification socket {}: {e}", path.to_string_lossy());
             })
             .ok();
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
-        // The variables are inherited; only one process is meant.
-        let ours = number("WATCHDOG_PID").is_none_or(|meant| meant == u64::from(pid));
+        // Child processes inherit the variables, so WATCHDOG_PID identifies the process that they apply to.
+        let ours = number("WATCHDOG_PID").is_none_or(|watchdog_pid| watchdog_pid == u64::from(pid));
         let watchdog = number("WATCHDOG_USEC").filter(|us| ours && *us > 0).map(Duration::from_micros);
         Systemd { socket: socket.map(Arc::new), watchdog }
     }
 
-    /// The listeners are open; also ends what [`Systemd::reloading`] began. `what` is shown by `systemctl status`.
-    pub fn ready(&self, what: &str) {
-        self.notify(&format!("READY=1\nSTATUS={}", line(what)));
+    /// Reports that startup or a reload has finished. `systemctl status` shows `status`.
+    pub fn ready(&self, status: &str) {
+        self.notify(&format!("READY=1\nSTATUS={}", line(status)));
     }
 
-    /// The files are read again; until [`Systemd::ready`] `systemctl reload` waits.
+    /// Reports that a reload has started. `systemctl reload` waits until [`Systemd::ready`] is called.
     pub fn reloading(&self) {
         if self.socket.is_none() {
             return;
         }
         match clock_gettime(ClockId::CLOCK_MONOTONIC) {
-            // systemd compares this with the moment of its request.
+            // systemd compares this with the time of its reload request.
             Ok(now) => {
                 let us = now.tv_sec() * 1_000_000 + now.tv_nsec() / 1_000;
-                self.notify(&format!("RELOADING=1\nMONOTONIC_USEC={us}\nSTATUS=reading the configuration"));
+                self.notify(&format!("RELOADING=1\nMONOTONIC_USEC={us}\nSTATUS=reloading the configuration"));
             }
             Err(e) => {
-                tracing::warn!("the monotonic clock cannot be read, so systemd does not learn of the reload: {e}")
+                tracing::warn!("cannot read the monotonic clock to notify systemd of the reload: {e}")
             }
         }
     }
 
-    /// Shutdown has begun.
+    /// Reports that shutdown has started.
     pub fn stopping(&self) {
-        self.notify("STOPPING=1\nSTATUS=finishing calls in flight; the log stays");
+        self.notify("STOPPING=1\nSTATUS=shutting down; finishing requests in flight");
     }
 
-    /// Feeds the watchdog at half its interval, for as long as `source` gives a snapshot in time. Returns immediately without a notification socket.
+    /// Feeds the watchdog as long as `source` returns snapshots in time. Returns immediately if there is no watchdog.
     pub async fn run_watchdog(self, source: Arc<dyn StatusSource>) {
-        let (Some(allowed), true) = (self.watchdog, self.socket.is_some()) else { return };
-        let mut ticks = tokio::time::interval(allowed / 2);
+        let (Some(interval), true) = (self.watchdog, self.socket.is_some()) else { return };
+        let mut ticks = tokio::time::interval(interval / 2);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let looked_at = source.clone();
-            let mut look = tokio::task::spawn_blocking(move || drop(looked_at.snapshot()));
-            if timeout(allowed / 2, &mut look).await.is_err() {
-                tracing::error!("the watchdog is not fed: the store does not respond");
+            let status_source = source.clone();
+            let mut snapshot_task = tokio::task::spawn_blocking(move || drop(status_source.snapshot()));
+            if timeout(interval / 2, &mut snapshot_task).await.is_err() {
+                tracing::error!("the store is not responding; suspending systemd watchdog notifications");
                 // Do not start a second snapshot while one hangs.
-                let _ = look.await;
-                tracing::warn!("the store answers again");
+                let _ = snapshot_task.await;
+                tracing::warn!("the store is responding again");
             }
             self.notify("WATCHDOG=1");
         }
     }
 
-    fn notify(&self, words: &str) {
-        if let Some(Err(e)) = self.socket.as_ref().map(|socket| socket.send(words.as_bytes())) {
-            tracing::warn!("systemd did not receive {:?}: {e}", words.lines().next().unwrap_or_default());
+    fn notify(&self, message: &str) {
+        if let Some(Err(e)) = self.socket.as_ref().map(|socket| socket.send(message.as_bytes())) {
+            tracing::warn!("failed to send {:?} to systemd: {e}", message.lines().next().unwrap_or_default());
         }
     }
 }
 
-/// A second line would be a second variable.
+/// Joins the lines of `text`, because systemd would read each line as a separate variable.
 fn line(text: &str) -> String {
     text.split(['\n', '\r']).map(str::trim).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
@@ -119,10 +117,10 @@ mod tests {
     use telemetry::StatusSnapshot;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-    /// Both ends of the notification socket.
+    /// Returns both ends of a notification socket.
     fn listen(more: &'static [(&'static str, &'static str)]) -> (UnixDatagram, Systemd) {
         let name = format!("bulkhead-test-{}-{}", std::process::id(), fastrand::u64(..));
-        let theirs = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+        let systemd_socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         let ours = Systemd::of(
             |variable| match variable {
                 "NOTIFY_SOCKET" => Some(format!("@{name}").into()),
@@ -130,7 +128,7 @@ mod tests {
             },
             7,
         );
-        (theirs, ours)
+        (systemd_socket, ours)
     }
 
     fn received(socket: &UnixDatagram) -> String {
@@ -141,19 +139,19 @@ mod tests {
 
     #[test]
     fn each_notification_is_one_datagram_and_no_text_can_add_a_variable() {
-        let (theirs, ours) = listen(&[]);
+        let (systemd_socket, ours) = listen(&[]);
         ours.ready("serving\nMAINPID=1");
-        assert_eq!(received(&theirs), "READY=1\nSTATUS=serving; MAINPID=1");
+        assert_eq!(received(&systemd_socket), "READY=1\nSTATUS=serving; MAINPID=1");
         ours.reloading();
-        let reported = received(&theirs);
+        let reported = received(&systemd_socket);
         let us = reported.lines().find_map(|l| l.strip_prefix("MONOTONIC_USEC=")).expect(&reported);
         assert!(reported.starts_with("RELOADING=1\n") && us.parse::<u64>().unwrap() > 0, "{reported}");
         ours.stopping();
-        assert!(received(&theirs).starts_with("STOPPING=1\n"));
+        assert!(received(&systemd_socket).starts_with("STOPPING=1\n"));
     }
 
     #[test]
-    fn a_watchdog_meant_for_another_process_is_not_ours() {
+    fn a_watchdog_for_another_process_is_ignored() {
         let of = |more| listen(more).1.watchdog;
         assert_eq!(of(&[("WATCHDOG_USEC", "3000000")]), Some(Duration::from_secs(3)));
         assert_eq!(of(&[("WATCHDOG_USEC", "3000000"), ("WATCHDOG_PID", "7")]), Some(Duration::from_secs(3)));
@@ -161,7 +159,7 @@ mod tests {
         assert_eq!(of(&[("WATCHDOG_USEC", "0")]), None);
     }
 
-    /// A store whose lock the test holds. Each request reports whether it has met the lock.
+    /// A store that blocks while the flag is set. Each snapshot reports on the channel whether it blocked.
     struct Locked(AtomicBool, UnboundedSender<bool>);
 
     impl StatusSource for Locked {
@@ -177,11 +175,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_watchdog_is_not_fed_while_the_store_does_not_respond() {
-        let (theirs, ours) = listen(&[("WATCHDOG_USEC", "2000000")]);
-        theirs.set_nonblocking(true).unwrap();
-        let beats = || {
+        let (systemd_socket, ours) = listen(&[("WATCHDOG_USEC", "2000000")]);
+        systemd_socket.set_nonblocking(true).unwrap();
+        let count_pings = || {
             let mut bytes = [0; 64];
-            std::iter::from_fn(|| theirs.recv(&mut bytes).ok()).count()
+            std::iter::from_fn(|| systemd_socket.recv(&mut bytes).ok()).count()
         };
         let (requested, mut snapshots) = unbounded_channel();
         let store = Arc::new(Locked(AtomicBool::new(false), requested));
@@ -189,18 +187,18 @@ mod tests {
         for _ in 0..3 {
             snapshots.recv().await.unwrap();
         }
-        assert!(beats() >= 2, "each answer was reported before the next question");
+        assert!(count_pings() >= 2, "the watchdog is fed after each snapshot");
         store.0.store(true, Ordering::SeqCst);
         while !snapshots.recv().await.unwrap() {}
-        beats();
+        count_pings();
         for _ in 0..10 {
             tokio::time::advance(Duration::from_secs(1)).await;
             tokio::task::yield_now().await;
         }
-        assert_eq!(beats(), 0, "nothing vouches for a store that does not answer");
+        assert_eq!(count_pings(), 0, "the watchdog is not fed while the store blocks");
         store.0.store(false, Ordering::SeqCst);
         snapshots.recv().await.unwrap();
-        assert!(beats() > 0, "the watchdog is fed again");
+        assert!(count_pings() > 0, "the watchdog is fed again");
         watchdog_task.abort();
     }
 }

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is two folders up")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is two directories up")
 }
 
-/// Names of all crates that `package` is built from, on every target we build for.
+/// Returns the names of all crates that `package` depends on, without build and dev dependencies.
 fn tree(package: &str) -> BTreeSet<String> {
     let out = Command::new(env!("CARGO"))
         .current_dir(root())
@@ -20,7 +20,7 @@ fn tree(package: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn pure_crates_know_no_runtime_no_network_and_no_clock_crate() {
+fn pure_crates_do_not_depend_on_runtime_network_or_clock_crates() {
     const FORBIDDEN: [&str; 12] = [
         "tokio",
         "hyper",
@@ -44,7 +44,7 @@ fn pure_crates_know_no_runtime_no_network_and_no_clock_crate() {
 
 #[test]
 fn a_crate_uses_only_lower_layers() {
-    /// The table of ARCHITECTURE.md, from the top.
+    /// The layers in ARCHITECTURE.md, from top to bottom.
     const LAYERS: [&[&str]; 8] = [
         &["gateway"],
         &["admin"],
@@ -65,7 +65,7 @@ fn a_crate_uses_only_lower_layers() {
 }
 
 #[test]
-fn the_probe_holds_no_runtime_no_network_and_no_tls() {
+fn the_probe_does_not_depend_on_runtime_network_or_tls_crates() {
     let found = tree("privileged-probe");
     let forbidden: Vec<_> = found
         .iter()
@@ -76,8 +76,8 @@ fn the_probe_holds_no_runtime_no_network_and_no_tls() {
         })
         .collect();
     assert!(forbidden.is_empty(), "the privileged process must not depend on {forbidden:?}");
-    // Every crate in here runs with the right to look into other processes.
-    assert!(found.len() <= 130, "the probe is built from {} crates; at most 130", found.len());
+    // Each of these crates runs with the privilege to inspect other processes.
+    assert!(found.len() <= 130, "the probe is built from {} crates; the maximum is 130", found.len());
 }
 
 #[test]
@@ -107,9 +107,9 @@ fn one_version_of_each_protocol_crate() {
     }
 }
 
-/// Every file of ours with this extension.
+/// Collects the project's files with this extension.
 fn sources(dir: &Path, extension: &str, out: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).expect("a source folder").flatten() {
+    for entry in std::fs::read_dir(dir).expect("a source directory").flatten() {
         let path = entry.path();
         let name = entry.file_name();
         let skip = ["target", "node_modules", ".git", "dist"].iter().any(|s| name == *s);
@@ -122,11 +122,13 @@ fn sources(dir: &Path, extension: &str, out: &mut Vec<PathBuf>) {
 }
 
 #[test]
-fn unsafe_code_stays_in_the_files_that_argue_for_it() {
-    /// Each of these begins with its reasons. `ipc/src/sys.rs`: the groups of a socket's peer, which nix does not expose;
-    /// `privileged-probe/src/sys.rs`: systemd's socket, and calls that are made to be refused; `parser_sandbox/sys.rs`: fork, and
-    /// descriptors that arrive as numbers; `profiler/cells.rs`: a table shared with the kernel; `profiler/vdso.rs`: bytes of our own;
-    /// `allocator.rs`: returning free memory.
+fn unsafe_code_is_limited_to_the_allowed_files() {
+    /// Each of these files starts with its justification:
+    /// - `allocator.rs` implements the global allocator.
+    /// - `ipc/src/sys.rs` reads the groups of a socket's peer, which nix does not expose.
+    /// - `privileged-probe/src/sys.rs` adopts systemd's socket and verifies that forbidden system calls fail.
+    /// - `parser_sandbox/sys.rs` forks and receives file descriptors.
+    /// - `profiler/cells.rs` shares a table with the kernel, and `profiler/vdso.rs` reads the probe's own vDSO.
     const ALLOWED: [&str; 6] = [
         "gateway/src/allocator.rs",
         "ipc/src/sys.rs",
@@ -137,9 +139,9 @@ fn unsafe_code_stays_in_the_files_that_argue_for_it() {
     ];
     let mut files = Vec::new();
     sources(&root(), "rs", &mut files);
-    assert!(files.len() > 30, "the walk found the tree");
+    assert!(files.len() > 30, "too few source files were found");
     let word = concat!("un", "safe");
-    let opens: Vec<String> = files
+    let offenders: Vec<String> = files
         .iter()
         .filter(|p| !ALLOWED.iter().any(|a| p.ends_with(a)))
         .filter(|p| {
@@ -150,7 +152,7 @@ fn unsafe_code_stays_in_the_files_that_argue_for_it() {
         })
         .map(|p| p.display().to_string())
         .collect();
-    assert!(opens.is_empty(), "{word} code outside the list: {opens:?}");
+    assert!(offenders.is_empty(), "{word} code outside the list: {offenders:?}");
 }
 
 #[test]
@@ -172,7 +174,7 @@ fn the_architecture_page_is_short_and_names_files_that_exist() {
     assert!(missing.is_empty(), "ARCHITECTURE.md names files that do not exist: {missing:?}");
 }
 
-/// A heading as it is written in a link.
+/// Returns the link anchor of a heading.
 fn anchor(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
     words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
@@ -182,7 +184,7 @@ fn anchor(heading: &str) -> String {
 fn links_of_the_manual_lead_to_a_file_and_a_heading() {
     let (mut pages, mut broken) = (Vec::new(), Vec::new());
     sources(&root(), "md", &mut pages);
-    assert!(pages.len() > 30, "the walk found the manual");
+    assert!(pages.len() > 30, "too few Markdown files were found");
     for page in &pages {
         let text = std::fs::read_to_string(page).expect("a page");
         let prose = text.lines().filter(|line| !line.starts_with("    "));

@@ -1,26 +1,27 @@
-//! Accepts the flags of `alloy run`, so that a copied command line starts the gateway.
+//! Accepts the flags of `alloy run`, so that an existing Alloy command line starts the gateway.
 //!
-//! Each flag is logged with its replacement, or as ignored. The configuration file must have been converted (`gateway convert`).
+//! Each flag is logged with its replacement, or as ignored. The configuration file must have been converted (`gateway
+//! convert`).
 
 use config::{Finding, Layer, Override, OverrideValue};
 use std::ffi::OsString;
 
-/// What becomes of a flag's value.
-enum Meaning {
-    /// It is at this path of the configuration, and this is how to write it.
+/// How an Alloy flag is translated.
+enum Translation {
+    /// Sets a configuration key. Holds the key and the recommended replacement.
     Path(&'static str, &'static str),
-    /// A list with commas between, at this path.
+    /// Sets a configuration key to a comma-separated list.
     List(&'static str, &'static str),
-    /// The flag is not needed, with the reason.
+    /// The flag is not needed. Holds the reason.
     Ignored(&'static str),
-    /// An unsupported flag, with the remedy.
+    /// The flag is not supported. Holds the remedy.
     Removed(&'static str),
 }
 
-use Meaning::{Ignored, List, Path, Removed};
+use Translation::{Ignored, List, Path, Removed};
 
-/// Every flag of `alloy run`, by prefix; the first match counts.
-const FLAGS: [(&str, Meaning); 21] = [
+/// The flags of `alloy run`, by name or prefix. The first match applies.
+const FLAGS: [(&str, Translation); 21] = [
     ("server.http.listen-addr", Path("http.listen", "--http ADDR")),
     ("storage.path", Path("storage.path", "--storage DIR")),
     ("cluster.enabled", Path("cluster.enabled", "cluster: { enabled: true }")),
@@ -31,23 +32,23 @@ const FLAGS: [(&str, Meaning); 21] = [
     ("cluster.join-addresses", List("cluster.join", "cluster: { join: [ ... ] }")),
     (
         "cluster.discover-peers",
-        Removed("name the members below `cluster.join`; `dns+NAME` resolves all addresses of a name"),
+        Removed("list the members in `cluster.join`; `dns+NAME` resolves all addresses of a name"),
     ),
-    ("cluster.enable-tls", Removed("name the secret of the members as `cluster.key_file`: it encrypts their messages")),
-    ("cluster.tls-", Removed("name the secret of the members as `cluster.key_file`: it encrypts their messages")),
-    ("cluster.wait-timeout", Removed("members wait for `cluster.wait_for_size` without an end")),
-    ("cluster.", Ignored("members find the way by themselves")),
-    ("server.http.ui-path-prefix", Ignored("the page is at /")),
-    ("server.http.", Ignored("it needs no setting")),
-    ("stability.level", Ignored("there is one level")),
-    ("disable-reporting", Ignored("nothing is ever reported")),
+    ("cluster.enable-tls", Removed("set `cluster.key_file`; this shared key encrypts cluster traffic")),
+    ("cluster.tls-", Removed("set `cluster.key_file`; this shared key encrypts cluster traffic")),
+    ("cluster.wait-timeout", Removed("remove the flag; `cluster.wait_for_size` has no timeout")),
+    ("cluster.", Ignored("the cluster configures this automatically")),
+    ("server.http.ui-path-prefix", Ignored("the web UI is always served at /")),
+    ("server.http.", Ignored("the gateway has no such setting")),
+    ("stability.level", Ignored("the gateway has no stability levels")),
+    ("disable-reporting", Ignored("the gateway never sends usage reports")),
     ("config.format", Removed("convert the file once: `gateway convert --from ...`")),
-    ("config.", Ignored("it needs no setting")),
-    ("feature.", Ignored("it needs no setting")),
-    ("windows.", Ignored("it needs no setting")),
+    ("config.", Ignored("the gateway has no such setting")),
+    ("feature.", Ignored("the gateway has no such setting")),
+    ("windows.", Ignored("the gateway has no such setting")),
 ];
 
-/// Flags of Alloy that may be given without a value.
+/// Alloy flags that may be given without a value.
 const SWITCHES: [&str; 6] = [
     "cluster.enabled",
     "cluster.enable-tls",
@@ -57,81 +58,83 @@ const SWITCHES: [&str; 6] = [
     "config.bypass-conversion-errors",
 ];
 
-/// What was taken out of a command line.
+/// The overrides and warnings that result from the Alloy flags of a command line.
 #[derive(Debug, Default)]
 pub(super) struct TranslatedFlags {
     pub(super) overrides: Vec<Override>,
     pub(super) notices: Vec<Finding>,
 }
 
-/// Takes Alloy's flags out of the arguments of `run`, which begin after the program's name and the verb.
+/// Removes Alloy's flags from `args` and translates them. The first two arguments are the program name and `run`.
 pub(super) fn take(args: &mut Vec<OsString>) -> TranslatedFlags {
-    let (mut taken, mut left) = (TranslatedFlags::default(), Vec::new());
+    let (mut translated, mut remaining) = (TranslatedFlags::default(), Vec::new());
     let mut rest = std::mem::take(args).into_iter().peekable();
-    left.extend(rest.by_ref().take(2));
+    remaining.extend(rest.by_ref().take(2));
     while let Some(arg) = rest.next() {
         let Some(word) = arg.to_str() else {
-            left.push(arg);
+            remaining.push(arg);
             continue;
         };
         let (name, value) = match word.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (word, None),
         };
-        let known =
-            name.strip_prefix("--").and_then(|name| Some((name, FLAGS.iter().find(|(flag, _)| fits(name, flag))?)));
-        if let Some((name, (_, meaning))) = known {
+        let known = name
+            .strip_prefix("--")
+            .and_then(|name| Some((name, FLAGS.iter().find(|(flag, _)| flag_matches(name, flag))?)));
+        if let Some((name, (_, translation))) = known {
             let is_switch = SWITCHES.contains(&name) || name.starts_with("feature.");
             let value = value.or_else(|| if is_switch { None } else { rest.next()?.into_string().ok() });
-            taken.flag(name, &value.unwrap_or_else(|| "true".to_owned()), meaning);
+            translated.flag(name, &value.unwrap_or_else(|| "true".to_owned()), translation);
         } else if !word.starts_with('-') && !word.is_empty() {
-            left.extend(taken.file(word));
+            remaining.extend(translated.file(word));
         } else {
-            // Every flag of ours takes a value, which must not be taken for the file.
-            let alone =
+            // Every gateway flag has a value, which must not be mistaken for the configuration file.
+            let has_no_separate_value =
                 value.is_some() || matches!(word, "-h" | "--help") || (word.starts_with("-c") && word.len() > 2);
-            left.push(arg);
-            left.extend(rest.next_if(|_| !alone));
+            remaining.push(arg);
+            remaining.extend(rest.next_if(|_| !has_no_separate_value));
         }
     }
-    *args = left;
-    taken
+    *args = remaining;
+    translated
 }
 
-/// A flag of the table that ends in a dot or a dash matches as a prefix.
-fn fits(name: &str, flag: &str) -> bool {
+/// A `flag` that ends in a dot or a dash matches as a prefix.
+fn flag_matches(name: &str, flag: &str) -> bool {
     name == flag || (flag.ends_with(['.', '-']) && name.starts_with(flag))
 }
 
 impl TranslatedFlags {
-    fn flag(&mut self, name: &str, value: &str, meaning: &Meaning) {
+    fn flag(&mut self, name: &str, value: &str, translation: &Translation) {
         let name = format!("--{name}");
-        let (given, help) = match meaning {
-            Path(path, ours) => (Some(OverrideValue::At(path, value.to_owned())), format!("write `{ours}`")),
-            List(path, ours) => {
+        let (given, help) = match translation {
+            Path(path, replacement) => {
+                (Some(OverrideValue::At(path, value.to_owned())), format!("write `{replacement}`"))
+            }
+            List(path, replacement) => {
                 let items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
                 let items: Vec<String> = items.map(|item| format!("{item:?}")).collect();
-                (Some(OverrideValue::Set(format!("{path}=[{}]", items.join(", ")))), format!("write `{ours}`"))
+                (Some(OverrideValue::Set(format!("{path}=[{}]", items.join(", ")))), format!("write `{replacement}`"))
             }
-            Ignored(why) => (None, format!("leave it out: {why}")),
+            Ignored(why) => (None, format!("remove the flag; {why}")),
             Removed(fix) => (None, (*fix).to_owned()),
         };
-        let what =
-            if given.is_some() { "is Alloy's flag and is understood" } else { "is Alloy's flag and does nothing here" };
-        self.notices.push(Finding::warning("", None, format!("`{name}` {what}")).help(help));
+        let message =
+            if given.is_some() { "is an Alloy flag and was translated" } else { "is an Alloy flag and is ignored" };
+        self.notices.push(Finding::warning("", None, format!("`{name}` {message}")).help(help));
         self.overrides.extend(given.map(|value| Override { layer: Layer::Flag, name, value }));
     }
 
-    /// Alloy takes its file as a positional argument; the gateway takes it with `-c`.
+    /// Translates Alloy's positional configuration file to `-c`.
     fn file(&mut self, path: &str) -> Vec<OsString> {
         if path.ends_with(".alloy") || path.ends_with(".river") {
-            let help = format!(
-                "convert it once: `gateway convert --from alloy {path} --output gateway.yaml`, and name that file"
-            );
-            self.notices.push(Finding::error("", None, format!("{path} is written in Alloy's language")).help(help));
+            let help =
+                format!("run `gateway convert --from alloy {path} --output gateway.yaml`, then use `-c gateway.yaml`");
+            self.notices.push(Finding::error("", None, format!("{path} is an Alloy configuration")).help(help));
             return Vec::new();
         }
-        let finding = Finding::warning("", None, format!("{path} is taken for the configuration"));
+        let finding = Finding::warning("", None, format!("{path} is used as the configuration file"));
         self.notices.push(finding.help(format!("write `-c {path}`")));
         vec!["-c".into(), path.into()]
     }
@@ -141,50 +144,51 @@ impl TranslatedFlags {
 mod tests {
     use super::*;
 
-    fn taken(line: &str) -> (String, TranslatedFlags) {
+    fn translate(line: &str) -> (String, TranslatedFlags) {
         let mut args: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
-        let taken = take(&mut args);
-        let left: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
-        (left.join(" "), taken)
+        let translated = take(&mut args);
+        let remaining: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
+        (remaining.join(" "), translated)
     }
 
     /// The arguments that Alloy's chart writes, with the file converted.
-    const CHART: &str = "gateway run /etc/bulkhead/gateway.yaml --storage.path=/var/lib/x --server.http.listen-addr=0.0.0.0:12345 \
-        --server.http.ui-path-prefix=/ --disable-reporting --cluster.enabled=true --cluster.join-addresses=a-cluster,b:1 \
-        --cluster.name=c --stability.level=generally-available";
+    const CHART: &str = "gateway run /etc/bulkhead/gateway.yaml --storage.path=/var/lib/x \
+        --server.http.listen-addr=0.0.0.0:12345 --server.http.ui-path-prefix=/ --disable-reporting \
+        --cluster.enabled=true --cluster.join-addresses=a-cluster,b:1 --cluster.name=c \
+        --stability.level=generally-available";
 
     #[test]
-    fn the_line_of_alloys_chart_becomes_ours() {
-        let (left, taken) = taken(CHART);
-        assert_eq!(left, "gateway run -c /etc/bulkhead/gateway.yaml");
+    fn the_command_line_of_alloys_chart_is_translated() {
+        let (remaining, translated) = translate(CHART);
+        assert_eq!(remaining, "gateway run -c /etc/bulkhead/gateway.yaml");
         let reported = |given: &Override| match &given.value {
             OverrideValue::At(path, text) => format!("{} {path}={text}", given.name),
             OverrideValue::Set(text) => format!("{} {text}", given.name),
         };
-        let wanted = [
+        let expected = [
             "--storage.path storage.path=/var/lib/x",
             "--server.http.listen-addr http.listen=0.0.0.0:12345",
             "--cluster.enabled cluster.enabled=true",
             "--cluster.join-addresses cluster.join=[\"a-cluster\", \"b:1\"]",
             "--cluster.name cluster.name=c",
         ];
-        assert_eq!(taken.overrides.iter().map(reported).collect::<Vec<_>>(), wanted);
-        assert_eq!(taken.notices.len(), 9, "each word of the old line is named once");
+        assert_eq!(translated.overrides.iter().map(reported).collect::<Vec<_>>(), expected);
+        assert_eq!(translated.notices.len(), 9, "each Alloy argument gets one notice");
     }
 
     #[test]
-    fn our_own_flags_pass_and_values_are_not_taken_for_files() {
-        let ours = "gateway run -c a.yaml --set a.b=c --http 127.0.0.1:1 --storage=/d -cb.yaml";
-        let (left, found) = taken(ours);
-        assert_eq!((left.as_str(), found.notices.len()), (ours, 0));
-        let (left, found) = taken("gateway run --storage.path /d --cluster.enabled --http x");
-        assert_eq!((left.as_str(), found.overrides.len()), ("gateway run --http x", 2));
+    fn gateway_flags_are_kept_and_their_values_are_not_treated_as_files() {
+        let line = "gateway run -c a.yaml --set a.b=c --http 127.0.0.1:1 --storage=/d -cb.yaml";
+        let (remaining, found) = translate(line);
+        assert_eq!((remaining.as_str(), found.notices.len()), (line, 0));
+        let (remaining, found) = translate("gateway run --storage.path /d --cluster.enabled --http x");
+        assert_eq!((remaining.as_str(), found.overrides.len()), ("gateway run --http x", 2));
     }
 
     #[test]
-    fn a_file_of_alloy_is_refused_with_the_way_to_convert_it() {
-        let (left, found) = taken("gateway run /etc/alloy/config.alloy");
-        assert_eq!(left, "gateway run");
+    fn an_alloy_file_is_rejected_with_the_convert_command() {
+        let (remaining, found) = translate("gateway run /etc/alloy/config.alloy");
+        assert_eq!(remaining, "gateway run");
         let help = found.notices[0].help.as_deref().unwrap_or_default();
         assert!(help.contains("gateway convert --from alloy /etc/alloy/config.alloy"), "{help}");
     }

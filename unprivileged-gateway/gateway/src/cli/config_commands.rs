@@ -1,11 +1,12 @@
-//! The verbs that only read the configuration: `gateway check` and `gateway config`.
+//! The commands that only read the configuration: `gateway check` and `gateway config`.
 
 use super::{Exit, Format};
 use crate::commands::preflight::{CheckKind, PreflightResult, preflight};
 use config::{Environment, Findings, Loaded, Request, SystemEnvironment};
 use std::io::{self, Write};
 
-/// `gateway check`. Findings go to `err`, what was found in order to `out`; with `Format::Json` one object to `out`.
+/// Runs `gateway check`. Passed checks are written to `out` and problems to `err`; `Format::Json` writes one object to
+/// `out`.
 pub fn check(
     request: &Request,
     offline: bool,
@@ -14,11 +15,11 @@ pub fn check(
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
     let loaded = config::load(request, &SystemEnvironment);
-    let answers = match &loaded {
+    let results = match &loaded {
         Ok(loaded) if !offline => preflight(&loaded.config),
         _ => Vec::new(),
     };
-    let exit = if loaded.is_err() { Exit::Config } else { worst(&answers) };
+    let exit = if loaded.is_err() { Exit::Config } else { exit_for(&results) };
     let findings = match &loaded {
         Ok(loaded) => &loaded.findings,
         Err(findings) => findings,
@@ -26,42 +27,43 @@ pub fn check(
     if format == Format::Json {
         let mut json = findings.json();
         json["ok"] = (exit == Exit::Success).into();
-        json["reached"] = serde_json::to_value(&answers).unwrap_or_default();
+        json["reached"] = serde_json::to_value(&results).unwrap_or_default();
         writeln!(out, "{json:#}")?;
         return Ok(exit);
     }
     match &loaded {
         Err(findings) => writeln!(err, "{findings}")?,
-        Ok(loaded) => report(loaded, &answers, out, err)?,
+        Ok(loaded) => report(loaded, &results, out, err)?,
     }
     Ok(exit)
 }
 
-fn report(loaded: &Loaded, answers: &[PreflightResult], out: &mut dyn Write, err: &mut dyn Write) -> io::Result<()> {
+fn report(loaded: &Loaded, results: &[PreflightResult], out: &mut dyn Write, err: &mut dyn Write) -> io::Result<()> {
     write!(err, "{}", loaded.findings.render())?;
-    for answer in answers {
-        match answer.ok {
-            true => writeln!(out, "ok     {}: {}", answer.path, answer.text)?,
-            false => writeln!(err, "failed {}: {}", answer.path, answer.text)?,
+    for result in results {
+        match result.ok {
+            true => writeln!(out, "ok     {}: {}", result.path, result.text)?,
+            false => writeln!(err, "failed {}: {}", result.path, result.text)?,
         }
     }
-    let failed = answers.iter().filter(|answer| !answer.ok).count();
+    let failed = results.iter().filter(|result| !result.ok).count();
     let subject = match loaded.files.as_slice() {
-        [] => "the built-in local view".to_owned(),
+        [] => "the built-in configuration".to_owned(),
         files => files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", "),
     };
     match (failed, loaded.findings.warnings()) {
-        (0, 0) => writeln!(out, "{subject}: fine"),
-        (0, _) => writeln!(out, "{subject}: fine, {}", loaded.findings.count()),
+        (0, 0) => writeln!(out, "{subject}: valid"),
+        (0, _) => writeln!(out, "{subject}: valid, {}", loaded.findings.count()),
         (failed, _) => {
-            writeln!(err, "{subject}: the configuration is sound, but {failed} of {} checks have failed", answers.len())
+            writeln!(err, "{subject}: the configuration is valid, but {failed} of {} checks failed", results.len())
         }
     }
 }
 
-/// A missing file is a mistake in the configuration; a folder or a backend may be repaired without touching it.
-fn worst(answers: &[PreflightResult]) -> Exit {
-    let failed = |subject| answers.iter().any(|answer| !answer.ok && answer.subject == subject);
+/// A missing file counts as a configuration error. Storage and backends can be repaired without changing the
+/// configuration, so they have their own exit codes.
+fn exit_for(results: &[PreflightResult]) -> Exit {
+    let failed = |subject| results.iter().any(|result| !result.ok && result.subject == subject);
     if failed(CheckKind::File) {
         Exit::Config
     } else if failed(CheckKind::Storage) {
@@ -73,13 +75,11 @@ fn worst(answers: &[PreflightResult]) -> Exit {
     }
 }
 
-/// `gateway config schema`.
 pub fn config_schema(out: &mut dyn Write) -> io::Result<Exit> {
     writeln!(out, "{:#}", config::schema())?;
     Ok(Exit::Success)
 }
 
-/// `gateway config print`.
 pub fn config_print(
     request: &Request,
     explain: bool,
@@ -97,7 +97,7 @@ pub fn config_print(
     Ok(Exit::Success)
 }
 
-/// What a start with a bad configuration prints.
+/// Prints the findings of an invalid configuration.
 pub fn refuse(findings: &Findings, err: &mut dyn Write) -> io::Result<Exit> {
     writeln!(err, "{findings}")?;
     Ok(Exit::Config)

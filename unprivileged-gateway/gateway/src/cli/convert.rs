@@ -6,35 +6,35 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub(super) struct ConvertArgs {
-    /// Whose files these are.
-    #[arg(long, value_name = "WHOSE", env = "BULKHEAD_FROM", hide_env_values = true, default_value = "alloy")]
+    /// Format of the input files.
+    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FROM", hide_env_values = true, default_value = "alloy")]
     from: SourceFormat,
-    /// Files, or a folder with *.alloy.
+    /// Input files, or a directory that contains *.alloy files.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// File to write the configuration to; default: standard output.
+    /// Write the configuration to this file [default: standard output].
     #[arg(short, long, value_name = "FILE", env = "BULKHEAD_OUTPUT", hide_env_values = true)]
     output: Option<PathBuf>,
-    /// File to write the report to (Markdown): what was kept, changed or lost, with lines, and which secrets to put where.
+    /// Write a Markdown report to this file. It lists what was kept, changed or lost, and the secrets to create.
     #[arg(long, value_name = "FILE", env = "BULKHEAD_REPORT", hide_env_values = true)]
     report: Option<PathBuf>,
-    /// What Prometheus answers at /api/v1/targets, or Alloy for its parts, saved as JSON: the report then lists which targets would be lost or
-    /// change.
+    /// JSON saved from Prometheus' /api/v1/targets or Alloy's component API. The report then lists the targets that
+    /// would be lost or changed.
     #[arg(long, value_name = "FILE", env = "BULKHEAD_TARGETS", hide_env_values = true)]
     targets: Vec<PathBuf>,
 }
 
-/// Whose files are converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SourceFormat {
-    /// Grafana Alloy.
+    /// Grafana Alloy configuration.
     Alloy,
-    /// Values of its Helm chart; they become values of ours.
+    /// Values of Alloy's Helm chart, which are converted to values of Bulkhead's chart.
     AlloyChart,
-    /// prometheus.yml.
+    /// Prometheus configuration (prometheus.yml).
     Prometheus,
+    /// Promtail configuration.
     Promtail,
-    /// OpenTelemetry's collector.
+    /// OpenTelemetry Collector configuration.
     Otelcol,
 }
 

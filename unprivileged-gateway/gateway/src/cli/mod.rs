@@ -1,6 +1,7 @@
 //! Parses the command line into an [`Invocation`].
 //!
-//! Every flag has a variable, `BULKHEAD_` and the flag's name; a flag wins over its variable, both over the files.
+//! Every flag has an environment variable, named `BULKHEAD_` plus the flag's name. Flags override variables, and both
+//! override the configuration files.
 
 mod alloy;
 mod config_commands;
@@ -26,17 +27,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How this program ends; the numbers are part of the outside contract.
+/// The exit codes, which are part of the public interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Also after a drained SIGTERM.
+    /// The command succeeded, or the gateway shut down cleanly.
     Success = 0,
-    /// Failed at run time.
+    /// The command failed at run time.
     Failed = 1,
-    /// The command line was wrong.
+    /// The command line is invalid.
     Usage = 2,
-    /// Converted, but not everything.
+    /// Parts of the input could not be converted.
     IncompleteConversion = 4,
     /// A port, peer or backend is not available.
     Unavailable = 69,
@@ -54,7 +55,6 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// What was requested.
 #[derive(Clone, Debug)]
 pub enum Invocation {
     Run { request: Request, log_format: LogFormat, log_level: Option<String> },
@@ -66,7 +66,7 @@ pub enum Invocation {
     Wal { request: Request, verb: WalCommand },
     Relabel { rules: PathBuf, labels: Labels, format: Format },
     Targets { request: Request, shown: ShownTargets },
-    Top { request: Request, pace: RefreshOptions },
+    Top { request: Request, refresh: RefreshOptions },
     Cluster { request: Request, verb: ClusterCommand },
     Leave { request: Request },
     Query { request: Request, query: Query },
@@ -74,26 +74,35 @@ pub enum Invocation {
     Convert(ConvertRequest),
     LogLevel { request: Request, level: String },
     Support { request: Request, output: Option<PathBuf> },
-    Man { folder: PathBuf },
+    Man { dir: PathBuf },
     Completions { shell: clap_complete::Shell },
 }
 
-/// Shortest time between two looks at a running gateway.
+/// The minimum refresh interval of `gateway top`.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 const USAGE: &str = "gateway [run] [-c gateway.yaml] [OPTIONS] | gateway <COMMAND>";
 
-/// Shown only below the long help, like what follows: the short help has no space for them.
-const EXAMPLES: &str = "gateway                    keep and show the last minutes of what this machine sends
-gateway -c gateway.yaml    receive and forward as configured";
+/// Shown only in the long help, as is [`EXIT_CODES`].
+const EXAMPLES: &str = "gateway                    show recent local telemetry in the web UI
+gateway -c gateway.yaml    receive and forward telemetry as configured";
 
-const EXIT_CODES: &str = "Flags are listed by `gateway run --help`; each is also a variable: BULKHEAD_OTLP_GRPC and so on.
-Exit: 0 fine, 1 failed, 2 usage, 4 converted with losses, 69 backend or port, 74 storage, 77 privilege, 78 configuration";
+const EXIT_CODES: &str = "
+`gateway run --help` lists the flags. Each has an environment variable, such as BULKHEAD_OTLP_GRPC.
 
-/// Receives, keeps on disk, forwards and shows telemetry.
+Exit codes: 0 success, 1 failure, 2 invalid usage, 4 incomplete conversion, 69 backend or port
+unavailable, 74 storage error, 77 missing privilege, 78 invalid configuration";
+
+/// Receive telemetry, store it on disk, forward it and show it in a web UI.
 #[derive(Parser)]
-#[command(name = "gateway", version, after_long_help = format!("{EXAMPLES}\n{EXIT_CODES}"), override_usage = USAGE, max_term_width = 120)]
-// `gateway VERB --help` prints the same, and the short help has no space for both.
+#[command(
+    name = "gateway",
+    version,
+    after_long_help = format!("{EXAMPLES}\n{EXIT_CODES}"),
+    override_usage = USAGE,
+    max_term_width = 120
+)]
+// `gateway COMMAND --help` is equivalent, and omitting `help` keeps the list of commands short.
 #[command(disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
@@ -102,68 +111,73 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum CliCommand {
-    /// Run the gateway; the default, so the word may be left out.
+    /// Run the gateway (the default command).
     Run(RunArgs),
-    /// List services with their requests, errors and latency; what changed comes first.
+    /// List services with their request rate, errors and latency, changed services first.
     Services(QueryArgs<FormatArgs>),
     /// Print or search the stored log lines.
     Logs(QueryArgs<query::LogsQuery>),
-    /// List the stored requests, or print one trace as a tree.
+    /// List the stored spans, or print one trace as a tree.
     Traces(QueryArgs<query::TracesQuery>),
-    /// Show which functions used the CPU, or save that as pprof.
+    /// Show the functions that use the most CPU, or save a profile in pprof format.
     Profile(QueryArgs<query::ProfileQuery>),
-    /// Show what the configuration of -c would change in the running gateway.
+    /// Show how the configuration given with -c differs from the running one.
     Diff(QueryArgs<FormatArgs>),
-    /// Report everything that is wrong with a configuration.
+    /// Validate a configuration and report all errors.
     ///
-    /// Without --offline also whether its folder can be written, its files read and its backends reached.
+    /// Without --offline, also check that the storage directory is writable, that referenced files are readable and
+    /// that the backends are reachable.
     Check(CheckArgs),
-    /// Test what the rules of a configuration do to records, targets and series.
+    /// Run unit tests for the processing and relabelling rules of a configuration.
     ///
-    /// FILE lists what comes in and what is to come out. Ends with 1 if a case fails.
+    /// Each FILE lists inputs and their expected results. Exits with 1 if a test fails.
     Test(TestArgs),
     /// Show the configuration or its schema.
     Config(ShowArgs),
     /// Send sample logs and traces to a running gateway.
     Demo(DemoArgs),
-    /// Look into the write-ahead log.
+    /// Inspect and manage the write-ahead log (WAL) and the quarantine.
     Wal(WalArgs),
-    /// Show what relabelling rules make of a label set.
+    /// Apply relabelling rules to a label set and show each step.
     Relabel(RelabelArgs),
-    /// List what the running gateway scrapes, and what is wrong with it.
+    /// List the running gateway's scrape targets and their errors.
     Targets(TargetsArgs),
-    /// Watch what the running gateway takes in, sends and holds back.
+    /// Show live ingestion rates, delivery rates and backlogs.
     ///
-    /// At a terminal until q or Ctrl-C; elsewhere one table after the other.
+    /// On a terminal, the display refreshes until you press q or Ctrl-C. Otherwise the tables are printed one after
+    /// another.
     Top(TopArgs),
     /// Query the running gateway about its cluster.
     Cluster(ClusterArgs),
-    /// Have the running gateway hand over what it holds, and end.
+    /// Make the running gateway hand over its backlog and exit.
     ///
-    /// Another member of its cluster takes it and sends it on.
+    /// Another member of the cluster receives the backlog and delivers it.
     Leave(LeaveArgs),
-    /// Rewrite the configuration of Alloy or another collector as ours.
+    /// Convert an Alloy, Prometheus, Promtail or OpenTelemetry Collector configuration.
     ///
-    /// Ends with 4 if something has no counterpart; the report lists what, where, and what to do. Several files are one configuration.
+    /// Multiple files are treated as one configuration. Exits with 4 if a part cannot be converted; the report lists
+    /// each such part with its location and a remedy.
     Convert(convert::ConvertArgs),
-    /// Change the log level of the running gateway, until it ends.
+    /// Change the log level of the running gateway until it exits.
     LogLevel(LogLevelArgs),
-    /// Collect diagnostics into one file, secrets masked.
+    /// Collect diagnostics in an archive, with secrets masked.
     Support(SupportArgs),
-    /// Write the manual pages into a folder.
+    /// Write the manual pages to a directory.
     Man {
+        /// Output directory, which is created if necessary.
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
-    /// Print the completions for a shell.
+    /// Print a shell completion script.
     Completions { shell: clap_complete::Shell },
 }
 
-/// What decides the configuration; the same for every verb that needs one.
+/// The flags that select the configuration.
 // Global, so that the file can follow a subcommand such as `gateway wal export`.
 #[derive(Args)]
 struct ConfigArgs {
-    /// File, or folder whose *.yaml are read in name order; repeat it, later wins. Without it: the built-in local view.
+    /// Configuration file, or a directory whose *.yaml files are read in name order. Can be repeated; later files
+    /// override earlier ones. Without it, the built-in configuration runs the local view.
     #[arg(
         global = true,
         short = 'c',
@@ -173,34 +187,36 @@ struct ConfigArgs {
         hide_env_values = true
     )]
     config: Vec<PathBuf>,
-    /// Folder that holds every accepted record until it is delivered.
+    /// Directory in which accepted records are stored until they are delivered.
     #[arg(global = true, long, value_name = "DIR", env = "BULKHEAD_STORAGE", hide_env_values = true)]
     storage: Option<String>,
-    /// Address of the web UI, the API, health and metrics.
+    /// Listen address of the web UI, API, health checks and metrics.
     #[arg(global = true, long, value_name = "ADDR", env = "BULKHEAD_HTTP", hide_env_values = true)]
     http: Option<String>,
-    /// Address for OTLP over gRPC.
+    /// Listen address for OTLP over gRPC.
     #[arg(global = true, long, value_name = "ADDR", env = "BULKHEAD_OTLP_GRPC", hide_env_values = true)]
     otlp_grpc: Option<String>,
-    /// Address for OTLP over HTTP.
+    /// Listen address for OTLP over HTTP.
     #[arg(global = true, long, value_name = "ADDR", env = "BULKHEAD_OTLP_HTTP", hide_env_values = true)]
     otlp_http: Option<String>,
-    /// One value of the configuration, such as storage.max=16GiB; repeat it. As a variable: one a line.
+    /// Override a configuration value, such as storage.max=16GiB. Can be repeated; the environment variable holds one
+    /// value per line.
     #[arg(global = true, long, value_name = "PATH=VALUE", env = "BULKHEAD_SET", hide_env_values = true)]
     set: Vec<String>,
 }
 
-/// The help heading of these flags, where they would crowd out a verb's own.
+/// The help heading that separates [`ConfigArgs`] from a command's own flags.
 const CONFIGURATION: &str = "Configuration";
 
 #[derive(Args)]
 struct RunArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// How the program's own log is written; auto: text on a terminal, JSON lines otherwise.
+    /// Format of the process log; auto selects text on a terminal and JSON lines otherwise.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_LOG_FORMAT", hide_env_values = true, default_value = "auto")]
     log_format: LogFormat,
-    /// Log level: error, warn, info, debug, trace, or parts with a level each, such as info,gateway::scrape=debug [default: info].
+    /// Log level: error, warn, info, debug or trace. Modules can have their own level, as in info,gateway::scrape=debug
+    /// [default: info].
     #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LOG_LEVEL", hide_env_values = true)]
     log_level: Option<String>,
 }
@@ -209,7 +225,8 @@ struct RunArgs {
 struct LogLevelArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// error, warn, info, debug, trace, or parts with a level each, such as info,gateway::scrape=debug.
+    /// New log level: error, warn, info, debug or trace. Modules can have their own level, as in
+    /// info,gateway::scrape=debug.
     #[arg(value_name = "LEVEL")]
     level: String,
 }
@@ -218,12 +235,11 @@ struct LogLevelArgs {
 struct SupportArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// File to write, or - for the standard output; default: bulkhead-support-TIME.tar.gz in this folder.
+    /// Write the archive to this file, or to standard output with - [default: bulkhead-support-TIME.tar.gz].
     #[arg(short, long, value_name = "FILE", env = "BULKHEAD_OUTPUT", hide_env_values = true)]
     output: Option<PathBuf>,
 }
 
-/// How the program's own log is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     Auto,
@@ -232,7 +248,7 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// None: it depends on whether stderr is a terminal.
+    /// Returns `None` if the format depends on whether stderr is a terminal.
     pub fn is_json(self) -> Option<bool> {
         match self {
             LogFormat::Json => Some(true),
@@ -246,10 +262,10 @@ impl LogFormat {
 struct CheckArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Check the text alone: no folder, file or backend is tried.
+    /// Validate only the configuration, without accessing storage, referenced files or backends.
     #[arg(long, env = "BULKHEAD_OFFLINE", hide_env_values = true, value_parser = FalseyValueParser::new())]
     offline: bool,
-    /// Text for users, or JSON for scripts.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
 }
@@ -258,15 +274,14 @@ struct CheckArgs {
 struct TestArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// YAML files with a list `tests`.
+    /// YAML files that contain a `tests` list.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Text for users, or JSON for scripts.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
 }
 
-/// Text for users, or JSON for scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     Text,
@@ -285,20 +300,20 @@ struct ShowArgs {
 enum ConfigCommand {
     /// Print the JSON schema of the configuration, for editors.
     Schema,
-    /// Print the effective configuration, secrets masked.
+    /// Print the effective configuration with secrets masked.
     Print(PrintArgs),
 }
 
 #[derive(Args)]
 struct PrintArgs {
-    /// Print the source of each value beside it.
+    /// Show where each value was set.
     #[arg(long, env = "BULKHEAD_EXPLAIN", hide_env_values = true, value_parser = FalseyValueParser::new())]
     explain: bool,
 }
 
 #[derive(Args)]
 struct DemoArgs {
-    /// OTLP over HTTP of the gateway to send to; default http://127.0.0.1:4318.
+    /// OTLP/HTTP URL of the gateway [default: http://127.0.0.1:4318].
     #[arg(long, value_name = "URL", env = "BULKHEAD_ENDPOINT", hide_env_values = true)]
     endpoint: Option<String>,
 }
@@ -311,32 +326,57 @@ struct TargetsArgs {
     shown: ShownTargets,
 }
 
-/// Which targets are listed, and how.
+/// The filters and the output format of `gateway targets`.
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
 pub struct ShownTargets {
-    /// Only those in this state.
-    #[arg(long, value_name = "STATE", env = "BULKHEAD_HEALTH", hide_env_values = true, value_parser = ["up", "down", "unknown"])]
+    /// Show only targets in this state.
+    #[arg(
+        long,
+        value_name = "STATE",
+        env = "BULKHEAD_HEALTH",
+        hide_env_values = true,
+        value_parser = ["up", "down", "unknown"]
+    )]
     pub health: Option<String>,
-    /// Only those whose address, labels or error hold all these words.
+    /// Show only targets whose address, labels or error contain all of these words.
     #[arg(long, value_name = "WORDS", env = "BULKHEAD_SEARCH", hide_env_values = true)]
     pub search: Option<String>,
-    /// Text for users, or JSON for scripts.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub format: Format,
 }
 
 #[derive(Args)]
 struct TopArgs {
-    /// Time from one table to the next, such as 1s.
-    #[arg(long, value_name = "TIME", env = "BULKHEAD_INTERVAL", hide_env_values = true, default_value = "1s", value_parser = interval)]
+    /// Time between refreshes, such as 1s.
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "BULKHEAD_INTERVAL",
+        hide_env_values = true,
+        default_value = "1s",
+        value_parser = interval
+    )]
     interval: Duration,
-    /// End after so many tables.
-    #[arg(long, value_name = "N", env = "BULKHEAD_COUNT", hide_env_values = true, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Exit after this many refreshes.
+    #[arg(
+        long,
+        value_name = "N",
+        env = "BULKHEAD_COUNT",
+        hide_env_values = true,
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
     count: Option<u64>,
-    /// Print once who sends most.
-    #[arg(long, value_name = "WHAT", env = "BULKHEAD_BY", hide_env_values = true, value_parser = telemetry::usage::DIMENSIONS)]
+    /// Print the largest senders, grouped by this dimension, and exit.
+    #[arg(
+        long,
+        value_name = "DIMENSION",
+        env = "BULKHEAD_BY",
+        hide_env_values = true,
+        value_parser = telemetry::usage::DIMENSIONS
+    )]
     by: Option<String>,
-    /// Text for users, or the counters once as JSON.
+    /// Output format; json prints the counters once and exits.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
     #[command(flatten, next_help_heading = CONFIGURATION)]
@@ -345,7 +385,7 @@ struct TopArgs {
 
 fn interval(text: &str) -> Result<Duration, String> {
     let interval = model::quantity::parse_duration(text).ok().filter(|interval| *interval >= INTERVAL_MIN);
-    interval.ok_or_else(|| "write a number and a unit, such as 1s; at least 100ms".to_owned())
+    interval.ok_or_else(|| "expected a duration of at least 100ms, such as 1s".to_owned())
 }
 
 #[derive(Args)]
@@ -356,21 +396,20 @@ struct ClusterArgs {
     verb: ClusterCommand,
 }
 
-/// Queries about the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum ClusterCommand {
-    /// Who belongs to it, how far away, and with how many targets.
+    /// List the cluster's members with their round-trip time and number of targets.
     Peers {
-        /// Text for users, or JSON for scripts.
+        /// Output format.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
     },
-    /// Which member scrapes the targets with these labels.
+    /// Show which member scrapes the targets that have the given labels.
     Owner {
-        /// Labels that the targets carry, such as '{job="node", instance="a:9100"}'.
+        /// Target labels to match, such as '{job="node", instance="a:9100"}'.
         #[arg(value_name = "LABELS")]
         labels: Labels,
-        /// Text for users, or JSON for scripts.
+        /// Output format.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
     },
@@ -384,13 +423,13 @@ struct LeaveArgs {
 
 #[derive(Args)]
 struct RelabelArgs {
-    /// YAML file with a list of rules, as below `relabel_configs` in Prometheus.
+    /// YAML file with a list of rules in the format of Prometheus' `relabel_configs`.
     #[arg(value_name = "RULES")]
     rules: PathBuf,
-    /// The labels to begin with, such as '{job="node", instance="a:9100"}'.
+    /// Input labels, such as '{job="node", instance="a:9100"}'.
     #[arg(long, value_name = "LABELS", env = "BULKHEAD_LABELS", hide_env_values = true, default_value = "{}")]
     labels: Labels,
-    /// Text for users, or JSON for scripts.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
 }
@@ -403,7 +442,8 @@ struct WalArgs {
     verb: WalCommand,
 }
 
-/// Parses a command line, the program's name first. `Err` also for `--help` and `--version`; see [`answer`].
+/// Parses a command line that starts with the program name. `--help` and `--version` also return `Err`; see
+/// [`print_error`].
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
     let mut args: Vec<OsString> = args.into_iter().collect();
     let leading_flag = args.get(1).is_none_or(|first| {
@@ -414,7 +454,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         args.insert(args.len().min(1), "run".into());
     }
     let is_run = args.get(1).is_some_and(|verb| verb == "run");
-    let taken = if is_run { alloy::take(&mut args) } else { alloy::TranslatedFlags::default() };
+    let alloy_flags = if is_run { alloy::take(&mut args) } else { alloy::TranslatedFlags::default() };
     let matches = Cli::command().try_get_matches_from(args)?;
     let cli = Cli::from_arg_matches(&matches)?;
     let mut deepest = &matches;
@@ -429,8 +469,8 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
     Ok(match cli.verb {
         CliCommand::Run(RunArgs { config, log_format, log_level }) => {
             let mut request = request(config);
-            request.overrides.extend(taken.overrides);
-            request.notices.extend(taken.notices);
+            request.overrides.extend(alloy_flags.overrides);
+            request.notices.extend(alloy_flags.notices);
             Invocation::Run { request, log_format, log_level }
         }
         CliCommand::Check(args) => {
@@ -467,26 +507,26 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
             Invocation::Query { request: request(config), query: Query::Status }
         }
         CliCommand::Top(args) => {
-            let pace = RefreshOptions { interval: args.interval, count: args.count };
-            Invocation::Top { request: request(args.config), pace }
+            let refresh = RefreshOptions { interval: args.interval, count: args.count };
+            Invocation::Top { request: request(args.config), refresh }
         }
         CliCommand::Convert(args) => Invocation::Convert(args.into()),
         CliCommand::Cluster(args) => Invocation::Cluster { request: request(args.config), verb: args.verb },
         CliCommand::Leave(args) => Invocation::Leave { request: request(args.config) },
         CliCommand::LogLevel(args) => Invocation::LogLevel { request: request(args.config), level: args.level },
         CliCommand::Support(args) => Invocation::Support { request: request(args.config), output: args.output },
-        CliCommand::Man { folder } => Invocation::Man { folder },
+        CliCommand::Man { folder } => Invocation::Man { dir: folder },
         CliCommand::Completions { shell } => Invocation::Completions { shell },
     })
 }
 
-/// Prints what [`parse`] returned instead of an invocation: help on standard output, mistakes on standard error.
-pub fn answer(error: &clap::Error) -> Exit {
+/// Prints an error of [`parse`]. Help goes to standard output, and usage errors go to standard error.
+pub fn print_error(error: &clap::Error) -> Exit {
     let _ = error.print();
     if error.use_stderr() { Exit::Usage } else { Exit::Success }
 }
 
-/// Variables first, so that flags win; each value keeps the name under which the user gave it.
+/// Orders environment variables before flags, so that flags win. Each override keeps the name that the user typed.
 fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl Iterator<Item = OsString>) -> Request {
     let from_variable = |id: &str| matches.value_source(id) == Some(ValueSource::EnvVariable);
     let given = |id: &str, flag: &str, value: OverrideValue| {
@@ -512,19 +552,19 @@ fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl Iterator<Item
     Request { files: args.config, overrides, notices: suggest_variable(variables) }
 }
 
-/// Variables of ours, for `did you mean`; a `BULKHEAD_` variable that is far from all of them is ignored.
+/// The candidates for correcting a misspelt `BULKHEAD_` variable. A name that resembles none of them is ignored.
 const VARIABLES: [&str; 7] = ["CONFIG", "STORAGE", "HTTP", "OTLP_GRPC", "OTLP_HTTP", "SET", "LOG_FORMAT"];
 
 fn suggest_variable(variables: impl Iterator<Item = OsString>) -> Vec<Finding> {
-    let ours = |name: OsString| Some(name.to_str()?.strip_prefix("BULKHEAD_")?.to_owned());
+    let without_prefix = |name: OsString| Some(name.to_str()?.strip_prefix("BULKHEAD_")?.to_owned());
     let notice = |name: String| {
         let known = VARIABLES.map(str::to_ascii_lowercase);
         let near = config::nearest(&name, known.iter().map(String::as_str))?.to_ascii_uppercase();
-        let help = format!("write BULKHEAD_{near}");
+        let help = format!("did you mean BULKHEAD_{near}?");
         (near != name)
-            .then(|| Finding::warning("", None, format!("the variable BULKHEAD_{name} is not read")).help(help))
+            .then(|| Finding::warning("", None, format!("unknown environment variable BULKHEAD_{name}")).help(help))
     };
-    variables.filter_map(ours).filter_map(notice).collect()
+    variables.filter_map(without_prefix).filter_map(notice).collect()
 }
 
 #[cfg(test)]

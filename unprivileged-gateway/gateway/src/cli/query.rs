@@ -27,13 +27,14 @@ pub(super) struct QueryArgs<T: Args> {
 
 #[derive(Args, Clone, Debug)]
 pub struct Selection {
-    /// Only this service.
+    /// Show only this service.
     #[arg(long, value_name = "NAME", env = "BULKHEAD_SERVICE", hide_env_values = true)]
     pub service: Option<String>,
-    /// From so long ago (2h), this time (2026-03-01T03:10Z), or `all` [default: 15m; for one trace: all].
+    /// Start of the time range: a duration before now (2h), a timestamp (2026-03-01T03:10Z) or `all` [default: 15m, or
+    /// all for a single trace].
     #[arg(long, value_name = "TIME", env = "BULKHEAD_SINCE", hide_env_values = true, value_parser = unix_ms)]
     pub since: Option<u64>,
-    /// Up to so long ago, or this time.
+    /// End of the time range: a duration before now or a timestamp.
     #[arg(long, value_name = "TIME", env = "BULKHEAD_UNTIL", hide_env_values = true, value_parser = unix_ms)]
     pub until: Option<u64>,
 }
@@ -42,13 +43,20 @@ pub struct Selection {
 pub struct Listing {
     #[command(flatten)]
     pub selection: Selection,
-    /// Words in any order, "a phrase", -without, key=value, /regex/.
+    /// Search expression: words in any order, "a phrase", -excluded, key=value or /regex/.
     #[arg(long, value_name = "SEARCH", env = "BULKHEAD_GREP", hide_env_values = true, allow_hyphen_values = true)]
     pub grep: Option<String>,
-    /// Keep printing what arrives.
-    #[arg(short, long, env = "BULKHEAD_FOLLOW", hide_env_values = true, value_parser = FalseyValueParser::new(), conflicts_with = "until")]
+    /// Keep printing new records as they arrive.
+    #[arg(
+        short,
+        long,
+        env = "BULKHEAD_FOLLOW",
+        hide_env_values = true,
+        value_parser = FalseyValueParser::new(),
+        conflicts_with = "until"
+    )]
     pub follow: bool,
-    /// Text for users, or one JSON object a line.
+    /// Output format; json prints one object per line.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub format: Format,
 }
@@ -59,14 +67,20 @@ pub const LEVELS: [&str; 7] = ["trace", "debug", "info", "warn", "error", "criti
 pub struct LogsQuery {
     #[command(flatten)]
     pub listing: Listing,
-    /// This level and the more severe ones.
+    /// Show only this level and more severe ones.
     #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = LEVELS)]
     pub level: Option<String>,
-    /// Only the lines of this trace.
+    /// Show only the lines of this trace.
     #[arg(long, value_name = "ID", env = "BULKHEAD_TRACE", hide_env_values = true, value_parser = trace_id)]
     pub trace: Option<String>,
-    /// Count the lines of the local view by pattern.
-    #[arg(long, env = "BULKHEAD_PATTERNS", hide_env_values = true, value_parser = FalseyValueParser::new(), conflicts_with = "follow")]
+    /// Group the lines of the local view by pattern and count them.
+    #[arg(
+        long,
+        env = "BULKHEAD_PATTERNS",
+        hide_env_values = true,
+        value_parser = FalseyValueParser::new(),
+        conflicts_with = "follow"
+    )]
     pub patterns: bool,
 }
 
@@ -77,10 +91,10 @@ pub struct TracesQuery {
     pub id: Option<String>,
     #[command(flatten)]
     pub listing: Listing,
-    /// Only failed spans.
+    /// Show only failed spans.
     #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = ["error"])]
     pub level: Option<String>,
-    /// Only the N slowest.
+    /// Show only the N slowest spans.
     #[arg(long, value_name = "N", env = "BULKHEAD_SLOWEST", hide_env_values = true, conflicts_with = "follow")]
     pub slowest: Option<u16>,
 }
@@ -97,26 +111,27 @@ pub enum ProfileFormat {
 pub struct ProfileQuery {
     #[command(flatten)]
     pub selection: Selection,
-    /// Only this process.
+    /// Show only the process with this PID.
     #[arg(long, value_name = "N", env = "BULKHEAD_PID", hide_env_values = true)]
     pub pid: Option<u32>,
-    /// Time asleep instead of CPU time; the probe needs --off-cpu-ms.
+    /// Show off-CPU time instead of CPU time. The probe must run with --off-cpu-ms.
     #[arg(long, env = "BULKHEAD_OFF_CPU", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub off_cpu: bool,
-    /// In folded text, add file and line where they are known.
+    /// Add file names and line numbers to folded stacks where they are known.
     #[arg(long, env = "BULKHEAD_LINES", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub lines: bool,
-    /// A table of functions, a call tree, folded stacks, or pprof [default: text; with -o: pprof].
+    /// Output format: a table of functions (text), a call tree (json), folded stacks or pprof [default: text, or pprof
+    /// with -o].
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true)]
     pub format: Option<ProfileFormat>,
-    /// File to write; default: standard output.
+    /// Write to this file [default: standard output].
     #[arg(short, long, value_name = "FILE", env = "BULKHEAD_OUTPUT", hide_env_values = true)]
     pub output: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]
 pub struct FormatArgs {
-    /// Text for users, or JSON for scripts.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub format: Format,
 }
@@ -128,11 +143,11 @@ fn unix_ms(text: &str) -> Result<u64, &'static str> {
         .then_some(0)
         .or(parse_duration(text).ok().map(ago))
         .or_else(at)
-        .ok_or("write a duration such as 2h, or a time with its zone such as 2026-03-01T03:10Z")
+        .ok_or("expected a duration such as 2h, or a timestamp with a time zone such as 2026-03-01T03:10Z")
 }
 
 fn trace_id(text: &str) -> Result<String, &'static str> {
     (text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .then(|| text.to_owned())
-        .ok_or("a trace id is 32 hexadecimal digits")
+        .ok_or("expected a trace ID of 32 hexadecimal digits")
 }

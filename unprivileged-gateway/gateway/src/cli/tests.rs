@@ -1,4 +1,4 @@
-//! The command line as users type it.
+//! Tests of command-line parsing.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn parsed(line: &str) -> Result<Invocation, clap::Error> {
 }
 
 #[test]
-fn the_definition_is_sound_and_every_flag_has_its_variable() {
+fn the_definition_is_valid_and_every_flag_has_an_environment_variable() {
     let mut command = Cli::command();
     command.build();
     command.clone().debug_assert();
@@ -24,14 +24,14 @@ fn the_definition_is_sound_and_every_flag_has_its_variable() {
 }
 
 #[test]
-fn the_word_run_may_be_left_out() {
+fn run_is_the_default_command() {
     for line in ["", "run", "--http 127.0.0.1:0", "-c a.yaml -c b --set a.b=c --log-format json", "run -c a.yaml"] {
         assert!(matches!(parsed(line), Ok(Invocation::Run { .. })), "{line}");
     }
 }
 
 #[test]
-fn every_verb_of_this_version_is_understood_and_no_other() {
+fn valid_command_lines_parse_and_invalid_ones_fail() {
     let good = [
         "check -c a --offline --format json",
         "test -c a tests.yaml more.yaml --format json",
@@ -103,7 +103,7 @@ fn every_verb_of_this_version_is_understood_and_no_other() {
 #[test]
 fn flags_become_overrides_under_their_own_names() {
     let Ok(Invocation::Run { request, .. }) = parsed("-c a.yaml --storage /d --set storage.max=16GiB") else {
-        panic!("not understood")
+        panic!("expected the run command")
     };
     assert_eq!(request.files, [PathBuf::from("a.yaml")]);
     let shown: Vec<_> = request.overrides.iter().map(|given| (given.layer, given.name.as_str())).collect();
@@ -111,11 +111,11 @@ fn flags_become_overrides_under_their_own_names() {
 }
 
 #[test]
-fn a_subcommand_takes_the_configuration_on_either_side() {
-    let verbs = ["config print", "wal export", "wal quarantine show 7", "cluster owner {a=\"b\"}"];
-    for verb in verbs {
-        let (outer, inner) = verb.split_once(' ').expect("two words");
-        let lines = [format!("{outer} -c a --http 127.0.0.1:1 {inner}"), format!("{verb} -c a --http 127.0.0.1:1")];
+fn a_subcommand_accepts_configuration_flags_before_and_after_it() {
+    let commands = ["config print", "wal export", "wal quarantine show 7", "cluster owner {a=\"b\"}"];
+    for command in commands {
+        let (outer, inner) = command.split_once(' ').expect("two words");
+        let lines = [format!("{outer} -c a --http 127.0.0.1:1 {inner}"), format!("{command} -c a --http 127.0.0.1:1")];
         for line in lines {
             let request = match parsed(&line) {
                 Ok(Invocation::ConfigPrint { request, .. } | Invocation::Wal { request, .. }) => request,
@@ -128,12 +128,12 @@ fn a_subcommand_takes_the_configuration_on_either_side() {
     }
 }
 
-/// The parser reads the process's variables, so this runs itself again with some set.
+/// The parser reads the process environment, so the test runs itself in a child process with the variables set.
 #[test]
-fn variables_become_the_layer_below_flags() {
-    const NAME: &str = "cli::tests::variables_become_the_layer_below_flags";
+fn flags_override_environment_variables() {
+    const NAME: &str = "cli::tests::flags_override_environment_variables";
     if std::env::var_os("BULKHEAD_OTLP_GRPC").is_none() {
-        let again = std::env::current_exe().map(|program| {
+        let child = std::env::current_exe().map(|program| {
             let variables = [
                 ("BULKHEAD_CONFIG", "env.yaml"),
                 ("BULKHEAD_OTLP_GRPC", "127.0.0.1:1"),
@@ -143,34 +143,35 @@ fn variables_become_the_layer_below_flags() {
             ];
             std::process::Command::new(program).args(["--exact", NAME, "--nocapture"]).envs(variables).output()
         });
-        let output = again.and_then(|output| output).map(|output| (output.status.success(), output.stdout));
+        let output = child.and_then(|output| output).map(|output| (output.status.success(), output.stdout));
         assert!(output.as_ref().is_ok_and(|(success, _)| *success), "{output:?}");
         return;
     }
     let Ok(Invocation::Run { request, log_format, .. }) = parsed("--http 127.0.0.1:3") else {
-        panic!("not understood")
+        panic!("expected the run command")
     };
     assert_eq!((request.files, log_format), (vec![PathBuf::from("env.yaml")], LogFormat::Json));
     let shown: Vec<_> = request.overrides.iter().map(|given| (given.layer, given.name.as_str())).collect();
     let (env, flag) = (Layer::Env, Layer::Flag);
     let expected = [(env, "BULKHEAD_OTLP_GRPC"), (env, "BULKHEAD_SET"), (env, "BULKHEAD_SET"), (flag, "--http")];
     assert_eq!(shown, expected);
-    // `--set` replaces the variable's settings rather than adding to them; other flags leave them alone.
-    let Ok(Invocation::Run { request, .. }) = parsed("--set a.b=c") else { panic!("not understood") };
+    // `--set` replaces the values of BULKHEAD_SET instead of adding to them. Other flags do not affect them.
+    let Ok(Invocation::Run { request, .. }) = parsed("--set a.b=c") else { panic!("expected the run command") };
     assert_eq!(request.overrides.iter().filter(|given| given.name.contains("SET")).count(), 0);
 }
 
 #[test]
-fn a_misspelt_variable_is_named_and_a_foreign_one_is_not() {
+fn misspelt_variables_are_reported_and_unrelated_ones_are_ignored() {
     let names =
         ["BULKHEAD_STORGE", "BULKHEAD_OTLP_GRCP", "BULKHEAD_LOKI_BIN", "BULKHEAD_SERVICE_HOST", "BULKHEAD_HTTP"];
     let notices = suggest_variable(names.iter().map(OsString::from));
     let texts: Vec<_> = notices.iter().map(|notice| notice.message.as_str()).collect();
-    assert_eq!(texts, ["the variable BULKHEAD_STORGE is not read", "the variable BULKHEAD_OTLP_GRCP is not read"]);
+    let expected = ["BULKHEAD_STORGE", "BULKHEAD_OTLP_GRCP"].map(|name| format!("unknown environment variable {name}"));
+    assert_eq!(texts, expected);
 }
 
 #[test]
-fn help_never_shows_what_a_variable_holds() {
+fn help_hides_the_values_of_environment_variables() {
     fn visit(command: &clap::Command) {
         command.get_arguments().for_each(|arg| assert!(arg.get_env().is_none() || arg.is_hide_env_values_set()));
         command.get_subcommands().for_each(visit);
@@ -179,7 +180,7 @@ fn help_never_shows_what_a_variable_holds() {
 }
 
 #[test]
-fn the_short_help_has_one_line_a_command_and_little_else() {
+fn the_short_help_has_one_line_per_command() {
     let help = Cli::command().render_help().to_string();
     assert!(help.lines().count() <= Cli::command().get_subcommands().count() + 10, "{help}");
 }

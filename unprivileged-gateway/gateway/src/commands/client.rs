@@ -1,7 +1,7 @@
-//! The commands' HTTP client for the running gateway at `http.listen`.
+//! The HTTP client with which commands query the running gateway at `http.listen`.
 //!
-//! It authenticates as `http.auth` demands, by default with the token file. With `http.tls` it accepts exactly the certificate of
-//! `cert_file`. Limitation: it has no client certificate for `auth: mtls`.
+//! It authenticates as `http.auth` requires, by default with the token file. With `http.tls` it accepts only the
+//! certificate in `cert_file`. It has no client certificate, so `auth: mtls` is not supported.
 
 use admin::TOKEN_FILE;
 use config::{Auth, Config, Secret};
@@ -16,23 +16,19 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A gateway on this machine accepts immediately or not at all.
-const CONNECT: Duration = Duration::from_secs(3);
-/// Largest answer that is read; a quarantined piece or a page of an export with one frame of 64 MiB fits. Unit: bytes.
-const ANSWER_BYTES_MAX: usize = 128 << 20;
-/// Largest token file that is read.
+/// The gateway is on the same machine, so a short timeout is enough.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum size of a response. A quarantined item or an export page with one 64 MiB frame must fit.
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
 const TOKEN_BYTES_MAX: u64 = 4096;
 
-/// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error("{0}")]
     Impossible(String),
-    #[error(
-        "its API on {address} cannot be reached: {why}; name its configuration with -c, or its address with --http"
-    )]
+    #[error("cannot reach the gateway at {address}: {why}; pass its configuration with -c, or its address with --http")]
     Unreachable { address: SocketAddr, why: String },
-    #[error("its API on {address} answers {status}: {message}")]
+    #[error("the gateway at {address} returned HTTP {status}: {message}")]
     Refused { address: SocketAddr, status: u16, message: String },
 }
 
@@ -48,7 +44,7 @@ impl Client {
         let listen = config.http.listen;
         if listen.port() == 0 {
             return Err(ClientError::Impossible(
-                "http.listen leaves the port to the system, so its API cannot be found".into(),
+                "http.listen has port 0, so the gateway's port is unknown; pass its address with --http".into(),
             ));
         }
         let ip = match listen.ip() {
@@ -58,7 +54,7 @@ impl Client {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Ok(Client {
-            runtime: runtime.map_err(|e| ClientError::Impossible(format!("no event loop could be started: {e}")))?,
+            runtime: runtime.map_err(|e| ClientError::Impossible(format!("failed to start the async runtime: {e}")))?,
             address: SocketAddr::new(ip, listen.port()),
             authorization: authorization(config)?,
             tls: tls(config)?,
@@ -69,33 +65,34 @@ impl Client {
         self.address
     }
 
-    /// `path` below `/api/v1/wal/`.
-    pub(crate) fn get(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::GET, &format!("wal/{path}"), wait)
+    /// Sends a GET request. `path` is relative to `/api/v1/wal/`.
+    pub(crate) fn get(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
+        self.send_request(Method::GET, &format!("wal/{path}"), time_limit)
     }
 
-    pub(crate) fn post(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::POST, &format!("wal/{path}"), wait)
+    pub(crate) fn post(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
+        self.send_request(Method::POST, &format!("wal/{path}"), time_limit)
     }
 
-    /// `path` and query below `/api/v1/`.
-    pub(crate) fn api(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::GET, path, wait)
+    /// Sends a GET request. `path` is relative to `/api/v1/` and may have a query string.
+    pub(crate) fn api(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
+        self.send_request(Method::GET, path, time_limit)
     }
 
-    /// The same for a command, with POST.
-    pub(crate) fn post_command(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::POST, path, wait)
+    /// Sends a POST request. `path` is relative to `/api/v1/`.
+    pub(crate) fn post_command(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
+        self.send_request(Method::POST, path, time_limit)
     }
 
-    /// A whole path, and the text that is there.
-    pub(crate) fn page(&self, path: &str, wait: Duration) -> Result<String, ClientError> {
-        self.fetch(Method::GET, path, String::new(), wait).map(|text| String::from_utf8_lossy(&text).into_owned())
+    /// Returns the response to a GET request as text. `path` is absolute.
+    pub(crate) fn get_text(&self, path: &str, time_limit: Duration) -> Result<String, ClientError> {
+        self.fetch(Method::GET, path, String::new(), time_limit).map(|text| String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn send_request(&self, method: Method, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        let text = self.fetch(method, &format!("/api/v1/{path}"), String::new(), wait)?;
-        serde_json::from_slice(&text).map_err(|_| self.unreachable("what answers there is no gateway"))
+    fn send_request(&self, method: Method, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
+        let text = self.fetch(method, &format!("/api/v1/{path}"), String::new(), time_limit)?;
+        serde_json::from_slice(&text)
+            .map_err(|_| self.unreachable("the response is not JSON, so another program may be using the port"))
     }
 
     pub(crate) fn fetch(
@@ -103,7 +100,7 @@ impl Client {
         method: Method,
         path: &str,
         body: String,
-        wait: Duration,
+        time_limit: Duration,
     ) -> Result<bytes::Bytes, ClientError> {
         let mut request = Request::new(Full::new(bytes::Bytes::from(body)));
         let impossible = |e: &dyn std::fmt::Display| ClientError::Impossible(format!("{path}: {e}"));
@@ -115,9 +112,9 @@ impl Client {
             request.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
         }
         self.runtime.block_on(async {
-            match timeout(wait, self.call(request)).await {
-                Ok(answer) => answer,
-                Err(_) => Err(self.unreachable(format!("no answer within {} s", wait.as_secs()))),
+            match timeout(time_limit, self.connect_and_send(request)).await {
+                Ok(response) => response,
+                Err(_) => Err(self.unreachable(format!("no response within {} s", time_limit.as_secs()))),
             }
         })
     }
@@ -126,46 +123,47 @@ impl Client {
         ClientError::Unreachable { address: self.address, why: why.to_string() }
     }
 
-    async fn call(&self, request: Request<Full<bytes::Bytes>>) -> Result<bytes::Bytes, ClientError> {
-        let socket = match timeout(CONNECT, TcpStream::connect(self.address)).await {
+    async fn connect_and_send(&self, request: Request<Full<bytes::Bytes>>) -> Result<bytes::Bytes, ClientError> {
+        let socket = match timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await {
             Ok(connected) => connected.map_err(|e| self.unreachable(e))?,
-            Err(_) => return Err(self.unreachable(format!("no connection within {} s", CONNECT.as_secs()))),
+            Err(_) => {
+                return Err(self.unreachable(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs())));
+            }
         };
-        let Some(tls) = &self.tls else { return self.talk(socket, request).await };
+        let Some(tls) = &self.tls else { return self.exchange(socket, request).await };
         let stream = tls.client.connect(socket, &self.address.ip().to_string(), Alpn::Http1).await;
         let stream = stream.map_err(|e| self.unreachable(format!("https: {e}")))?;
-        let shown = stream.ssl().peer_certificate().and_then(|certificate| certificate.to_der().ok());
-        if shown.as_ref() != Some(&tls.certificate) {
-            return Err(self.unreachable("https: it shows another certificate than http.tls.cert_file"));
+        let presented = stream.ssl().peer_certificate().and_then(|certificate| certificate.to_der().ok());
+        if presented.as_ref() != Some(&tls.certificate) {
+            return Err(self.unreachable("https: its certificate differs from http.tls.cert_file"));
         }
-        self.talk(stream, request).await
+        self.exchange(stream, request).await
     }
 
-    async fn talk(
+    async fn exchange(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         request: Request<Full<bytes::Bytes>>,
     ) -> Result<bytes::Bytes, ClientError> {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|e| self.unreachable(e))?;
-        let driven = tokio::spawn(connection);
-        let answer = sender.send_request(request).await.map_err(|e| self.unreachable(e))?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(|e| {
-            match e.downcast_ref::<LengthLimitError>() {
-                Some(_) => self.unreachable(format!("the answer is larger than {} MiB", ANSWER_BYTES_MAX >> 20)),
-                None => self.unreachable(e),
-            }
+        let connection_task = tokio::spawn(connection);
+        let response = sender.send_request(request).await.map_err(|e| self.unreachable(e))?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+        let body = body.map_err(|e| match e.downcast_ref::<LengthLimitError>() {
+            Some(_) => self.unreachable(format!("the response is larger than {} MiB", RESPONSE_BYTES_MAX >> 20)),
+            None => self.unreachable(e),
         })?;
-        driven.abort();
+        connection_task.abort();
         let body = body.to_bytes();
         if status.is_success() {
             return Ok(body);
         }
         let value: Option<Value> = serde_json::from_slice(&body).ok();
-        let reported = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("no reason is given");
+        let reported = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("no error message");
         let help = if status == 401 {
-            "; name its configuration with -c, or its folder, such as --storage /var/lib/bulkhead"
+            "; pass its configuration with -c, or its storage directory, such as --storage /var/lib/bulkhead"
         } else {
             ""
         };
@@ -177,14 +175,15 @@ impl Client {
     }
 }
 
-/// The credential that `http.auth` requires.
+/// Returns the `Authorization` header that `http.auth` requires.
 fn authorization(config: &Config) -> Result<Option<HeaderValue>, ClientError> {
     let bearer = |secret: Secret| Secret::new(format!("Bearer {}", secret.expose()));
     let text = match &config.http.auth {
         Auth::Open => return Ok(None),
         Auth::Mtls => {
             return Err(ClientError::Impossible(
-                "its API requires a client certificate (http.auth: mtls), which this verb does not have".into(),
+                "the gateway requires a client certificate (http.auth: mtls), which this command does not support"
+                    .into(),
             ));
         }
         Auth::Unset => match token(config)? {
@@ -195,12 +194,12 @@ fn authorization(config: &Config) -> Result<Option<HeaderValue>, ClientError> {
         Auth::Basic(basic) => basic.header().map_err(|e| ClientError::Impossible(e.to_string()))?,
     };
     let mut value = HeaderValue::from_str(text.expose())
-        .map_err(|_| ClientError::Impossible("the credential of http.auth cannot be sent in a header".into()))?;
+        .map_err(|_| ClientError::Impossible("the credential in http.auth is not a valid HTTP header value".into()))?;
     value.set_sensitive(true);
     Ok(Some(value))
 }
 
-/// Of `storage.path`; read, never made. `None`: there is none yet.
+/// Reads the token in `storage.path`. Returns `None` if the gateway has not created it yet.
 fn token(config: &Config) -> Result<Option<Secret>, ClientError> {
     use std::io::Read;
     let path = config.storage.path.join(TOKEN_FILE);
@@ -209,7 +208,7 @@ fn token(config: &Config) -> Result<Option<Secret>, ClientError> {
         Ok(_) => Ok(Some(Secret::new(text.trim()))),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(ClientError::Impossible(format!(
-            "the token of its API in {} cannot be read: {e}; run this as the user that runs the gateway",
+            "cannot read the API token {}: {e}; run this command as the gateway's user",
             path.display()
         ))),
     }
@@ -218,7 +217,7 @@ fn token(config: &Config) -> Result<Option<Secret>, ClientError> {
 fn tls(config: &Config) -> Result<Option<PinnedTls>, ClientError> {
     let Some(files) = &config.http.tls else { return Ok(None) };
     let impossible = |e: &dyn std::fmt::Display| {
-        ClientError::Impossible(format!("its API speaks https, and {} cannot be used: {e}", files.cert_file.display()))
+        ClientError::Impossible(format!("cannot load the gateway's certificate {}: {e}", files.cert_file.display()))
     };
     let certificate = net::tls::certificates(&files.cert_file).map_err(|e| impossible(&e))?[0].to_vec();
     let client =
@@ -226,7 +225,7 @@ fn tls(config: &Config) -> Result<Option<PinnedTls>, ClientError> {
     Ok(Some(PinnedTls { client, certificate }))
 }
 
-/// Accepts the certificate of the configuration, whatever its names and CA, and no other.
+/// Accepts only the configured certificate, regardless of its names and CA.
 struct PinnedTls {
     client: TlsClient,
     certificate: Vec<u8>,

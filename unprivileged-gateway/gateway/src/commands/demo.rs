@@ -1,7 +1,7 @@
-//! `gateway demo`: sends the OTLP of a simulated shop over HTTP.
+//! `gateway demo`: sends the traces and logs of a simulated shop over OTLP/HTTP.
 //!
-//! `frontend` calls `cart`, which calls `payment`; some payments are slow, a few fail, and each call leaves spans and log lines that
-//! carry its trace id. Numbers come from a seeded generator, so two runs look alike.
+//! `frontend` calls `cart`, which calls `payment`. Some payments are slow and a few fail. Each purchase produces spans
+//! and log lines with the same trace ID. The random generator has a fixed seed, so all runs look alike.
 
 use anyhow::{Context, bail};
 use net::http::{ClientOptions, HttpClient, destination_settings, one_line};
@@ -17,19 +17,18 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Sta
 use prost::Message;
 use std::time::Duration;
 
-/// Calls that the shop has already served when the window opens, spread over the last two minutes.
-const HISTORY: u64 = 60;
-const HISTORY_SPAN_NS: u64 = 120_000_000_000;
-/// Interval between two simulated purchases.
-const PACE: Duration = Duration::from_millis(500);
+/// The number of purchases that are backdated over the last two minutes, so that the web UI is not empty at first.
+const BACKDATED_PURCHASES: u64 = 60;
+const BACKDATED_SPAN_NS: u64 = 120_000_000_000;
+const PURCHASE_INTERVAL: Duration = Duration::from_millis(500);
 
 const SERVICES: [&str; 3] = ["frontend", "cart", "payment"];
 
-/// Sends until Ctrl-C. Errors: the endpoint cannot be reached or refuses; the message names it.
+/// Sends until Ctrl-C. Fails if the endpoint is unreachable or returns an error.
 pub async fn run(endpoint: &str) -> anyhow::Result<()> {
     let base = endpoint.trim_end_matches('/');
     if !base.starts_with("http://") && !base.starts_with("https://") {
-        bail!("--endpoint {endpoint}: give the OTLP/HTTP address as a URL, like http://127.0.0.1:4318");
+        bail!("invalid --endpoint {endpoint}: expected an OTLP/HTTP URL, such as http://127.0.0.1:4318");
     }
     let client = HttpClient::new(
         destination_settings(&config::Common::default()),
@@ -38,24 +37,27 @@ pub async fn run(endpoint: &str) -> anyhow::Result<()> {
     let mut random = fastrand::Rng::with_seed(97);
     let now = telemetry::now_ns();
     let mut history = Shop::default();
-    for i in 0..HISTORY {
-        history.call(&mut random, now - HISTORY_SPAN_NS + i * (HISTORY_SPAN_NS / HISTORY));
+    for i in 0..BACKDATED_PURCHASES {
+        history.purchase(&mut random, now - BACKDATED_SPAN_NS + i * (BACKDATED_SPAN_NS / BACKDATED_PURCHASES));
     }
     history.send(&client, base).await?;
-    println!("demo: {HISTORY} calls of the last two minutes sent to {base}; two more a second until Ctrl-C");
-    let mut pace = tokio::time::interval(PACE);
+    println!(
+        "demo: sent {BACKDATED_PURCHASES} sample traces with their logs to {base}; sending two more per second until \
+         Ctrl-C"
+    );
+    let mut ticks = tokio::time::interval(PURCHASE_INTERVAL);
     loop {
         tokio::select! {
-            _ = pace.tick() => {}
+            _ = ticks.tick() => {}
             _ = tokio::signal::ctrl_c() => return Ok(()),
         }
         let mut shop = Shop::default();
-        shop.call(&mut random, telemetry::now_ns());
+        shop.purchase(&mut random, telemetry::now_ns());
         shop.send(&client, base).await?;
     }
 }
 
-/// Spans and lines by service, waiting to be sent.
+/// The unsent spans and log lines of each service.
 #[derive(Default)]
 struct Shop {
     spans: [Vec<Span>; 3],
@@ -63,8 +65,7 @@ struct Shop {
 }
 
 impl Shop {
-    /// Simulates one purchase.
-    fn call(&mut self, random: &mut fastrand::Rng, at: u64) {
+    fn purchase(&mut self, random: &mut fastrand::Rng, at: u64) {
         let trace: Vec<u8> = (0..16).map(|_| random.u8(..)).collect();
         let ids: Vec<Vec<u8>> = (0..3).map(|_| (0..8).map(|_| random.u8(..)).collect()).collect();
         let fails = random.u8(..) < 12;
@@ -151,8 +152,8 @@ impl Shop {
                 })
                 .collect(),
         };
-        post(client, &format!("{base}/v1/traces"), traces.encode_to_vec()).await?;
-        post(client, &format!("{base}/v1/logs"), logs.encode_to_vec()).await
+        post(client, base, "traces", traces.encode_to_vec()).await?;
+        post(client, base, "logs", logs.encode_to_vec()).await
     }
 }
 
@@ -173,14 +174,19 @@ fn attribute(key: &str, value: Value) -> KeyValue {
     KeyValue { key: key.into(), value: Some(AnyValue { value: Some(value) }), ..Default::default() }
 }
 
-async fn post(client: &HttpClient, url: &str, body: Vec<u8>) -> anyhow::Result<()> {
+async fn post(client: &HttpClient, base: &str, signal: &str, body: Vec<u8>) -> anyhow::Result<()> {
+    let url = format!("{base}/v1/{signal}");
     let content_type = (http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/x-protobuf"));
     let response = client
-        .post(url, [content_type].into_iter().collect(), body.into())
+        .post(&url, [content_type].into_iter().collect(), body.into())
         .await
-        .with_context(|| format!("{url} cannot be reached: is a gateway running there? (`gateway` starts one)"))?;
-    if !(200..300).contains(&response.status) {
-        bail!("{url} answered {}: {}", response.status, one_line(&response.body));
+        .with_context(|| format!("cannot reach {url}; start a gateway with `gateway`, or set --endpoint"))?;
+    match response.status {
+        200..300 => Ok(()),
+        404 => bail!(
+            "{url} returned HTTP 404: the gateway does not accept {signal}; add `local_view` or a destination for \
+             {signal} to its configuration, or check that --endpoint is its OTLP/HTTP address"
+        ),
+        status => bail!("{url} returned HTTP {status}: {}", one_line(&response.body)),
     }
-    Ok(())
 }

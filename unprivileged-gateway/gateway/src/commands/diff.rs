@@ -4,7 +4,7 @@ use crate::cli::{Exit, Format};
 use crate::commands::client::Client;
 use crate::commands::locate;
 use crate::commands::query::{Failure, TIMEOUT, finish};
-use crate::commands::text::{each, words};
+use crate::commands::text::{each, printable};
 use config::{Loaded, Request, SystemEnvironment};
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
@@ -19,16 +19,16 @@ pub fn run(
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
     if new.files.is_empty() {
-        writeln!(err, "error: name the new configuration with -c")?;
+        writeln!(err, "error: specify the new configuration with -c")?;
         return Ok(Exit::Usage);
     }
-    // The new files may move the gateway's address or folder.
+    // The new configuration may have a different address or storage directory than the running gateway.
     let flags = Request { files: Vec::new(), ..request.clone() };
-    let elsewhere = || {
+    let find_running = || {
         locate::system_gateway(&flags)
             .or_else(|| config::load(&flags, &SystemEnvironment).ok().filter(locate::is_running))
     };
-    let running = if locate::is_running(new) { None } else { elsewhere() };
+    let running = if locate::is_running(new) { None } else { find_running() };
     finish(show(running.as_ref().unwrap_or(new), new, format, out), err)
 }
 
@@ -43,23 +43,23 @@ fn show(running: &Loaded, new: &Loaded, format: Format, out: &mut dyn Write) -> 
     let variables: Map<_, _> =
         names.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?.into()))).collect();
     let body = json!({ "files": files, "variables": variables }).to_string();
-    let answer = Client::new(&running.config)?.fetch(http::Method::POST, "/api/v1/config/diff", body, TIMEOUT)?;
-    let answer: Value = serde_json::from_slice(&answer).map_err(io::Error::from)?;
+    let response = Client::new(&running.config)?.fetch(http::Method::POST, "/api/v1/config/diff", body, TIMEOUT)?;
+    let response: Value = serde_json::from_slice(&response).map_err(io::Error::from)?;
     Ok(match format {
-        Format::Json => writeln!(out, "{answer:#}"),
-        Format::Text => text(&answer, out),
+        Format::Json => writeln!(out, "{response:#}"),
+        Format::Text => text(&response, out),
     }?)
 }
 
-fn text(answer: &Value, out: &mut dyn Write) -> io::Result<()> {
-    let shown = |value: &Value| words(value, 300);
-    if answer["is_same"] == true {
-        return writeln!(out, "nothing changes");
+fn text(response: &Value, out: &mut dyn Write) -> io::Result<()> {
+    let shown = |value: &Value| printable(value, 300);
+    if response["is_same"] == true {
+        return writeln!(out, "no changes");
     }
-    if each(&answer["changes"]).next().is_none() {
-        writeln!(out, "only secrets, defaults, or values that wait for a restart differ")?;
+    if each(&response["changes"]).next().is_none() {
+        writeln!(out, "only secrets, defaults or values that need a restart differ")?;
     }
-    for change in each(&answer["changes"]) {
+    for change in each(&response["changes"]) {
         match (shown(&change["path"]), &change["old"], &change["new"]) {
             (path, Value::Null, new) => writeln!(out, "+ {path}: {}", shown(new)),
             (path, old, Value::Null) => writeln!(out, "- {path}: {}", shown(old)),
@@ -72,8 +72,8 @@ fn text(answer: &Value, out: &mut dyn Write) -> io::Result<()> {
         ("targets_lost", "lost target"),
         ("notes", "note"),
     ] {
-        each(&answer[key]).try_for_each(|value| writeln!(out, "{label}: {}", shown(value)))?;
+        each(&response[key]).try_for_each(|value| writeln!(out, "{label}: {}", shown(value)))?;
     }
-    each(&answer["drops"])
+    each(&response["drops"])
         .try_for_each(|drop| writeln!(out, "{}: would drop {} of {}", shown(&drop["by"]), drop["dropped"], drop["of"]))
 }

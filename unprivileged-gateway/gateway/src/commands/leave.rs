@@ -1,4 +1,4 @@
-//! `gateway leave`: makes the running gateway hand over what it holds and end, and waits until it has.
+//! `gateway leave`: makes the running gateway hand over its backlog and exit, and waits for that.
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
@@ -8,37 +8,33 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// How long the gateway may take to accept; and, after [`GRACE`], to be gone.
+/// The timeout of the request, and the time that the gateway gets to exit after [`GRACE`].
 const TIMEOUT: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Ends with 0 when the gateway is gone, with 1 if it refuses or stays, with 69 if there is none.
-pub fn verb(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+/// Exits with 0 when the gateway has stopped, with 1 if it refuses or keeps running, and with 69 if it is unreachable.
+pub fn run(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let requested =
         Client::new(config).and_then(|client| client.post_command("leave", TIMEOUT).map(|_| client.address()));
     let address = match requested {
         Ok(address) => address,
-        Err(trouble) => {
-            writeln!(err, "error: the gateway did not get the request to leave: {trouble}")?;
-            return Ok(if matches!(trouble, ClientError::Unreachable { .. }) {
-                Exit::Unavailable
-            } else {
-                Exit::Failed
-            });
+        Err(error) => {
+            writeln!(err, "error: the request to leave failed: {error}")?;
+            return Ok(if matches!(error, ClientError::Unreachable { .. }) { Exit::Unavailable } else { Exit::Failed });
         }
     };
-    writeln!(out, "the gateway at {address} hands over what it holds, and ends")?;
+    writeln!(out, "the gateway at {address} is handing over its backlog and will then exit")?;
     out.flush()?;
     let limit = config.shutdown_delay().map(|(delay, _)| delay).unwrap_or_default() + GRACE + TIMEOUT;
-    let end = Instant::now() + limit;
-    // It closes this port before its log; what was reported above is all a script needs meanwhile.
-    while TcpStream::connect_timeout(&address, LOOK_EVERY).is_ok() {
-        if Instant::now() >= end {
-            writeln!(err, "error: it still answers after {} s; its own log has the reason", limit.as_secs())?;
+    let deadline = Instant::now() + limit;
+    // The gateway closes this port before it closes the WAL, so the process may outlive this command briefly.
+    while TcpStream::connect_timeout(&address, POLL_INTERVAL).is_ok() {
+        if Instant::now() >= deadline {
+            writeln!(err, "error: the gateway is still running after {} s; check its process log", limit.as_secs())?;
             return Ok(Exit::Failed);
         }
-        // Polling interval: there is no event for a port that closes.
-        std::thread::sleep(LOOK_EVERY);
+        // There is no event for a closed port, so poll.
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(Exit::Success)
 }

@@ -1,6 +1,6 @@
 //! The commands of `gateway` other than `run`, one module each.
 //!
-//! [`client`] talks to a running gateway; [`text`] formats tables.
+//! [`client`] queries a running gateway, and [`text`] formats tables.
 
 pub mod client;
 pub mod cluster;

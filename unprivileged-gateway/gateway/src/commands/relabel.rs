@@ -1,7 +1,7 @@
-//! `gateway relabel`: what a list of rules makes of a label set, rule by rule.
+//! `gateway relabel`: applies relabelling rules to a label set and shows the effect of each rule.
 //!
-//! It uses the gateway's own relabelling. Default labels are not set and `__` labels are not removed: pass the labels that
-//! `/api/v1/targets` lists.
+//! It uses the gateway's own relabelling code. Default labels are not added and `__` labels are not removed, so pass
+//! the labels that `/api/v1/targets` lists.
 
 use crate::cli::{Exit, Format};
 use config::{Findings, read_rules};
@@ -12,10 +12,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Largest file of rules, in bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Runs the verb; the answer goes to `out`, mistakes to `err`.
 pub fn run(path: &Path, labels: &Labels, format: Format, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let name = path.display().to_string();
     let text = match read(path) {
@@ -56,7 +54,10 @@ fn as_json(rules: &[Rule], labels: &Labels, steps: &[Option<Labels>]) -> Value {
             labels.iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<BTreeMap<_, _>>(),
         )
     };
-    let one = |((at, rule), after): ((usize, &Rule), &Option<Labels>)| json!({"rule": at + 1, "action": rule.action.name(), "labels": after.as_ref().map(map)});
+    let one = |((at, rule), after): ((usize, &Rule), &Option<Labels>)| {
+        let labels = after.as_ref().map(map);
+        json!({"rule": at + 1, "action": rule.action.name(), "labels": labels})
+    };
     let result = steps.last().map_or(Some(labels), Option::as_ref);
     json!({
         "labels": map(labels),
@@ -69,7 +70,7 @@ fn as_text(rules: &[Rule], labels: &Labels, steps: &[Option<Labels>], out: &mut 
     writeln!(out, "{labels}")?;
     let mut before = labels;
     for ((at, rule), after) in rules.iter().enumerate().zip(steps) {
-        writeln!(out, "\nrule {}: {}", at + 1, described(rule))?;
+        writeln!(out, "\nrule {}: {}", at + 1, describe_rule(rule))?;
         let Some(after) = after else {
             writeln!(out, "  dropped\n\nresult: dropped by rule {}", at + 1)?;
             return Ok(());
@@ -84,20 +85,20 @@ fn as_text(rules: &[Rule], labels: &Labels, steps: &[Option<Labels>], out: &mut 
     writeln!(out, "\nresult: {before}")
 }
 
-/// The rule in one line, defaults left out: `replace source_labels=[a, b] target_label=c`.
-fn described(rule: &Rule) -> String {
-    let usual = Rule::default();
+/// Formats a rule on one line without its default values: `replace source_labels=[a, b] target_label=c`.
+fn describe_rule(rule: &Rule) -> String {
+    let defaults = Rule::default();
     let mut text = rule.action.name().to_owned();
     if !rule.source_labels.is_empty() {
         text += &format!(" source_labels=[{}]", rule.source_labels.join(", "));
     }
     let texts = [
-        ("separator", &rule.separator, &usual.separator),
-        ("regex", &rule.regex, &usual.regex),
-        ("target_label", &rule.target_label, &usual.target_label),
-        ("replacement", &rule.replacement, &usual.replacement),
+        ("separator", &rule.separator, &defaults.separator),
+        ("regex", &rule.regex, &defaults.regex),
+        ("target_label", &rule.target_label, &defaults.target_label),
+        ("replacement", &rule.replacement, &defaults.replacement),
     ];
-    for (key, value, _) in texts.into_iter().filter(|(_, value, usual)| value != usual) {
+    for (key, value, _) in texts.into_iter().filter(|(_, value, default)| value != default) {
         text += &format!(" {key}={value:?}");
     }
     if rule.modulus > 0 {
@@ -106,7 +107,7 @@ fn described(rule: &Rule) -> String {
     text
 }
 
-/// One line for each label that is new, another or gone.
+/// Returns one line for each label that was added, changed or removed.
 fn changes(before: &Labels, after: &Labels) -> Vec<String> {
     let one = |name: &str, value: &str| {
         let text = Labels::new([(name, value)]).to_string();
@@ -128,23 +129,24 @@ mod tests {
     use super::*;
 
     fn result(rules: &str, labels: &str, format: Format) -> (Exit, String, String) {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("rules.yaml");
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("rules.yaml");
         std::fs::write(&path, rules).expect("the file is written");
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let labels = labels.parse().expect("the labels are sound");
-        let exit = run(&path, &labels, format, &mut out, &mut err).expect("memory takes every answer");
-        let text = |bytes| String::from_utf8(bytes).expect("answers are text");
-        (exit, text(out), text(err).replace(&format!("{}/", folder.path().display()), ""))
+        let labels = labels.parse().expect("the labels are valid");
+        let exit = run(&path, &labels, format, &mut out, &mut err).expect("writing to a Vec cannot fail");
+        let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
+        (exit, text(out), text(err).replace(&format!("{}/", dir.path().display()), ""))
     }
 
     const RULES: &str = "- source_labels: [__meta_port]\n  regex: (.+)\n  replacement: ${1}/x\n  target_label: port\n\
-        - { action: labeldrop, regex: tmp }\n- { source_labels: [env], regex: test, action: drop }\n- { target_label: job, replacement: '' }\n";
+        - { action: labeldrop, regex: tmp }\n- { source_labels: [env], regex: test, action: drop }\n\
+        - { target_label: job, replacement: '' }\n";
 
     #[test]
     fn each_rule_shows_what_it_changed() {
         let (exit, out, err) = result(RULES, r#"{__meta_port="80", tmp="x", job="a"}"#, Format::Text);
-        let wanted = r#"{__meta_port="80", job="a", tmp="x"}
+        let expected = r#"{__meta_port="80", job="a", tmp="x"}
 
 rule 1: replace source_labels=[__meta_port] regex="(.+)" target_label="port" replacement="${1}/x"
   + port="80/x"
@@ -160,11 +162,11 @@ rule 4: replace target_label="job" replacement=""
 
 result: {__meta_port="80", port="80/x"}
 "#;
-        assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, wanted, ""));
+        assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, expected, ""));
     }
 
     #[test]
-    fn a_dropped_set_names_its_rule_and_scripts_get_json() {
+    fn the_rule_that_drops_a_label_set_is_shown_in_text_and_json() {
         let (_, out, _) = result(RULES, r#"env="test""#, Format::Text);
         assert!(out.ends_with("  dropped\n\nresult: dropped by rule 3\n"), "{out}");
         let (_, out, _) = result(RULES, r#"env="test""#, Format::Json);
@@ -174,13 +176,13 @@ result: {__meta_port="80", port="80/x"}
     }
 
     #[test]
-    fn mistakes_are_shown_with_their_position() {
+    fn errors_are_shown_with_their_position() {
         let (exit, _, err) = result("- target_label: a\n- { regex: 'a**', target_label: b }\n", "", Format::Text);
         assert_eq!(exit, Exit::Config);
-        assert!(err.contains("rules.yaml:2:3") && err.contains("repeats a repetition"), "{err}");
+        assert!(err.contains("rules.yaml:2:3") && err.contains("after another repetition"), "{err}");
         let (_, _, err) = result("- sorce_labels: [a]\n", "", Format::Text);
         assert!(err.contains("did you mean `source_labels`?"), "{err}");
         let (_, _, err) = result("relabel_configs: []\n", "", Format::Text);
-        assert!(err.contains("this is no list of relabelling rules"), "{err}");
+        assert!(err.contains("expected a list of relabelling rules"), "{err}");
     }
 }

@@ -1,6 +1,7 @@
-//! `gateway support`: collects the running gateway's state ([`PAGES`]) in one archive.
+//! `gateway support`: collects the running gateway's state ([`ENDPOINTS`]) in one archive.
 //!
-//! Every file is checked against the known secrets. The archive holds no records, but names of hosts, pods and files.
+//! Known secrets are masked in every file. The archive contains no records, but it does contain names of hosts, pods
+//! and files.
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
@@ -15,93 +16,90 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Counting a large log takes a while.
+/// Computing the statistics of a large WAL takes a while.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Name in the archive, path on the admin port, description.
-const PAGES: [(&str, &str, &str); 9] = [
-    ("status.json", "/api/v1/status", "signals, destinations, storage, memory, the last refused configuration"),
-    ("targets.json", "/api/v1/targets", "what is scraped, and how it went"),
-    ("metrics.txt", "/metrics", "every counter"),
-    ("wal.json", "/api/v1/wal/stats", "segments and cursors of the log"),
-    ("quarantine.json", "/api/v1/wal/quarantine", "what backends rejected permanently: reasons, no payloads"),
-    ("cluster.json", "/api/v0/web/cluster", "members and their shares"),
+/// The file name in the archive, the path on the admin port, and a description.
+const ENDPOINTS: [(&str, &str, &str); 9] = [
+    ("status.json", "/api/v1/status", "signals, destinations, storage, memory, the last failed reload"),
+    ("targets.json", "/api/v1/targets", "scrape targets and their last results"),
+    ("metrics.txt", "/metrics", "the gateway's metrics"),
+    ("wal.json", "/api/v1/wal/stats", "segments and cursors of each WAL"),
+    ("quarantine.json", "/api/v1/wal/quarantine", "quarantined items, without their payloads"),
+    ("cluster.json", "/api/v0/web/cluster", "cluster members and their shares of the targets"),
     ("probe.json", "/api/v1/probe", "the probe's status"),
-    ("history.json", "/api/v1/history", "the curves of the overview"),
-    ("log.txt", "/api/v1/log", "the newest lines that the gateway wrote"),
+    ("history.json", "/api/v1/history", "the data of the overview charts"),
+    ("log.txt", "/api/v1/log", "the latest lines of the process log"),
 ];
 
-/// One file of the archive.
 struct ArchiveEntry {
     name: &'static str,
     about: &'static str,
     text: String,
 }
 
-/// Writes the archive and lists what is in it. Without a running gateway it holds the configuration, and ends with 69.
-/// If the archive goes to the standard output, the list goes to `err`.
+/// Writes the archive and lists its contents, to `err` if the archive goes to standard output. Without a running
+/// gateway, the archive holds only the configuration and the exit code is 69.
 pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let client = Client::new(&loaded.config);
-    let send_request =
-        |path: &str| client.as_ref().map_err(ClientError::to_string)?.page(path, TIMEOUT).map_err(|e| e.to_string());
+    let send_request = |path: &str| {
+        client.as_ref().map_err(ClientError::to_string)?.get_text(path, TIMEOUT).map_err(|e| e.to_string())
+    };
     let mut documents = vec![
-        ArchiveEntry { name: "about.txt", about: "versions and this machine", text: about() },
-        ArchiveEntry {
-            name: "config.yaml",
-            about: "the configuration from the files, secrets masked",
-            text: loaded.yaml(),
-        },
+        ArchiveEntry { name: "about.txt", about: "version and system information", text: about() },
+        ArchiveEntry { name: "config.yaml", about: "the configuration, with secrets masked", text: loaded.yaml() },
         ArchiveEntry { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
     ];
     let secrets = secrets(loaded);
     documents.iter_mut().for_each(|document| document.text = secrets.apply(&document.text));
-    let mut silent = None;
-    for (name, path, about) in PAGES {
+    let mut first_error = None;
+    for (name, path, about) in ENDPOINTS {
         let text = match send_request(path) {
             Ok(text) => readable(name, &text, &secrets),
             Err(why) => {
-                let text = secrets.apply(&format!("{path} was not answered: {why}\n"));
-                silent.get_or_insert(why);
+                let text = secrets.apply(&format!("request for {path} failed: {why}\n"));
+                first_error.get_or_insert(why);
                 text
             }
         };
         documents.push(ArchiveEntry { name, about, text });
     }
 
-    let path = output.map_or_else(|| PathBuf::from(format!("bulkhead-support-{}.tar.gz", stamp())), Path::to_owned);
+    let path = output.map_or_else(|| PathBuf::from(format!("bulkhead-support-{}.tar.gz", timestamp())), Path::to_owned);
     let standard_output = standard_output_at(&path);
     let is_piped = standard_output.is_some();
-    let shown = if is_piped { "the standard output".to_owned() } else { path.display().to_string() };
+    let shown = if is_piped { "standard output".to_owned() } else { path.display().to_string() };
     if standard_output.as_ref().is_some_and(File::is_terminal) {
         writeln!(err, "error: {shown} is a terminal; redirect it to a file, and run `kubectl exec` without -t")?;
         return Ok(Exit::Failed);
     }
-    // Readable by its owner only.
     let create = || OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
     if let Err(e) = standard_output.map_or_else(create, Ok).and_then(|file| write(file, &documents)) {
-        let remedy = if is_piped { "" } else { "; name another file with -o, or the standard output with `-o -`" };
-        writeln!(err, "error: {shown} cannot be written: {e}{remedy}")?;
+        let remedy =
+            if is_piped { "" } else { "; choose another file with -o, or write to standard output with `-o -`" };
+        writeln!(err, "error: cannot write to {shown}: {e}{remedy}")?;
         return Ok(Exit::Failed);
     }
     let list: &mut dyn Write = if is_piped { &mut *err } else { &mut *out };
-    writeln!(list, "{shown} holds:")?;
+    writeln!(list, "{shown} contains:")?;
     for ArchiveEntry { name, about, text } in &documents {
         writeln!(list, "  {name:18} {:>9} bytes  {about}", text.len())?;
     }
     writeln!(
         list,
-        "Secrets of the configuration are masked; names of hosts, pods and files are not. Read it before you send it on."
+        "Configured secrets are masked, but names of hosts, pods and files are not. Review the archive before sharing \
+         it."
     )?;
-    match silent {
+    match first_error {
         None => Ok(Exit::Success),
         Some(why) => {
-            writeln!(err, "error: the running gateway did not answer everything, so something is missing: {why}")?;
+            writeln!(err, "error: the archive is incomplete: {why}")?;
             Ok(Exit::Unavailable)
         }
     }
 }
 
-/// Masks the secrets in a response, indents JSON, and writes the log as lines.
+/// Masks the secrets in a response, indents JSON, and unwraps the process log from its JSON object.
 fn readable(name: &str, text: &str, secrets: &SecretMask) -> String {
     match serde_json::from_str::<Value>(text) {
         Ok(value) if name == "log.txt" => secrets.apply(value["lines"].as_str().unwrap_or_default()),
@@ -113,7 +111,7 @@ fn readable(name: &str, text: &str, secrets: &SecretMask) -> String {
     }
 }
 
-/// Keys and numbers are left alone, so that the document stays valid JSON with its usual fields.
+/// Masks only string values, so that the document remains valid JSON with the same fields.
 fn mask_strings(value: &mut Value, secrets: &SecretMask) {
     match value {
         Value::String(text) => *text = secrets.apply(text),
@@ -136,20 +134,20 @@ fn about() -> String {
     let system = read("/etc/os-release");
     let system =
         system.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("unknown").trim_matches('"');
-    let processors = std::thread::available_parallelism().map_or(0, usize::from);
+    let cpus = std::thread::available_parallelism().map_or(0, usize::from);
     format!(
-        "gateway {}\nsystem {system}\nkernel {}\nprocessors {processors}\nmade {}\n",
+        "gateway {}\nsystem {system}\nkernel {}\ncpus {cpus}\ncreated {}\n",
         env!("CARGO_PKG_VERSION"),
         read("/proc/sys/kernel/osrelease"),
-        stamp()
+        timestamp()
     )
 }
 
-fn stamp() -> String {
+fn timestamp() -> String {
     jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
-/// The standard output, if `path` is `-` or another name of it, such as `/dev/stdout`.
+/// Returns standard output if `path` is `-` or another name for it, such as `/dev/stdout`.
 fn standard_output_at(path: &Path) -> Option<File> {
     let output = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
     let identity = |metadata: io::Result<std::fs::Metadata>| metadata.ok().map(|file| (file.dev(), file.ino()));
@@ -176,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_masked_as_it_is_and_as_json_writes_it() {
+    fn a_secret_is_masked_in_plain_and_json_escaped_form() {
         let mut secrets = SecretMask::default();
         secrets.add("pass\"word\\1");
         secrets.add("1234");

@@ -1,7 +1,8 @@
-//! The components that a reload can restart alone.
+//! The components that a reload can restart individually.
 //!
-//! Each gets only its slice of the configuration and is restarted when that differs, so it cannot depend on a setting that the
-//! comparison omits. A new setting must be added in [`Component::slice`], or the component sees its default.
+//! Each component gets only its slice of the configuration and is restarted when that slice changes, so it cannot
+//! depend on a setting that the comparison omits. A new setting must be added to [`Component::slice`], or the component
+//! sees its default.
 
 use config::{Config, DestinationKind, DestinationTls, Logs, Profiles, Scrape};
 use model::signal::Signal;
@@ -10,7 +11,7 @@ use std::fmt;
 use std::path::PathBuf;
 use store::destinations_of;
 
-/// A part of the running gateway that a reload can restart alone.
+/// A part of the running gateway that a reload can restart individually.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Component {
     /// A destination by kind and name, with all its signals.
@@ -24,19 +25,19 @@ pub(super) enum Component {
     Probe,
     /// Metrics of the host and of the gateway itself.
     LocalMetrics,
-    /// Targets that the configuration lists.
+    /// Targets that are listed in the configuration.
     StaticTargets,
-    /// Targets that are in files.
+    /// File-based service discovery.
     Files,
-    /// Targets that HTTP servers list.
+    /// HTTP service discovery.
     HttpTargets,
-    /// Programs that offer profiles, as listed.
+    /// The statically configured targets of `profiles.pull`.
     ProfiledPrograms,
     /// The watches of the Kubernetes API.
     Kubernetes,
-    /// The scrape loop. It remembers the targets' series, so it is never restarted.
+    /// The scrape loop. It tracks each target's series, so it is never restarted.
     Scrapes,
-    /// The same for profiles.
+    /// The loop that fetches profiles. It is never restarted either.
     Pulls,
 }
 
@@ -54,7 +55,7 @@ impl fmt::Display for Component {
             Component::Files => "scrape.files",
             Component::HttpTargets => "scrape.http",
             Component::ProfiledPrograms => "profiles.pull",
-            Component::Kubernetes => "discovery in Kubernetes",
+            Component::Kubernetes => "Kubernetes discovery",
             Component::Scrapes => "scraping",
             Component::Pulls => "fetching profiles",
         })
@@ -62,51 +63,52 @@ impl fmt::Display for Component {
 }
 
 impl Component {
-    /// The components that `config` enables.
+    /// Returns the components that `config` enables.
     pub(super) fn enabled_in(config: &Config) -> BTreeSet<Component> {
-        let takes = |signal| !destinations_of(config, signal).is_empty();
-        let mut parts: BTreeSet<Component> =
+        let has_destination = |signal| !destinations_of(config, signal).is_empty();
+        let mut components: BTreeSet<Component> =
             config.send.all().map(|(name, to)| Component::Send(to.kind(), name.clone())).collect();
-        parts.insert(Component::Kubernetes);
-        let mut add = |part, wanted: bool| {
-            if wanted {
-                parts.insert(part);
+        components.insert(Component::Kubernetes);
+        let mut add = |component, is_enabled: bool| {
+            if is_enabled {
+                components.insert(component);
             }
         };
         add(Component::Otlp, config.receive.otlp.is_some());
         add(Component::RemoteWrite, config.receive.remote_write.is_some());
         add(Component::Edges, config.receive.edge.is_some());
-        if let Some(scrape) = config.scrape.as_ref().filter(|_| takes(Signal::Metrics)) {
+        if let Some(scrape) = config.scrape.as_ref().filter(|_| has_destination(Signal::Metrics)) {
             add(Component::LocalMetrics, scrape.own.is_some() || scrape.host.is_some());
             add(Component::StaticTargets, !scrape.listed.is_empty());
             add(Component::Files, !scrape.files.is_empty());
             add(Component::HttpTargets, !scrape.http.is_empty());
             add(Component::Scrapes, true);
         }
-        let pulls = config.profiles.as_ref().is_some_and(|profiles| profiles.pull.is_some()) && takes(Signal::Profiles);
+        let pulls = config.profiles.as_ref().is_some_and(|profiles| profiles.pull.is_some())
+            && has_destination(Signal::Profiles);
         add(Component::ProfiledPrograms, pulls);
         add(Component::Pulls, pulls);
         let journal = config.logs.as_ref().is_some_and(|logs| logs.journal.is_some());
-        add(Component::Journal, journal && takes(Signal::Logs));
+        add(Component::Journal, journal && has_destination(Signal::Logs));
         add(Component::Probe, config.probe.is_some());
-        parts
+        components
     }
 
-    /// True: once started, it is never stopped by a reload.
+    /// Whether the component keeps running through all reloads once it has started.
     pub(super) fn is_permanent(&self) -> bool {
         matches!(self, Component::Scrapes | Component::Pulls)
     }
 
-    /// Whether it is bound before it starts, and stopped only once its successor is served.
+    /// Whether the component is bound before it starts, and is stopped only when its replacement is ready.
     pub(super) fn is_listener(&self) -> bool {
         matches!(self, Component::Otlp | Component::RemoteWrite | Component::Edges)
     }
 
-    /// The part of the configuration that this component depends on.
+    /// Returns the part of the configuration that this component depends on.
     pub(super) fn slice(&self, all: &Config) -> Config {
         let mut own = Config { node: all.node.clone(), storage: all.storage.clone(), ..Config::default() };
         let (scrape, profiles) = (all.scrape.clone().unwrap_or_default(), all.profiles.clone().unwrap_or_default());
-        // Lines of files get their labels where they are sent.
+        // Destinations need `logs`, because lines from files get their labels at delivery.
         let files = || all.logs.clone().map(|logs| Logs { journal: None, ..logs });
         match self {
             Component::Send(kind, name) => {
@@ -119,8 +121,8 @@ impl Component {
                     DestinationKind::Edge => to.edge = only(&from.edge, name),
                 }
                 own.cluster = all.cluster.clone().filter(|_| *kind == DestinationKind::RemoteWrite);
-                let lines = !to.loki.is_empty() || to.otlp.values().any(|to| to.signals.contains(&Signal::Logs));
-                own.logs = files().filter(|_| lines);
+                let sends_logs = !to.loki.is_empty() || to.otlp.values().any(|to| to.signals.contains(&Signal::Logs));
+                own.logs = files().filter(|_| sends_logs);
             }
             Component::Otlp => (own.receive.otlp, own.http.hosts) = (all.receive.otlp.clone(), all.http.hosts.clone()),
             Component::RemoteWrite => own.receive.remote_write.clone_from(&all.receive.remote_write),
@@ -166,7 +168,7 @@ fn only<T: Clone>(all: &BTreeMap<String, T>, name: &str) -> BTreeMap<String, T> 
     all.get_key_value(name).map(|(name, one)| (name.clone(), one.clone())).into_iter().collect()
 }
 
-/// Certificate files that a destination reads once at its start: it is restarted when they change.
+/// Returns the TLS files that a destination reads at startup. It is restarted when they change.
 pub(super) fn certificates(slice: &Config) -> Vec<PathBuf> {
     let files = |tls: &DestinationTls| match tls {
         DestinationTls::Off => Vec::new(),

@@ -1,28 +1,28 @@
-//! Whether a file of the configuration has changed.
+//! Detects changes of the configuration files.
 //!
-//! Files are polled every two seconds through all links, which covers editors, ConfigMaps and network disks. A change counts when a
-//! second poll finds the file unchanged.
+//! The files are polled every two seconds and symlinks are followed, which works with editors, ConfigMaps and network
+//! file systems. A change takes effect when the next poll finds the same version, so half-written files are skipped.
 
 use config::Request;
 use net::tls::FileVersion;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Time between two polls.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(2);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The current version of each file; none: its metadata cannot be read.
-pub(super) type Stamps = Vec<(PathBuf, Option<FileVersion>)>;
+/// The current version of each file, or `None` if its metadata cannot be read.
+pub(super) type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
 
-/// What `request` would read, and `others`.
-pub(super) fn look(request: &Request, others: &[PathBuf]) -> Stamps {
-    let in_folder = |path: &Path| {
+/// Returns the versions of the files that `request` would read, and of `others`.
+pub(super) fn versions(request: &Request, others: &[PathBuf]) -> FileVersions {
+    let yaml_files_in = |path: &Path| {
         let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
         let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| is_yaml(path)).collect();
         files.sort();
         files
     };
-    let named = request.files.iter().flat_map(|path| if path.is_dir() { in_folder(path) } else { vec![path.clone()] });
+    let named =
+        request.files.iter().flat_map(|path| if path.is_dir() { yaml_files_in(path) } else { vec![path.clone()] });
     named.chain(others.iter().cloned()).map(|path| (path.clone(), FileVersion::of(&path))).collect()
 }
 
@@ -30,27 +30,27 @@ fn is_yaml(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "yaml")
 }
 
-/// Remembers what was read, and what was seen last.
+/// Tracks the file versions of the last load and of the last poll.
 pub(super) struct Watch {
-    read: Stamps,
-    seen: Stamps,
+    read: FileVersions,
+    seen: FileVersions,
 }
 
 impl Watch {
-    /// `read`: taken before the configuration in force was read.
-    pub(super) fn new(read: Stamps) -> Watch {
+    /// `read` must have been taken before the active configuration was loaded.
+    pub(super) fn new(read: FileVersions) -> Watch {
         Watch { seen: read.clone(), read }
     }
 
-    /// True: the files differ from those that were read last, and have been unchanged for two polls.
-    pub(super) fn is_due(&mut self, now: Stamps) -> bool {
-        let rests = now == self.seen;
+    /// Returns whether the files have changed since the last load and were the same in the last two polls.
+    pub(super) fn is_due(&mut self, now: FileVersions) -> bool {
+        let is_stable = now == self.seen;
         self.seen = now;
-        rests && self.seen != self.read
+        is_stable && self.seen != self.read
     }
 
-    /// Records that the files are being read, whatever the trigger.
-    pub(super) fn read(&mut self, now: Stamps) {
+    /// Records the versions that are being loaded, regardless of what triggered the reload.
+    pub(super) fn read(&mut self, now: FileVersions) {
         self.read = now;
     }
 }
@@ -62,42 +62,42 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn a_swapped_config_map_is_due_once_it_rests_and_only_once() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let at = |name: &str| folder.path().join(name);
-        // The kubelet's layout: file -> ..data/file, ..data -> a folder with a time in its name.
+    fn a_swapped_config_map_triggers_one_reload_after_it_is_stable() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let at = |name: &str| dir.path().join(name);
+        // This is the kubelet's layout: file -> ..data/file, and ..data -> a timestamped directory.
         for (version, text) in [("..1", "node: {}\n"), ("..2", "node: { name: b }\n")] {
-            fs::create_dir(at(version)).expect("a folder");
+            fs::create_dir(at(version)).expect("a directory");
             fs::write(at(version).join("gateway.yaml"), text).expect("a file");
         }
         symlink("..1", at("..data")).expect("a link");
         symlink("..data/gateway.yaml", at("gateway.yaml")).expect("a link");
-        for named in [at("gateway.yaml"), folder.path().to_owned()] {
+        for named in [at("gateway.yaml"), dir.path().to_owned()] {
             let request = Request { files: vec![named], ..Request::default() };
-            let mut watch = Watch::new(look(&request, &[]));
-            assert!(!watch.is_due(look(&request, &[])));
+            let mut watch = Watch::new(versions(&request, &[]));
+            assert!(!watch.is_due(versions(&request, &[])));
             let swap = |to| {
                 symlink(to, at("..data_tmp")).expect("a link");
                 fs::rename(at("..data_tmp"), at("..data")).expect("a swap");
             };
             swap("..2");
-            assert!(!watch.is_due(look(&request, &[])), "it may not be whole yet");
-            assert!(watch.is_due(look(&request, &[])));
-            watch.read(look(&request, &[]));
-            assert!(!watch.is_due(look(&request, &[])));
+            assert!(!watch.is_due(versions(&request, &[])), "the file may still be incomplete");
+            assert!(watch.is_due(versions(&request, &[])));
+            watch.read(versions(&request, &[]));
+            assert!(!watch.is_due(versions(&request, &[])));
             swap("..1");
         }
     }
 
     #[test]
-    fn a_file_that_comes_or_goes_in_the_folder_is_a_change() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        fs::write(folder.path().join("a.yaml"), "").expect("a file");
-        let request = Request { files: vec![folder.path().to_owned()], ..Request::default() };
-        let before = look(&request, &[]);
-        fs::write(folder.path().join("notes.txt"), "").expect("a file");
-        assert_eq!(look(&request, &[]), before);
-        fs::write(folder.path().join("b.yaml"), "").expect("a file");
-        assert_ne!(look(&request, &[]), before);
+    fn a_new_yaml_file_in_the_directory_is_a_change() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        fs::write(dir.path().join("a.yaml"), "").expect("a file");
+        let request = Request { files: vec![dir.path().to_owned()], ..Request::default() };
+        let before = versions(&request, &[]);
+        fs::write(dir.path().join("notes.txt"), "").expect("a file");
+        assert_eq!(versions(&request, &[]), before);
+        fs::write(dir.path().join("b.yaml"), "").expect("a file");
+        assert_ne!(versions(&request, &[]), before);
     }
 }

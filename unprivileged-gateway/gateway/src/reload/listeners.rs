@@ -1,4 +1,4 @@
-//! Binds the components that listen. This is the step of their start that can fail, so it comes before any change.
+//! Binds the listeners. Binding is the step of their startup that can fail, so it happens before anything is changed.
 
 use super::SharedServices;
 use super::component::Component;
@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use telemetry::source::Source;
 use tokio::sync::watch;
 
-/// The listeners of some components, which accept nothing yet.
+/// Listeners that are bound but do not accept connections yet.
 #[derive(Default)]
 pub struct BoundListeners(pub(super) BTreeMap<Component, Bound>);
 
 impl BoundListeners {
-    /// Binds all listeners of a configuration. Errors: an address cannot be bound, or a certificate cannot be loaded.
+    /// Binds all listeners of a configuration. Fails if an address cannot be bound or a certificate cannot be loaded.
     pub fn of(config: &Config, services: &SharedServices) -> Result<BoundListeners, String> {
         BoundListeners::of_components(&Component::enabled_in(config), config, services)
     }

@@ -1,8 +1,8 @@
 //! Starts, restarts and stops the components.
 //!
 //! A reload first checks that every new component can start and binds the new listeners. Then it stops the changed
-//! components, registers the destinations in the WALs, and starts the new ones. Listeners are replaced last, so they
-//! accept throughout. A restarted destination repeats its request in flight.
+//! components, registers the destinations in the WALs, and starts the new components. Listeners are replaced last, so
+//! they accept requests throughout. A restarted destination repeats the request that was in flight.
 
 use super::component::{Component, certificates};
 use super::listeners::BoundListeners;
@@ -29,17 +29,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-/// How long tasks may take to end once they are signalled; the rest are then aborted.
-const TASKS_END: Duration = Duration::from_secs(4);
-/// At shutdown: how long destinations may continue to send the newest records. A receiver that rejects late samples would lose those that are only
-/// sent after the next start.
+/// How long tasks may take to stop before they are aborted.
+const STOP_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long destinations may keep sending at shutdown. Samples that are sent only after the next start are lost if the
+/// receiver rejects late samples.
 const FINAL_DRAIN: Duration = Duration::from_millis(750);
-/// A destination with a larger backlog is not waited for. Unit: stored bytes.
+/// Shutdown does not wait for a destination with a larger backlog.
 const FINAL_DRAIN_BYTES_MAX: u64 = 4 << 20;
-/// How often the backlog is polled meanwhile.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What all components share; none of it changes while the process runs.
+/// The services that all components share. Reloads do not replace them.
 #[derive(Clone)]
 pub struct SharedServices {
     pub store: Store,
@@ -50,9 +49,9 @@ pub struct SharedServices {
     pub cluster: Cluster,
     pub targets: Targets,
     pub watched: kubernetes::WatchOutputs,
-    /// None: no probe is expected.
+    /// This is `None` if no probe is configured.
     pub probe: Option<probe::ProbeState>,
-    /// True once the whole gateway ends.
+    /// Becomes true when the gateway shuts down.
     pub stopped: watch::Receiver<bool>,
     pub listeners: listener::Shared,
     pub remote_write: remote_write::State,
@@ -65,53 +64,51 @@ struct RunningComponent {
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
     threads: Vec<JoinHandle<()>>,
-    /// It is empty unless the component is a listener.
+    /// This is empty unless the component is a listener.
     addresses: Vec<LocalAddress>,
 }
 
 impl RunningComponent {
     fn new(slice: Config) -> RunningComponent {
-        let (certificates, stop, tasks) = (stamps(&slice), watch::Sender::new(false), JoinSet::new());
+        let (certificates, stop, tasks) = (certificate_versions(&slice), watch::Sender::new(false), JoinSet::new());
         RunningComponent { slice, certificates, stop, tasks, threads: Vec::new(), addresses: Vec::new() }
     }
 }
 
-/// Owns the running components.
 pub struct Supervisor {
     services: SharedServices,
     workers: BTreeMap<Component, RunningComponent>,
-    /// The stages in force.
+    /// The active `process` stages.
     process: Vec<Stage>,
-    /// Listeners that are served, and those that only finish their calls.
+    /// The tasks of active listeners, and of replaced ones that are finishing their requests.
     listener_tasks: JoinSet<()>,
 }
 
-/// The result of a reload.
 #[derive(Debug, Default)]
 pub(super) struct Change {
-    /// Components that were restarted, started or stopped, as users call them.
+    /// The display names of the components that were restarted, started or stopped.
     pub(super) parts: Vec<String>,
     /// Components that failed to start, with the reason.
     pub(super) failed: Vec<String>,
-    /// The addresses of all listeners that are served now.
+    /// The addresses of all active listeners.
     pub(super) addresses: Vec<LocalAddress>,
 }
 
 impl Supervisor {
-    /// Starts all components. `listeners` are those of `config`. Errors: a component cannot start; the process should end.
+    /// Starts all components. `listeners` must have been bound for `config`. After an error the process should exit.
     pub fn start(services: SharedServices, config: &Config, listeners: BoundListeners) -> Result<Supervisor, String> {
         let (workers, process) = (BTreeMap::new(), config.process.clone());
         let mut supervisor = Supervisor { services, workers, process, listener_tasks: JoinSet::new() };
         supervisor.services.store.process(Stages::new(config, &supervisor.services.watched.pods)?);
-        supervisor.follow(config);
-        for part in Component::enabled_in(config).into_iter().filter(|part| !part.is_listener()) {
-            supervisor.begin(part, config)?;
+        supervisor.apply_shared_settings(config);
+        for component in Component::enabled_in(config).into_iter().filter(|component| !component.is_listener()) {
+            supervisor.start_component(component, config)?;
         }
         supervisor.serve(listeners, &[], config);
         Ok(supervisor)
     }
 
-    /// Files whose change restarts a component.
+    /// Returns the files whose change restarts a component.
     pub(super) fn certificates(&self) -> Vec<PathBuf> {
         let of_workers = self.workers.values().flat_map(|worker| certificates(&worker.slice));
         let keys = self.process.iter().filter_map(Stage::key_file);
@@ -119,48 +116,56 @@ impl Supervisor {
         all.into_iter().collect()
     }
 
-    /// Applies `config`. Errors: the reason; every component then continues as before.
+    /// Applies `config`. After an error, every component keeps its previous configuration.
     pub(super) async fn apply(&mut self, config: &Config) -> Result<Change, String> {
-        let wanted = Component::enabled_in(config);
-        let begin: Vec<Component> = wanted.iter().filter(|part| self.needs_restart(part, config)).cloned().collect();
-        for part in &begin {
-            deliver::start::validate(&part.slice(config)).map_err(|e| e.to_string())?;
+        let enabled = Component::enabled_in(config);
+        let to_start: Vec<Component> =
+            enabled.iter().filter(|component| self.needs_restart(component, config)).cloned().collect();
+        for component in &to_start {
+            deliver::start::validate(&component.slice(config)).map_err(|e| e.to_string())?;
         }
-        let listeners = BoundListeners::of_components(&begin, config, &self.services)?;
+        let listeners = BoundListeners::of_components(&to_start, config, &self.services)?;
         let stages = Stages::new(config, &self.services.watched.pods)?;
 
-        let end = |part: &&Component| begin.contains(part) || !(wanted.contains(part) || part.is_permanent());
-        let end: Vec<Component> = self.workers.keys().filter(end).cloned().collect();
-        let leaving: Vec<(Component, RunningComponent)> =
-            end.iter().filter(|part| !part.is_listener()).filter_map(|part| self.workers.remove_entry(part)).collect();
+        let must_stop = |component: &&Component| {
+            to_start.contains(component) || !(enabled.contains(component) || component.is_permanent())
+        };
+        let to_stop: Vec<Component> = self.workers.keys().filter(must_stop).cloned().collect();
+        let stopping: Vec<(Component, RunningComponent)> = to_stop
+            .iter()
+            .filter(|component| !component.is_listener())
+            .filter_map(|component| self.workers.remove_entry(component))
+            .collect();
         let before: Vec<(Component, Config)> =
-            leaving.iter().map(|(part, worker)| (part.clone(), worker.slice.clone())).collect();
-        stop_all(leaving.into_iter().map(|(_, worker)| worker).collect(), Instant::now() + TASKS_END).await;
+            stopping.iter().map(|(component, worker)| (component.clone(), worker.slice.clone())).collect();
+        stop_all(stopping.into_iter().map(|(_, worker)| worker).collect(), Instant::now() + STOP_TIMEOUT).await;
 
-        let (store, plan) = (self.services.store.clone(), config.clone());
-        let entered = tokio::task::spawn_blocking(move || store.reconfigure(&plan)).await;
-        if let Err(why) = entered.map_err(|e| e.to_string()).and_then(|entered| entered.map_err(|e| e.to_string())) {
-            for (part, slice) in before {
-                if let Err(why) = self.begin(part, &slice) {
-                    tracing::error!("{why}; it begins with the next change of the configuration");
+        let (store, new_config) = (self.services.store.clone(), config.clone());
+        let registered = tokio::task::spawn_blocking(move || store.reconfigure(&new_config)).await;
+        if let Err(why) =
+            registered.map_err(|e| e.to_string()).and_then(|registered| registered.map_err(|e| e.to_string()))
+        {
+            for (component, slice) in before {
+                if let Err(why) = self.start_component(component, &slice) {
+                    tracing::error!("{why}; the start is retried at the next reload");
                 }
             }
             return Err(why);
         }
 
-        // No component is restarted for this: the next request passes the new stages.
+        // No restart is needed, because each request loads the current stages.
         self.services.store.process(stages);
-        self.follow(config);
+        self.apply_shared_settings(config);
         let mut change = Change::default();
-        for part in begin.iter().filter(|part| !part.is_listener()) {
-            if let Err(why) = self.begin(part.clone(), config) {
+        for component in to_start.iter().filter(|component| !component.is_listener()) {
+            if let Err(why) = self.start_component(component.clone(), config) {
                 change.failed.push(why);
             }
         }
-        let gone = end.into_iter().filter(|part| !begin.contains(part)).collect::<Vec<_>>();
-        gone.iter().for_each(|part| self.remove_targets(part));
-        self.serve(listeners, &gone, config);
-        change.parts = begin.iter().chain(&gone).map(Component::to_string).collect();
+        let removed = to_stop.into_iter().filter(|component| !to_start.contains(component)).collect::<Vec<_>>();
+        removed.iter().for_each(|component| self.remove_targets(component));
+        self.serve(listeners, &removed, config);
+        change.parts = to_start.iter().chain(&removed).map(Component::to_string).collect();
         if self.process != config.process {
             change.parts.push("process".to_owned());
             self.process.clone_from(&config.process);
@@ -171,46 +176,46 @@ impl Supervisor {
 
     /// Stops all components: sources first, then destinations.
     pub async fn end(mut self) {
-        let until = Instant::now() + TASKS_END;
-        let carries = |part: &Component| matches!(part, Component::Send(..));
-        let (carriers, others): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.workers).into_iter().partition(|(part, _)| carries(part));
+        let until = Instant::now() + STOP_TIMEOUT;
+        let is_destination = |component: &Component| matches!(component, Component::Send(..));
+        let (destinations, others): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.workers).into_iter().partition(|(component, _)| is_destination(component));
         let workers = |all: Vec<(Component, RunningComponent)>| all.into_iter().map(|(_, worker)| worker).collect();
         stop_all(workers(others), until).await;
         let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.services.store)).await;
-        stop_all(workers(carriers), until).await;
+        stop_all(workers(destinations), until).await;
         let finished = async { while self.listener_tasks.join_next().await.is_some() {} };
         if timeout_at(until, finished).await.is_err() {
-            tracing::warn!("some calls did not finish in time; their senders hold what was not answered");
+            tracing::warn!("some requests did not finish before shutdown; their senders must retry them");
         }
     }
 
-    fn needs_restart(&self, part: &Component, config: &Config) -> bool {
-        self.workers.get(part).is_none_or(|worker| {
-            let slice = part.slice(config);
-            !part.is_permanent() && (worker.slice != slice || worker.certificates != stamps(&slice))
+    fn needs_restart(&self, component: &Component, config: &Config) -> bool {
+        self.workers.get(component).is_none_or(|worker| {
+            let slice = component.slice(config);
+            !component.is_permanent() && (worker.slice != slice || worker.certificates != certificate_versions(&slice))
         })
     }
 
-    fn begin(&mut self, part: Component, config: &Config) -> Result<(), String> {
-        let mut worker = RunningComponent::new(part.slice(config));
+    fn start_component(&mut self, component: Component, config: &Config) -> Result<(), String> {
+        let mut worker = RunningComponent::new(component.slice(config));
         let stopped = worker.stop.subscribe();
-        if let Err(why) = self.set_up(&part, &stopped, &mut worker) {
-            // Stops the tasks and threads that had started already.
+        if let Err(why) = self.set_up(&component, &stopped, &mut worker) {
+            // Stop the tasks and threads that have already started.
             worker.stop.send_replace(true);
-            return Err(format!("{part}: {why}"));
+            return Err(format!("{component}: {why}"));
         }
-        self.workers.insert(part, worker);
+        self.workers.insert(component, worker);
         Ok(())
     }
 
     fn set_up(
         &self,
-        part: &Component,
+        component: &Component,
         stopped: &watch::Receiver<bool>,
         worker: &mut RunningComponent,
     ) -> Result<(), String> {
-        fn reported(e: impl std::fmt::Display) -> String {
+        fn to_message(e: impl std::fmt::Display) -> String {
             e.to_string()
         }
         let SharedServices { store, budget, status, telemetry, cluster, targets, watched, probe, .. } = &self.services;
@@ -224,23 +229,25 @@ impl Supervisor {
             owner: Arc::new(cluster.clone()),
             stopped,
         };
-        match part {
+        match component {
             Component::Send(config::DestinationKind::Edge, _) => {
-                threads.extend(edge::send::start(slice, store, telemetry, stopped).map_err(reported)?)
+                threads.extend(edge::send::start(slice, store, telemetry, stopped).map_err(to_message)?)
             }
-            Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(reported)?),
-            // They are started by `serve`.
+            Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(to_message)?),
+            // `serve` starts the listeners.
             Component::Otlp | Component::RemoteWrite | Component::Edges => {}
-            Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped).map_err(reported)?),
+            Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped).map_err(to_message)?),
             Component::Probe => {
                 let Some(registry) = probe else { return Ok(()) };
                 let client = probe::start(slice, registry, store, budget, telemetry, &watched.pods, stopped);
-                threads.extend(client.map_err(reported)?);
+                threads.extend(client.map_err(to_message)?);
             }
             Component::LocalMetrics => scrape::start_local_scrapes(&parts, tasks),
-            Component::StaticTargets => drop(tasks.spawn(scrape::listed(&parts, &targets.registry).map_err(reported)?)),
-            Component::Files => drop(tasks.spawn(scrape::files(&parts, &targets.registry).map_err(reported)?)),
-            Component::HttpTargets => drop(tasks.spawn(scrape::http(&parts, targets).map_err(reported)?)),
+            Component::StaticTargets => {
+                drop(tasks.spawn(scrape::listed(&parts, &targets.registry).map_err(to_message)?))
+            }
+            Component::Files => drop(tasks.spawn(scrape::files(&parts, &targets.registry).map_err(to_message)?)),
+            Component::HttpTargets => drop(tasks.spawn(scrape::http(&parts, targets).map_err(to_message)?)),
             Component::ProfiledPrograms => {
                 let pull = slice.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
                 profiles::list(pull, &watched.profiles);
@@ -261,10 +268,10 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Removes the targets of a component that is not restarted.
-    fn remove_targets(&self, part: &Component) {
+    /// Removes the targets of a component that was disabled.
+    fn remove_targets(&self, component: &Component) {
         let SharedServices { targets, watched, .. } = &self.services;
-        match part {
+        match component {
             Component::StaticTargets => targets.registry.replace_jobs("static", Jobs::new()),
             Component::Files => targets.registry.replace_jobs("files", Jobs::new()),
             Component::HttpTargets => targets.registry.replace_jobs(discovery::http_sd::PROVIDER, Jobs::new()),
@@ -273,9 +280,9 @@ impl Supervisor {
         }
     }
 
-    /// Serves `bound`. The listeners that they replace, and those in `gone`, finish their requests in the background.
-    fn serve(&mut self, bound: BoundListeners, gone: &[Component], config: &Config) {
-        for component in bound.0.keys().chain(gone.iter().filter(|component| component.is_listener())) {
+    /// Starts serving `bound`. Replaced and `removed` listeners finish their requests in the background.
+    fn serve(&mut self, bound: BoundListeners, removed: &[Component], config: &Config) {
+        for component in bound.0.keys().chain(removed.iter().filter(|component| component.is_listener())) {
             if let Some(old) = self.workers.remove(component) {
                 old.stop.send_replace(true);
             }
@@ -292,7 +299,7 @@ impl Supervisor {
                 }
             }));
             match component {
-                // The pauses of the listeners' threads would delay QUIC's acknowledgements.
+                // The listener threads pause between batches, which would delay QUIC acknowledgements.
                 Component::Edges => self.listener_tasks.spawn(serving),
                 _ => self.listener_tasks.spawn_on(serving, &self.services.listener_threads),
             };
@@ -301,50 +308,49 @@ impl Supervisor {
         while self.listener_tasks.try_join_next().is_some() {}
     }
 
-    /// Applies the settings that need no restart of a component.
-    fn follow(&self, config: &Config) {
-        let beginnings = config.send.remote_write.values().any(|to| to.protocol == 2)
+    /// Applies the settings that need no component restart.
+    fn apply_shared_settings(&self, config: &Config) {
+        let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
             || config.send.otlp.values().any(|to| to.series);
-        self.services.targets.beginnings.store(beginnings, Ordering::Relaxed);
+        self.services.targets.beginnings.store(needs_start_times, Ordering::Relaxed);
     }
 }
 
-fn stamps(slice: &Config) -> Vec<Option<FileVersion>> {
+fn certificate_versions(slice: &Config) -> Vec<Option<FileVersion>> {
     certificates(slice).iter().map(|path| FileVersion::of(path)).collect()
 }
 
-/// Waits until every healthy destination has sent its backlog. One that fails, or is far behind, is not waited for.
+/// Waits until every healthy destination has sent its backlog. Destinations that are failing or far behind are skipped.
 async fn drain_destinations(store: &Store) {
-    let well = |state| matches!(state, DestinationState::Ok | DestinationState::Idle);
-    let waits = |log: &SignalLog| {
+    let is_healthy = |state| matches!(state, DestinationState::Ok | DestinationState::Idle);
+    let has_backlog = |log: &SignalLog| {
         let behind = |d: &wal::DestinationStats| {
-            let few = (1..=FINAL_DRAIN_BYTES_MAX).contains(&d.waiting.bytes);
-            few && d.configured
+            let is_small = (1..=FINAL_DRAIN_BYTES_MAX).contains(&d.waiting.bytes);
+            is_small
+                && d.configured
                 && d.id.kind() != VIEW.0
-                && log.ledger(&d.id).is_some_and(|ledger| well(ledger.health().state))
+                && log.ledger(&d.id).is_some_and(|ledger| is_healthy(ledger.health().state))
         };
         log.log.pending().frames > 0 || log.log.stats().destinations.iter().any(behind)
     };
-    // What was scraped waits for a group commit before it is synced.
+    // Scraped samples wait for a group commit, so trigger one now.
     store.logs().for_each(|log| log.committer.wake(usize::MAX, true));
-    while store.logs().any(waits) {
-        tokio::time::sleep(LOOK_EVERY).await;
+    while store.logs().any(has_backlog) {
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }
 
-/// Signals all of them to end, and waits until they have.
+/// Signals all `workers` to stop and waits for them.
 async fn stop_all(workers: Vec<RunningComponent>, until: Instant) {
     workers.iter().for_each(|worker| {
         worker.stop.send_replace(true);
     });
     for RunningComponent { mut tasks, threads, .. } in workers {
-        // Remaining tasks are dropped, which aborts them: no task holds data that must not be lost.
+        // Dropping the remaining tasks aborts them. That is safe, because no task holds acknowledged data.
         let _ = timeout_at(until, async { while tasks.join_next().await.is_some() {} }).await;
         let joined = tokio::task::spawn_blocking(move || threads.into_iter().filter_map(|t| t.join().err()).count());
         if joined.await.unwrap_or(1) > 0 {
-            tracing::error!(
-                "a destination or the probe's client ended by panic; records are still in the log, or with the probe"
-            );
+            tracing::error!("a destination or the probe client panicked; its records remain in the WAL or the probe");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Scenarios of a cluster: objects appear, change and go, and the right things are scraped.
+//! Tests that the right targets are discovered while Kubernetes objects are created, changed and deleted.
 //!
-//! They run against the test API (`loadgen::kube`). With `BULKHEAD_KUBECONFIG` the same scenarios run against the server it names, each in a
-//! namespace of its own that is deleted afterwards; scenarios in which the server misbehaves print `SKIP` there.
+//! The tests run against the fake API (`loadgen::kube`). With `BULKHEAD_KUBECONFIG` they run against that server, each
+//! in its own namespace, which is deleted afterwards. Tests that need a faulty server then print `SKIP`.
 
 mod test_cluster;
 
@@ -118,16 +118,16 @@ async fn credentials_are_read_when_used_and_again_when_they_change() {
     cluster.close().await;
 }
 
-/// As Kubernetes wants it: with padding.
+/// Kubernetes requires padded Base64.
 fn base64(text: &str) -> String {
     model::base64::encode(text.as_bytes())
 }
 
 #[tokio::test]
-async fn definitions_that_are_installed_late_are_picked_up_and_may_go_again() {
+async fn definitions_that_are_installed_late_are_picked_up_and_can_be_removed() {
     let Some(cluster) = TestCluster::open("late definitions", Missing).await else { return };
     cluster.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
-    // Annotated pods do not wait for monitors that may never come.
+    // Annotated pods must not wait for CRDs that may never be installed.
     cluster
         .until("the annotated pods are served", |cluster| {
             cluster.outputs.registry.jobs().get("annotated_pods").cloned()
@@ -143,15 +143,15 @@ async fn definitions_that_are_installed_late_are_picked_up_and_may_go_again() {
     cluster
         .delete("apiextensions.k8s.io/v1", "CustomResourceDefinition", "servicemonitors.monitoring.coreos.com")
         .await;
-    cluster.until("the job is gone", |cluster| cluster.job("shop", 0).is_none().then_some(())).await;
+    cluster.until("the job is removed", |cluster| cluster.job("shop", 0).is_none().then_some(())).await;
     cluster.close().await;
 }
 
 #[tokio::test]
-async fn a_cluster_without_slices_is_read_by_its_older_endpoints() {
+async fn a_cluster_without_endpoint_slices_falls_back_to_endpoints() {
     let Some(cluster) = TestCluster::open("old endpoints", Installed).await else { return };
     let Some(fake) = &cluster.fake else {
-        println!("SKIP old endpoints: BULKHEAD_KUBECONFIG names a real server, and every real one has slices");
+        println!("SKIP old endpoints: BULKHEAD_KUBECONFIG names a real server, which always has EndpointSlices");
         return cluster.close().await;
     };
     fake.fault(Fault { listener: Some("endpointslices".into()), status: Some(404), ..Fault::default() });
@@ -161,7 +161,10 @@ async fn a_cluster_without_slices_is_read_by_its_older_endpoints() {
         .put(json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": "shop", "labels": labels },
                      "spec": { "clusterIP": "None", "ports": [{ "name": "web", "port": 8080 }] } }))
         .await;
-    let subset = |ip: &str, port: u16| json!({ "addresses": [{ "ip": ip }], "ports": [{ "name": "web", "port": port, "protocol": "TCP" }] });
+    let subset = |ip: &str, port: u16| {
+        let ports = json!([{ "name": "web", "port": port, "protocol": "TCP" }]);
+        json!({ "addresses": [{ "ip": ip }], "ports": ports })
+    };
     cluster
         .put(json!({ "apiVersion": "v1", "kind": "Endpoints", "metadata": { "name": "shop", "labels": labels },
                      "subsets": [subset("10.1.0.1", 8080), subset("10.1.0.2", 8081)] }))
@@ -185,8 +188,8 @@ async fn a_deleted_object_is_no_longer_scraped_and_other_jobs_are_unchanged() {
     cluster.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
     cluster.until_targets("shop", 0, &["10.1.0.1:8080"]).await;
     cluster.delete("monitoring.coreos.com/v1", "ServiceMonitor", "shop").await;
-    cluster.until("the job is gone", |cluster| cluster.job("shop", 0).is_none().then_some(())).await;
-    assert!(std::sync::Arc::ptr_eq(&stock, &cluster.job("stock", 0).unwrap()), "nothing happened to this one");
+    cluster.until("the job is removed", |cluster| cluster.job("shop", 0).is_none().then_some(())).await;
+    assert!(std::sync::Arc::ptr_eq(&stock, &cluster.job("stock", 0).unwrap()), "the unrelated job is not rebuilt");
     cluster.close().await;
 }
 
@@ -198,7 +201,12 @@ async fn annotated_pods_and_pod_monitors_need_no_service() {
             "apiVersion": "v1", "kind": "Pod",
             "metadata": { "name": name, "labels": { "app": name },
                           "annotations": { "prometheus.io/scrape": scrape, "prometheus.io/port": "7070" } },
-            "spec": { "nodeName": "scenario", "containers": [{ "name": "main", "image": "scenario", "ports": [{ "name": "web", "containerPort": 8080 }] }] },
+            "spec": {
+                "nodeName": "scenario",
+                "containers": [{
+                    "name": "main", "image": "scenario", "ports": [{ "name": "web", "containerPort": 8080 }],
+                }],
+            },
             "status": { "phase": "Running", "podIP": ip, "podIPs": [{ "ip": ip }] },
         })
     };
@@ -214,26 +222,26 @@ async fn annotated_pods_and_pod_monitors_need_no_service() {
     let monitored = |cluster: &TestCluster| {
         cluster.outputs.registry.jobs().get(id.as_str()).filter(|job| !job.targets.is_empty()).cloned()
     };
-    let job = cluster.until("the quiet one is found by its monitor", monitored).await;
+    let job = cluster.until("the pod without annotations is found by its monitor", monitored).await;
     assert_eq!(addresses_of(&job.targets), ["10.1.0.2:8080"]);
-    let ours = |cluster: &TestCluster| {
+    let own_urls = |cluster: &TestCluster| {
         let job = cluster.outputs.registry.jobs().get("annotated_pods").cloned()?;
-        let ours = job.targets.iter().filter(|target| target.labels.get("namespace") == cluster.namespace);
-        let ours: Vec<String> = ours.map(|target| target.url()).collect();
-        (!ours.is_empty()).then_some(ours)
+        let own_urls = job.targets.iter().filter(|target| target.labels.get("namespace") == cluster.namespace);
+        let own_urls: Vec<String> = own_urls.map(|target| target.url()).collect();
+        (!own_urls.is_empty()).then_some(own_urls)
     };
     assert_eq!(
-        cluster.until("the other one is found by its annotations", ours).await,
+        cluster.until("the annotated pod is found by its annotations", own_urls).await,
         ["http://10.1.0.1:7070/metrics"]
     );
     cluster.close().await;
 }
 
 #[tokio::test]
-async fn changes_in_the_middle_of_cuts_and_forgotten_history_all_arrive() {
+async fn no_change_is_lost_when_watches_break_or_their_history_expires() {
     let Some(cluster) = TestCluster::open("cuts", Installed).await else { return };
     let Some(fake) = &cluster.fake else {
-        println!("SKIP cuts: BULKHEAD_KUBECONFIG names a real server, and this one has to misbehave");
+        println!("SKIP cuts: BULKHEAD_KUBECONFIG names a real server, but this test needs to inject faults");
         return cluster.close().await;
     };
     cluster.monitor("all", "{ selector: { }, endpoints: [ { port: web } ] }").await;

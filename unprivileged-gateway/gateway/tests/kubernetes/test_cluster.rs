@@ -1,4 +1,5 @@
-//! A cluster to test in: the test API, or the real one that `BULKHEAD_KUBECONFIG` names; a namespace of our own; and a gateway's discovery.
+//! Runs a gateway's discovery in a dedicated namespace of the fake API, or of the real cluster in
+//! `BULKHEAD_KUBECONFIG`.
 
 use config::{AnnotatedPods, Config, Kubernetes, Monitors, Scrape};
 use discovery::kubernetes::{self, RetryDelays, WatchOutputs};
@@ -14,36 +15,37 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Longer than anything here takes, even on a busy machine.
+/// The timeout is generous, so that a busy machine does not fail the tests.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The field manager for server-side apply.
 const MANAGER: &str = "bulkhead-scenarios";
 
 pub(crate) struct TestCluster {
     client: Client,
-    /// None: a real server.
+    /// This is `None` for a real server.
     pub(crate) fake: Option<fake::Api>,
     pub(crate) namespace: String,
     pub(crate) outputs: WatchOutputs,
     _discovery: JoinSet<()>,
 }
 
-/// What the scenario needs before the gateway looks.
+/// Whether the operator's CRDs are installed before discovery starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Definitions {
     Installed,
-    /// Only the test API can be without them.
+    /// Only the fake API supports this.
     Missing,
 }
 
 impl TestCluster {
-    /// None: the scenario needs the test API, and a real one is named.
+    /// Returns `None` if the test needs the fake API but a real cluster is configured.
     pub(crate) async fn open(scenario: &str, definitions: Definitions) -> Option<TestCluster> {
         static SCENARIOS: AtomicU32 = AtomicU32::new(0);
         let kubeconfig = std::env::var_os("BULKHEAD_KUBECONFIG").map(PathBuf::from);
         if kubeconfig.is_some() && definitions == Definitions::Missing {
             println!(
-                "SKIP {scenario}: it needs a cluster without the operator's definitions, and BULKHEAD_KUBECONFIG names a real one"
+                "SKIP {scenario}: it needs a cluster without the operator's definitions, and BULKHEAD_KUBECONFIG \
+                 names a real one"
             );
             return None;
         }
@@ -72,20 +74,20 @@ impl TestCluster {
             ..Scrape::default()
         };
         let config = Config { kubernetes: Some(kubernetes), scrape: Some(scrape), ..Config::default() };
-        let fed = cluster.outputs.clone();
+        let outputs = cluster.outputs.clone();
         let names = net::dns::DnsResolver::system();
         let http = std::sync::Arc::new(scrape::client::Client::new(store::budget::Budget::new(1 << 20), names.clone()));
         let clients = discovery::LookupClients { http, names };
-        cluster._discovery.spawn(async move { kubernetes::run(&config, fed, clients, short_delays()).await });
+        cluster._discovery.spawn(async move { kubernetes::run(&config, outputs, clients, short_delays()).await });
         Some(cluster)
     }
 
-    /// The definitions of ServiceMonitor and PodMonitor.
+    /// Installs the CRDs of ServiceMonitor and PodMonitor.
     pub(crate) async fn install(&self) {
         for kind in ["ServiceMonitor", "PodMonitor"] {
             let definition = generate::definition(kind);
             let name = definition["metadata"]["name"].as_str().expect("a name").to_owned();
-            if self.api(&definition).get_opt(&name).await.expect("an answer").is_none() {
+            if self.api(&definition).get_opt(&name).await.expect("the API responds").is_none() {
                 self.put(definition).await;
             }
         }
@@ -105,7 +107,7 @@ impl TestCluster {
         }
     }
 
-    /// Creates or replaces an object, in the scenario's own namespace unless it names one; its status, too.
+    /// Creates or replaces an object and its status. The namespace defaults to that of the test.
     pub(crate) async fn put(&self, object: Value) {
         let (api, name) = (self.api(&object), object["metadata"]["name"].as_str().expect("a name").to_owned());
         let params = PatchParams::apply(MANAGER).force();
@@ -117,17 +119,17 @@ impl TestCluster {
     }
 
     pub(crate) async fn put_yaml(&self, text: &str) {
-        for object in fake::documents(text).expect("our own YAML") {
+        for object in fake::documents(text).expect("valid YAML") {
             self.put(object).await;
         }
     }
 
     pub(crate) async fn delete(&self, api_version: &str, kind: &str, name: &str) {
         let api = self.api(&json!({ "apiVersion": api_version, "kind": kind }));
-        api.delete(name, &DeleteParams::default().grace_period(0)).await.expect("it was there");
+        api.delete(name, &DeleteParams::default().grace_period(0)).await.expect("the object exists");
     }
 
-    /// A service with a slice and one running pod for each address.
+    /// Creates a Service, its EndpointSlice, and one running pod for each address.
     pub(crate) async fn app(&self, name: &str, labels: Value, addresses: &[&str]) {
         let mut endpoints = Vec::new();
         for (at, ip) in addresses.iter().enumerate() {
@@ -153,24 +155,24 @@ impl TestCluster {
         self.put(json!({
             "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
             "metadata": { "name": format!("{name}-slice"), "labels": { "kubernetes.io/service-name": name } },
-            "ports": ports.map(|(name, port)| json!({ "name": name, "port": port, "protocol": "TCP" })), "endpoints": endpoints,
+            "ports": ports.map(|(name, port)| json!({ "name": name, "port": port, "protocol": "TCP" })),
+            "endpoints": endpoints,
         }))
         .await;
     }
 
-    /// A ServiceMonitor; `spec` in YAML or JSON.
+    /// Creates a ServiceMonitor. `spec` is YAML or JSON.
     pub(crate) async fn monitor(&self, name: &str, spec: &str) {
         let head = "apiVersion: monitoring.coreos.com/v1\nkind: ServiceMonitor\n";
         self.put_yaml(&format!("{head}metadata: {{ name: {name} }}\nspec: {spec}\n")).await;
     }
 
-    /// The job of an endpoint of a monitor in our namespace.
+    /// Returns the job of a monitor's endpoint in the test's namespace.
     pub(crate) fn job(&self, monitor: &str, index: usize) -> Option<Arc<Job>> {
         let id = format!("serviceMonitor/{}/{monitor}/{index}", self.namespace);
         self.outputs.registry.jobs().get(id.as_str()).cloned()
     }
 
-    /// Waits until `found` returns a value.
     pub(crate) async fn until<T>(&self, what: &str, found: impl Fn(&TestCluster) -> Option<T>) -> T {
         let mut changes = self.outputs.registry.changes();
         let waiting = async {
@@ -198,7 +200,7 @@ impl TestCluster {
             .await
     }
 
-    /// Deletes what a real server would keep.
+    /// Deletes the namespace from a real server.
     pub(crate) async fn close(self) {
         if self.fake.is_none() {
             self.delete("v1", "Namespace", &self.namespace).await;

@@ -1,4 +1,5 @@
-//! Requests that fail because of their content, and receivers that fail regardless of it: whether the cause is isolated, and at what cost.
+//! Tests how failures are isolated, and at what cost, for requests that fail because of their content and for receivers
+//! that fail regardless of it.
 
 use super::feeder::{BEGIN_MS, SeriesPlan, SeriesSource};
 use super::{faulted, missing, receiver, settle, url};
@@ -14,7 +15,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use std::time::{Duration, Instant};
 use store::AT_MOST;
 
-/// A hundred series of each target; the receiver fails on one of them, the culprit.
+/// Each target has a hundred series. The receiver fails on exactly one, the culprit.
 const PLAN: SeriesPlan = SeriesPlan { targets: 3, series: 100 };
 const CULPRIT: &str = "m_42\",instance=\"t1\"";
 
@@ -23,40 +24,41 @@ fn requests(sink: &Sink) -> u64 {
 }
 
 async fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let started = Instant::now();
     while !is_true() {
-        assert!(begun.elapsed() < Duration::from_secs(180), "{what}: not after three minutes");
+        assert!(started.elapsed() < Duration::from_secs(180), "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// Samples of a round that are not there, the culprit's aside.
-fn left(sink: &Sink, round: u32) -> u64 {
+/// Counts the missing samples of a round, without the culprit's.
+fn missing_in_round(sink: &Sink, round: u32) -> u64 {
     missing(sink, &PLAN, (0..PLAN.targets).map(|target| (target, round))).saturating_sub(1)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_alone_fails_is_divided_although_no_other_is_under_way() {
+async fn a_failing_request_is_split_even_if_no_other_is_in_flight() {
     for protocol in [1, 2] {
-        let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+        let (sink, dir) =
+            (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
         sink.fault(Fault { status: Some(500), stream: Some(CULPRIT.into()), ..Fault::default() });
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         // One request holds the samples of all targets.
         feeder.feed(&PLAN, 1).await;
         let ledger = feeder.drained().await;
-        assert_eq!((left(&sink, 1), ledger.waiting.records), (0, 0), "{ledger:?}");
+        assert_eq!((missing_in_round(&sink, 1), ledger.waiting.records), (0, 0), "{ledger:?}");
         assert_eq!(ledger.quarantined.get("server_error").map(|loss| loss.records), Some(1), "{ledger:?}");
         let kept = feeder.quarantined();
         assert!(kept.len() == 1 && kept[0].1.contains("m_42") && kept[0].1.contains("t1"), "{kept:?}");
         let health = feeder.destination().health();
-        let rejection = health.rejections.get("server_error").expect("it is reported");
+        let rejection = health.rejections.get("server_error").expect("the rejection is reported");
         assert!(rejection.records == 1 && rejection.from.contains("m_42"), "{rejection:?}");
         assert!(rejection.text.contains("HTTP 500") && health.suspects.is_none(), "{health:?}");
-        // The next one of that series is known: it costs some requests and no search.
+        // The series is now a known culprit, so its next sample needs a few requests and no new search.
         let before = requests(&sink);
         feeder.feed(&PLAN, 2).await;
         let ledger = feeder.drained().await;
-        assert_eq!((left(&sink, 2), ledger.dropped.len()), (0, 0), "{ledger:?}");
+        assert_eq!((missing_in_round(&sink, 2), ledger.dropped.len()), (0, 0), "{ledger:?}");
         assert!(requests(&sink) <= before + 8, "{} requests for the second round", requests(&sink) - before);
         assert!(ledger.adds_up() && feeder.quarantined().len() == 2, "{ledger:?}");
         feeder.stop().await;
@@ -64,15 +66,18 @@ async fn a_request_that_alone_fails_is_divided_although_no_other_is_under_way() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_series_that_alone_gets_unavailable_is_retried_while_its_target_continues() {
-    let (sink, dir) = (receiver(OrderingRules::Any).await, tempfile::tempdir().expect("a temporary folder"));
+async fn a_series_that_gets_503_is_retried_while_its_target_continues() {
+    let (sink, dir) = (receiver(OrderingRules::Any).await, tempfile::tempdir().expect("a temporary directory"));
     let plan = SeriesPlan { targets: 1, series: 2 };
     sink.fault(Fault { status: Some(503), stream: Some("m_1\"".into()), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&plan, 1).await;
     let healthy = SeriesPlan { series: 1, ..plan };
     feeder.feed(&healthy, 2).await;
-    until("the next scrape passes it", || missing(&sink, &healthy, [(0, 1), (0, 2)].into_iter()) == 0).await;
+    until("the next scrape overtakes the failing series", || {
+        missing(&sink, &healthy, [(0, 1), (0, 2)].into_iter()) == 0
+    })
+    .await;
     sink.fault(Fault::default());
     let ledger = feeder.drained().await;
     assert_eq!((missing(&sink, &plan, [(0, 1)].into_iter()), ledger.quarantined_records()), (0, 0), "{ledger:?}");
@@ -80,21 +85,21 @@ async fn a_series_that_alone_gets_unavailable_is_retried_while_its_target_contin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_counts_whatever_its_status() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+async fn a_rejection_is_recognised_by_its_text_whatever_the_status() {
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
     let text = Some("too old sample\n".to_owned());
     sink.fault(Fault { status: Some(500), text, stream: Some(CULPRIT.into()), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&PLAN, 1).await;
     let ledger = feeder.drained().await;
-    assert_eq!((left(&sink, 1), ledger.quarantined_records()), (0, 1), "{ledger:?}");
+    assert_eq!((missing_in_round(&sink, 1), ledger.quarantined_records()), (0, 1), "{ledger:?}");
     assert_eq!(ledger.quarantined.get("out_of_order").map(|loss| loss.records), Some(1), "{ledger:?}");
     feeder.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_series_that_is_always_refused_costs_one_request_more_a_scrape() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+async fn a_series_that_is_always_rejected_costs_one_extra_request_per_scrape() {
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     let plan = SeriesPlan { targets: 1, series: 1_000 };
     feeder.feed(&plan, 5).await;
@@ -109,11 +114,11 @@ async fn a_series_that_is_always_refused_costs_one_request_more_a_scrape() {
     }
     let ledger = feeder.drained().await;
     assert_eq!(requests(&sink) - before, 2 * rounds.len() as u64, "{ledger:?}");
-    assert_eq!(missing(&sink, &plan, rounds.map(|round| (0, round))), 10, "only the refused ones");
+    assert_eq!(missing(&sink, &plan, rounds.map(|round| (0, round))), 10, "only the rejected samples are missing");
     assert_eq!((ledger.quarantined_records(), ledger.dropped.len()), (11, 0), "{ledger:?}");
     assert!(ledger.adds_up() && feeder.quarantined().len() == 11);
-    assert_eq!(feeder.destination().health().rejections["out_of_order"].records, 11, "each is reported");
-    // Once it is taken again, it travels with the others.
+    assert_eq!(feeder.destination().health().rejections["out_of_order"].records, 11, "each rejection is reported");
+    // Once the series is accepted again, it is sent together with the others.
     feeder.feed(&plan, 20).await;
     feeder.drained().await;
     let before = requests(&sink);
@@ -124,8 +129,8 @@ async fn a_series_that_is_always_refused_costs_one_request_more_a_scrape() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receiver_that_fails_most_of_the_time_costs_no_record() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+async fn a_receiver_that_fails_most_of_the_time_loses_no_record() {
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
     let feeder = SeriesSource::start_with(dir.path(), &url(&sink), "limits: { samples: 20, patience: 1s }");
     let plan = SeriesPlan { targets: 10, series: 2 };
     for (status, first) in [(500, 0), (503, 10), (429, 20)] {
@@ -134,8 +139,8 @@ async fn a_receiver_that_fails_most_of_the_time_costs_no_record() {
         for round in first..first + 5 {
             feeder.feed(&plan, round).await;
         }
-        let begun = Instant::now();
-        while faulted(&sink) < before + 40 && begun.elapsed() < Duration::from_secs(8) {
+        let started = Instant::now();
+        while faulted(&sink) < before + 40 && started.elapsed() < Duration::from_secs(8) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         sink.fault(Fault::default());
@@ -148,45 +153,45 @@ async fn a_receiver_that_fails_most_of_the_time_costs_no_record() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receiver_that_is_away_is_shown_and_gets_everything_on_its_return() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+async fn a_receiver_that_is_down_is_reported_and_gets_everything_when_it_recovers() {
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     for round in 0..20 {
         feeder.feed(&PLAN, round).await;
     }
-    until("it fails some times", || faulted(&sink) >= 6).await;
+    until("several requests have failed", || faulted(&sink) >= 6).await;
     let health = feeder.destination().health();
-    let suspects = health.suspects.expect("they are shown while it fails");
+    let suspects = health.suspects.expect("suspects are reported during the failure");
     assert!(suspects.records > 0 && !suspects.others_accepted && suspects.text.contains("503"), "{suspects:?}");
     sink.fault(Fault::default());
     let ledger = feeder.drained().await;
     let all = || (0..20).flat_map(|round| (0..PLAN.targets).map(move |target| (target, round)));
     assert_eq!(missing(&sink, &PLAN, all()), 0);
     assert!(ledger.adds_up() && ledger.quarantined.is_empty(), "{ledger:?}");
-    until("nothing is suspect", || feeder.destination().health().suspects.is_none()).await;
+    until("the suspects are cleared", || feeder.destination().health().suspects.is_none()).await;
     feeder.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_sets_aside_what_fails_and_old_records_go_when_too_many_wait() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+async fn failing_records_can_be_set_aside_and_at_most_drops_the_oldest() {
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&PLAN, 0).await;
-    until("it fails", || feeder.destination().health().suspects.is_some()).await;
+    until("a request fails", || feeder.destination().health().suspects.is_some()).await;
     feeder.destination().set_aside();
     let ledger = feeder.drained().await;
     let all = u64::from(PLAN.targets * PLAN.series);
     assert_eq!(ledger.quarantined.get("set_aside").map(|loss| loss.records), Some(all), "{ledger:?}");
-    // Three records a round; those of the first two rounds have been read ahead, and are in flight or queued.
+    // Each round has three WAL records. Those of the first two rounds have been read ahead and are in flight or queued.
     for round in 1..5 {
         feeder.feed(&PLAN, round).await;
     }
-    until("it fails again", || feeder.destination().health().suspects.is_some()).await;
+    until("a request fails again", || feeder.destination().health().suspects.is_some()).await;
     let next = feeder.next_seq();
     feeder.destination().drop_below(next - u64::from(2 * PLAN.targets), store::DropRule::AtMost);
-    until("they are dropped", || feeder.ledger().waiting.records == 2 * all).await;
+    until("the oldest records are dropped", || feeder.ledger().waiting.records == 2 * all).await;
     sink.fault(Fault::default());
     let ledger = feeder.drained().await;
     assert_eq!((ledger.dropped.get(AT_MOST), ledger.quarantined_records()), (Some(&(2 * all)), all), "{ledger:?}");
@@ -196,7 +201,7 @@ async fn an_operator_sets_aside_what_fails_and_old_records_go_when_too_many_wait
     feeder.stop().await;
 }
 
-/// One gauge with a point for each (seconds after the begin, value).
+/// Returns a gauge with one point for each pair of seconds after `BEGIN_MS` and value.
 fn gauge(name: &str, points: &[(i64, f64)]) -> ExportMetricsServiceRequest {
     let point = |(second, value): &(i64, f64)| NumberDataPoint {
         time_unix_nano: (BEGIN_MS + second * 1_000) as u64 * 1_000_000,
@@ -212,12 +217,12 @@ fn gauge(name: &str, points: &[(i64, f64)]) -> ExportMetricsServiceRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_receiver_decides_about_late_samples_of_otlp() {
     for (order, late) in [(OrderingRules::Any, Some(2.0)), (OrderingRules::Prometheus, None)] {
-        let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary folder"));
+        let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary directory"));
         let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
         feeder.feed_otlp(&gauge("heat", &[(60, 1.0)]), BEGIN_MS + 60_000).await;
         feeder.drained().await;
         feeder.feed_otlp(&gauge("heat", &[(0, 2.0), (120, 3.0)]), BEGIN_MS + 120_000).await;
-        // The sender has not seen our answer.
+        // The sender repeats the request, as if it had missed the response.
         feeder.feed_otlp(&gauge("heat", &[(0, 2.0), (120, 3.0)]), BEGIN_MS + 121_000).await;
         feeder.feed_otlp(&gauge("heat", &[(7_200, 4.0)]), BEGIN_MS + 122_000).await;
         let ledger = feeder.drained().await;
@@ -241,7 +246,8 @@ async fn metadata_is_sent_separately_and_no_sample_waits_for_it() {
         (writer.samples(), writer.finish())
     };
     for refuses in [false, true] {
-        let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+        let (sink, dir) =
+            (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
         if refuses {
             sink.fault(Fault { status: Some(400), stream: Some("# TYPE".into()), ..Fault::default() });
         }
@@ -250,12 +256,12 @@ async fn metadata_is_sent_separately_and_no_sample_waits_for_it() {
         feeder.feed_series(record, items, "one").await;
         feeder.feed_otlp(&gauge("heat", &[(0, 1.0)]), BEGIN_MS).await;
         let left = settle(&sink, || 2_u64.saturating_sub(sink.series(|all| all.counts.series))).await;
-        assert_eq!(left, 0, "both series");
+        assert_eq!(left, 0, "both series arrive");
         if refuses {
-            until("they are refused", || faulted(&sink) > 0).await;
+            until("the metadata is rejected", || faulted(&sink) > 0).await;
             feeder.feed_otlp(&gauge("heat", &[(1, 1.0)]), BEGIN_MS + 1_000).await;
         } else {
-            until("they come", || sink.series(|all| all.families.len()) >= 2).await;
+            until("the metadata arrives", || sink.series(|all| all.families.len()) >= 2).await;
             let family = |name: &str| sink.series(|all| all.families.get(name).cloned());
             let described = |kind, help: &str| Some(Family { kind, help: help.into(), unit: String::new() });
             assert_eq!(family("lat_seconds"), described(3, "How long it took."));

@@ -1,4 +1,4 @@
-//! A gateway without listeners: records are put into its store, its destination sends them.
+//! A gateway without listeners. Tests append records to its store, and its destination sends them.
 
 use config::{FakeEnvironment, Request, load};
 use deliver::start;
@@ -22,19 +22,19 @@ use telemetry::{LedgerSnapshot, Telemetry};
 use tokio::sync::watch;
 use wal::DestinationId;
 
-/// Time of round 0, Unix milliseconds.
+/// The time of round 0.
 pub(crate) const BEGIN_MS: i64 = 1_700_000_000_000;
-/// From one scrape to the next.
 const INTERVAL_MS: i64 = 30_000;
 
-/// The targets and their samples: series `m_0`, `m_1`, ... whose value follows from target, series and round.
+/// The simulated targets. Their series are `m_0`, `m_1` and so on, and each value is derived from target, series and
+/// round.
 pub(crate) struct SeriesPlan {
     pub(crate) targets: u32,
     pub(crate) series: u32,
 }
 
 impl SeriesPlan {
-    /// Sorted labels, time and value of each sample of a round.
+    /// Returns the sorted labels, time and value of each sample of a round.
     pub(crate) fn samples(&self, target: u32, round: u32) -> impl Iterator<Item = (Vec<(String, String)>, i64, f64)> {
         (0..self.series).map(move |series| {
             let labels =
@@ -50,12 +50,12 @@ pub(crate) struct SeriesSource {
     store: Store,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
-    /// What is synced, one `TARGET ROUND` a line.
+    /// The file that lists the synced records, one `TARGET ROUND` per line.
     synced: PathBuf,
     next: AtomicU32,
 }
 
-/// (target, round) of every record that was synced, by whatever process.
+/// Returns the target and round of every record that any process has synced.
 pub(crate) fn synced(dir: &Path) -> Vec<(u32, u32)> {
     let text = std::fs::read_to_string(dir.join("synced")).unwrap_or_default();
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -68,26 +68,27 @@ impl SeriesSource {
         SeriesSource::start_with(dir, url, &format!("protocol: {protocol}"))
     }
 
-    /// `more`: keys of the destination.
+    /// `more` holds additional keys of the destination.
     pub(crate) fn start_with(dir: &Path, url: &str, more: &str) -> SeriesSource {
         let file = dir.join("gateway.yaml");
         let storage = dir.join("storage");
         let text = format!(
-            "storage: {{ path: '{}', max: 1GiB }}\nscrape: {{ self: {{}} }}\nsend: {{ remote_write: {{ sink: {{ url: '{url}', {more}, from: oldest }} }} }}\n",
+            "storage: {{ path: '{}', max: 1GiB }}\nscrape: {{ self: {{}} }}\n\
+             send: {{ remote_write: {{ sink: {{ url: '{url}', {more}, from: oldest }} }} }}\n",
             storage.display()
         );
-        std::fs::write(&file, text).expect("a temporary folder takes a file");
+        std::fs::write(&file, text).expect("the configuration is written");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        let store = Store::open(&loaded.config, Telemetry::new()).expect("the folder opens");
+        let store = Store::open(&loaded.config, Telemetry::new()).expect("the store opens");
         let (stop, stopped) = watch::channel(false);
         let threads = start::start(&loaded.config, &store, &stopped).expect("the destination starts");
-        // Rounds that an earlier process may have begun are over.
+        // Skip any round that an earlier process may have started.
         let next = synced(dir).iter().map(|(_, round)| round + 2).max().unwrap_or(0);
         SeriesSource { store, stop, threads, synced: dir.join("synced"), next: AtomicU32::new(next) }
     }
 
-    fn offered(plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) -> IncomingFrame {
+    fn frame(plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) -> IncomingFrame {
         let mut writer = SeriesWriter::new(&[]);
         let mut at = 0;
         for (series, (labels, at_ms, value)) in plan.samples(target, round).enumerate() {
@@ -109,24 +110,24 @@ impl SeriesSource {
         }
     }
 
-    /// One scrape of every target; returns when all are synced.
+    /// Appends one scrape of every target, and waits until all are synced.
     pub(crate) async fn feed(&self, plan: &SeriesPlan, round: u32) {
-        let offers =
-            (0..plan.targets).map(|target| self.store.append_and_sync(SeriesSource::offered(plan, target, round, &[])));
-        for taken in futures_util::future::join_all(offers).await {
-            taken.expect("space in the WAL");
+        let appends =
+            (0..plan.targets).map(|target| self.store.append_and_sync(SeriesSource::frame(plan, target, round, &[])));
+        for result in futures_util::future::join_all(appends).await {
+            result.expect("space in the WAL");
         }
     }
 
-    /// One scrape of one target in which some series have the time of round 0.
+    /// Appends one scrape of one target, in which the `late` series have the time of round 0.
     pub(crate) async fn feed_late(&self, plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) {
-        self.store.append_and_sync(SeriesSource::offered(plan, target, round, late)).await.expect("space in the WAL");
+        self.store.append_and_sync(SeriesSource::frame(plan, target, round, late)).await.expect("space in the WAL");
     }
 
-    /// A request of OTLP metrics, received at that time.
+    /// Appends an OTLP metrics request with the given receive time.
     pub(crate) async fn feed_otlp(&self, request: &ExportMetricsServiceRequest, received_ms: i64) {
         let points = model::otlp::check(model::otlp::RequestKind::Metrics, &request.encode_to_vec());
-        let offered = IncomingFrame {
+        let frame = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::OtlpMetrics,
             items: points.expect("a valid request").items,
@@ -135,10 +136,10 @@ impl SeriesSource {
             source: Source::OtlpHttp,
             origin: None,
         };
-        self.store.append_and_sync(offered).await.expect("space in the WAL");
+        self.store.append_and_sync(frame).await.expect("space in the WAL");
     }
 
-    /// A record of series as it is, from a target of that name.
+    /// Appends an encoded series record from the given target.
     pub(crate) async fn feed_series(&self, record: Vec<u8>, items: u32, target: &str) {
         let intake_meta = IntakeMetadata {
             received_at: BEGIN_MS as u64 * 1_000_000,
@@ -146,7 +147,7 @@ impl SeriesSource {
             ..IntakeMetadata::default()
         };
         let (body, source) = (vec![record.into()], Source::SelfMetrics);
-        let offered = IncomingFrame {
+        let frame = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::Series,
             items,
@@ -155,7 +156,7 @@ impl SeriesSource {
             source,
             origin: None,
         };
-        self.store.append_and_sync(offered).await.expect("space in the WAL");
+        self.store.append_and_sync(frame).await.expect("space in the WAL");
     }
 
     pub(crate) fn destination(&self) -> Arc<Ledger> {
@@ -163,19 +164,18 @@ impl SeriesSource {
         served.ledgers()[&DestinationId::new("remote_write", "sink")].clone()
     }
 
-    /// The number of the next record.
     pub(crate) fn next_seq(&self) -> u64 {
         self.store.log(Signal::Metrics).expect("metrics are served").log.stats().next_seq
     }
 
-    /// Entries in quarantine with their reasons.
+    /// Returns the reason, labels and record count of each quarantined item.
     pub(crate) fn quarantined(&self) -> Vec<(String, String, u64)> {
         let batch = self.store.quarantine().log().reader(0).read(64 << 20).expect("quarantine can be read");
         let opened = batch.frames.iter().filter_map(|frame| quarantine::open(&frame.payload));
         opened.map(|(header, _)| (header.reason, header.labels, header.items)).collect()
     }
 
-    /// The next round; what is synced is recorded.
+    /// Appends the next round and records it in the `synced` file.
     pub(crate) async fn feed_on(&self, plan: &SeriesPlan) {
         let round = self.next.fetch_add(1, Relaxed);
         self.feed(plan, round).await;
@@ -190,7 +190,7 @@ impl SeriesSource {
             .look(self.store.shards(Signal::Metrics), &Default::default())
     }
 
-    /// Once nothing waits.
+    /// Waits up to a minute for the backlog to drain, and returns the ledger.
     pub(crate) async fn drained(&self) -> LedgerSnapshot {
         for _ in 0..1_200 {
             let ledger = self.ledger();

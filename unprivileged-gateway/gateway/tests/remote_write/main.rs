@@ -1,8 +1,9 @@
-//! Remote write through outages and crashes: store and destination as they are, a receiver as strict as Prometheus'.
+//! Tests remote write through outages and crashes, with the real store and destination and a receiver as strict as
+//! Prometheus.
 //!
-//! The receiver keeps every distinct (series, time, value). What was synced into the log must be there in the end, and nothing may be there
-//! with two values. `BULKHEAD_KILLS` sets the rounds of the kill scenario. Time is compressed: records carry times of a scrape every 30 s and
-//! are appended as fast as the disk takes them.
+//! The receiver keeps every distinct series, time and value. Every synced sample must arrive in the end, and never with
+//! two different values. `BULKHEAD_KILLS` sets the number of rounds of the kill test. Time is compressed: records have
+//! the timestamps of a scrape every 30 s, but are appended as fast as the disk allows.
 
 mod culprits;
 mod feeder;
@@ -24,7 +25,7 @@ fn url(sink: &Sink) -> String {
     format!("http://{}/api/v1/write", sink.remote_write.expect("a listener"))
 }
 
-/// Samples of the plan's rounds that the receiver does not have, or has with another value.
+/// Counts the samples of these rounds that the receiver lacks or has with a different value.
 fn missing(sink: &Sink, plan: &SeriesPlan, rounds: impl Iterator<Item = (u32, u32)>) -> u64 {
     sink.series(|series| {
         let mut missing = 0;
@@ -42,11 +43,11 @@ fn faulted(sink: &Sink) -> u64 {
     sink.report(false).listeners.values().flat_map(|listener| listener.faulted.values()).sum()
 }
 
-/// Waits until the receiver has had nothing new for a while, or all is there.
-async fn settle(sink: &Sink, wanted: impl Fn() -> u64) -> u64 {
+/// Waits until `remaining` returns 0 or the receiver has received nothing for 30 s. Returns the last value.
+async fn settle(sink: &Sink, remaining: impl Fn() -> u64) -> u64 {
     let (mut last, mut since) = (0, Instant::now());
     loop {
-        let left = wanted();
+        let left = remaining();
         if left == 0 || since.elapsed() > Duration::from_secs(30) {
             return left;
         }
@@ -58,11 +59,13 @@ async fn settle(sink: &Sink, wanted: impl Fn() -> u64) -> u64 {
     }
 }
 
-/// Two hours of scraping while the receiver is down, then fails in every partial way, then recovers.
+/// Scrapes for two hours while the receiver is down. The receiver then fails intermittently in several ways, and
+/// recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
     for protocol in [1, 2] {
-        let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+        let (sink, dir) =
+            (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
         let plan = SeriesPlan { targets: 40, series: 25 };
         sink.fault(Fault { status: Some(503), ..Fault::default() });
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
@@ -72,26 +75,26 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
         }
         let ledger = feeder.ledger();
         assert_eq!(ledger.waiting.records, u64::from(plan.targets * plan.series * rounds), "{ledger:?}");
-        let troubles = [
+        let faults = [
             Fault { status: Some(429), retry_after_s: Some(1), ratio: Some(0.2), ..Fault::default() },
             Fault { invalid: Some(InvalidResponse::Close), stores: true, ratio: Some(0.3), ..Fault::default() },
             Fault { status: Some(500), stores: true, ratio: Some(0.3), ..Fault::default() },
         ];
-        for trouble in troubles {
+        for fault in faults {
             let before = faulted(&sink);
-            sink.fault(trouble);
-            let begun = Instant::now();
-            // Until the fault has hit some requests, or everything got through in spite of it.
-            while faulted(&sink) < before + 3 && begun.elapsed() < Duration::from_secs(6) {
+            sink.fault(fault);
+            let started = Instant::now();
+            // Wait until the fault has hit a few requests. The timeout covers a backlog that drained first.
+            while faulted(&sink) < before + 3 && started.elapsed() < Duration::from_secs(6) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
         sink.fault(Fault::default());
         let healed = Instant::now();
         let all = || (0..plan.targets).flat_map(|target| (0..rounds).map(move |round| (target, round)));
-        // Looking for each sample locks the receiver, so that is done once, when their number is right.
-        let wanted = u64::from(plan.targets * plan.series * rounds);
-        settle(&sink, || wanted.saturating_sub(sink.series(|series| series.counts.samples))).await;
+        // Looking up every sample locks the receiver, so do it only once, after the count has been reached.
+        let expected = u64::from(plan.targets * plan.series * rounds);
+        settle(&sink, || expected.saturating_sub(sink.series(|series| series.counts.samples))).await;
         let left = missing(&sink, &plan, all());
         let counts = sink.series(|series| series.counts.clone());
         let ledger = feeder.drained().await;
@@ -103,17 +106,17 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
     }
 }
 
-/// One target exposes a series that the receiver refuses; the other targets' samples, and its own good ones, arrive.
+/// One target has series that the receiver rejects. Its other series and the other targets must still arrive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_request_costs_the_refused_series_and_no_other() {
+async fn a_rejected_request_loses_only_the_rejected_series() {
     for (order, protocol) in [(OrderingRules::Prometheus, 1), (OrderingRules::Mimir, 1), (OrderingRules::Mimir, 2)] {
-        let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary folder"));
+        let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary directory"));
         let plan = SeriesPlan { targets: 4, series: 200 };
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         feeder.feed(&plan, 5).await;
         let first = || (0..plan.targets).map(|target| (target, 5));
         assert_eq!(settle(&sink, || missing(&sink, &plan, first())).await, 0);
-        // Two of its series come with an old time, beside good ones.
+        // Two series of this target have an old timestamp.
         feeder.feed_late(&plan, 1, 6, &[17, 150]).await;
         feeder.feed(&plan, 7).await;
         let second = || (0..plan.targets).map(|target| (target, 7));
@@ -129,7 +132,7 @@ async fn a_refused_request_costs_the_refused_series_and_no_other() {
     }
 }
 
-/// This test again, as the process that is killed.
+/// Starts this test binary as the child process that is killed.
 fn child(dir: &Path, url: &str, drain: bool) -> Child {
     let this = std::env::current_exe().expect("the path of this test");
     Command::new(this)
@@ -144,7 +147,7 @@ fn child(dir: &Path, url: &str, drain: bool) -> Child {
 
 const KILL_PLAN: SeriesPlan = SeriesPlan { targets: 12, series: 20 };
 
-/// Not a test of its own: appends records until it is killed, and records what is synced.
+/// The body of the child process, which appends records until it is killed. It does nothing in a normal test run.
 #[test]
 fn the_process_that_is_killed() {
     let Some(dir) = std::env::var_os("BULKHEAD_FEEDER") else { return };
@@ -155,7 +158,7 @@ fn the_process_that_is_killed() {
         let feeder = SeriesSource::start(Path::new(&dir), &url, 1);
         if drain {
             let ledger = feeder.drained().await;
-            // The receiver refuses samples that it had stored before the kill. They cannot be told from late ones.
+            // The receiver rejects samples that it stored before the kill, because they look like late ones.
             let only_repeats = ledger.quarantined.keys().all(|reason| reason == "out_of_order");
             assert!(ledger.adds_up() && only_repeats && ledger.damaged == 0, "{ledger:?}");
             feeder.stop().await;
@@ -170,7 +173,7 @@ fn the_process_that_is_killed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
     let kills: u64 = std::env::var("BULKHEAD_KILLS").ok().and_then(|v| v.parse().ok()).unwrap_or(10);
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
     for round in 0..kills {
         sink.fault(match round % 5 {
             0 => Fault { status: Some(503), ratio: Some(0.5), ..Fault::default() },
@@ -179,14 +182,15 @@ async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
             _ => Fault::default(),
         });
         let mut process = child(dir.path(), &url(&sink), false);
-        // The moments are spread over a commit and over a second of cursors, and are the same in every run.
+        // The kill times are deterministic, and are spread over the commit and the one-second cursor interval.
         tokio::time::sleep(Duration::from_millis(300 + round * 617 % 1_900)).await;
-        process.kill().expect("a process of ours");
-        process.wait().expect("a process of ours");
+        process.kill().expect("the child process exists");
+        process.wait().expect("the child process exists");
     }
     sink.fault(Fault::default());
     let mut last = child(dir.path(), &url(&sink), true);
-    let ended = tokio::task::spawn_blocking(move || last.wait()).await.expect("no panic").expect("a process of ours");
+    let ended =
+        tokio::task::spawn_blocking(move || last.wait()).await.expect("no panic").expect("the child process exists");
     assert!(ended.success(), "the last start did not deliver everything");
     let synced = feeder::synced(dir.path());
     let left = missing(&sink, &KILL_PLAN, synced.iter().copied());

@@ -1,9 +1,10 @@
-//! `gateway convert`: another collector's files into ours.
+//! `gateway convert`: converts another collector's configuration.
 //!
-//! Reads the files, calls the crate `convert`, and writes `gateway.yaml` to standard output or a file, the report to another, losses to
-//! standard error. Losses also decide the exit code.
+//! The `convert` crate does the conversion. The result goes to standard output or a file, the report to another file,
+//! and losses to standard error. Losses also determine the exit code.
 //!
-//! With a list of targets that the old side saved, the new file is run over it, and the report lists the targets that would be lost.
+//! With `--targets`, the new configuration is applied to the old collector's saved targets, and the report lists the
+//! targets that would be lost.
 
 mod compare;
 mod target_lists;
@@ -16,26 +17,25 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use target_lists::SavedTargets;
 
-/// What to convert, and where to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConvertRequest {
     pub from: SourceFormat,
-    /// Files, or folders whose files of that kind are read in name order.
+    /// Files, or directories whose `*.alloy` files are read in name order.
     pub files: Vec<PathBuf>,
-    /// None: standard output.
+    /// The configuration goes to standard output if this is `None`.
     pub output: Option<PathBuf>,
     pub report: Option<PathBuf>,
-    /// What Prometheus or Alloy answered for its targets.
+    /// Target lists that were saved from Prometheus or Alloy.
     pub targets: Vec<PathBuf>,
 }
 
-/// Largest list of targets; ten thousand with all their labels are about a quarter of this. Unit: bytes.
+/// The maximum size of a target list. Ten thousand targets with all their labels need about a quarter of it.
 const TARGETS_BYTES_MAX: u64 = 256 << 20;
 
-/// Where `scrape` is in `gateway.yaml`, and in values of the chart.
-const SCRAPE: [&str; 3] = ["scrape", "gateway.config.scrape", "collector.config.scrape"];
+/// The paths of the `scrape` section in `gateway.yaml` and in the chart's values.
+const SCRAPE_PATHS: [&str; 3] = ["scrape", "gateway.config.scrape", "collector.config.scrape"];
 
-/// Runs the verb; the configuration goes to `out` unless a file is named, everything else to `err`.
+/// Writes the configuration to `out` unless an output file is given, and all messages to `err`.
 pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let inputs = match task.files.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>() {
         Ok(inputs) => inputs.into_iter().flatten().collect(),
@@ -78,12 +78,12 @@ pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> i
         writeln!(err, "targets: {}", targets.sum())?;
     }
     if task.report.is_none() {
-        writeln!(err, "`--report FILE` lists what became of each part, and which files to write")?;
+        writeln!(err, "use `--report FILE` to see how each component was converted and which files you must create")?;
     }
     Ok(if converted.losses.is_empty() { Exit::Success } else { Exit::IncompleteConversion })
 }
 
-/// Runs the new configuration over the saved targets, if there are any. Gives the files' names with the result.
+/// Applies the new configuration to the saved targets, if there are any. Returns the file names and the result.
 fn compare_targets(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comparison)>, String> {
     if files.is_empty() {
         return Ok(None);
@@ -95,36 +95,36 @@ fn compare_targets(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comp
         saved.read(&text).map_err(|why| format!("{name}: {why}"))?;
         names.push(name);
     }
-    if saved.requested.is_empty() {
+    if saved.scraped.is_empty() {
         return Err(format!(
-            "{}: it has no active target; add what Prometheus or Alloy reports of its targets",
+            "{}: no active targets found; also pass the target list of Prometheus or Alloy with --targets",
             names.join(", ")
         ));
     }
     let variable = |name: &str| std::env::var(name).ok();
-    let scrape: Scrape = read_section("the converted file", yaml, &SCRAPE, &variable).map_err(|findings| {
+    let scrape: Scrape = read_section("the converted file", yaml, &SCRAPE_PATHS, &variable).map_err(|findings| {
         format!(
-            "the targets cannot be compared; set the variables that the file names, as the gateway will have them\n{}",
+            "cannot compare the targets; set the environment variables that the converted configuration uses\n{}",
             findings.render()
         )
     })?;
-    let comparison = compare(&scrape, &saved).map_err(|bad| format!("a rule of the old file cannot be used: {bad}"))?;
+    let comparison = compare(&scrape, &saved).map_err(|bad| format!("invalid rule in the old configuration: {bad}"))?;
     Ok(Some((names.join(", "), comparison)))
 }
 
-/// The texts behind a path.
+/// Reads a file, or all `*.alloy` files of a directory.
 fn read(path: &Path) -> Result<Vec<Input>, String> {
-    let cannot = |e: io::Error| format!("cannot read {}: {e}", path.display());
+    let read_error = |e: io::Error| format!("cannot read {}: {e}", path.display());
     if !path.is_dir() {
         let read = text_file::read(path, INPUT_BYTES_MAX as u64);
-        return read.map(|text| vec![Input { name: path.display().to_string(), text }]).map_err(cannot);
+        return read.map(|text| vec![Input { name: path.display().to_string(), text }]).map_err(read_error);
     }
-    let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(cannot)?;
+    let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(read_error)?;
     let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "alloy"));
     files.sort();
     if files.is_empty() {
-        return Err(format!("the folder {} holds no *.alloy file", path.display()));
+        return Err(format!("the directory {} contains no *.alloy files", path.display()));
     }
     files
         .iter()

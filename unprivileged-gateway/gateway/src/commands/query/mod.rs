@@ -1,6 +1,7 @@
 //! `gateway services`, `logs`, `traces`, `profile` and `top --by`: queries of the running gateway.
 //!
-//! Lists are fetched and printed a page at a time. Times are UTC. Control characters of stored text never reach the terminal.
+//! Lists are fetched and printed one page at a time. Times are in UTC. Control characters in stored text never reach
+//! the terminal.
 
 mod logs;
 mod profile;
@@ -10,22 +11,22 @@ mod traces;
 use crate::cli::Exit;
 use crate::cli::query::{Listing, Query, Selection};
 use crate::commands::client::{Client, ClientError};
-use crate::commands::text::{each, escape, number};
+use crate::commands::text::{counted, each, escape, number};
 use config::Config;
 use model::visible::Escaping;
 use serde_json::Value;
 use std::io::{self, Write};
 use std::time::Duration;
 
-/// A profile of days is one request.
+/// The timeout is long because a profile that covers days is computed in one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 const DEFAULT_SINCE_MS: u64 = 15 * 60_000;
-/// `--follow` polls with its cursor: the event stream would skip lines for a slow reader.
-const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+/// `--follow` polls with a cursor, because the event stream skips lines for a slow reader.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    #[error("the gateway cannot be queried: {0}")]
+    #[error("{0}")]
     Client(#[from] ClientError),
     #[error(transparent)]
     Output(#[from] io::Error),
@@ -38,7 +39,7 @@ pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Wr
     let result = Client::new(config).map_err(Failure::from).and_then(|client| match query {
         Query::Logs(query) => logs::show(&client, query, out, err),
         Query::Traces(query) => traces::show(&client, query, out, err),
-        // pprof is binary. The other forms of a profile are escaped where they are made.
+        // pprof is binary and must not be escaped. The text formats are escaped when they are generated.
         Query::Profile(query) => profile::show(&client, query, &mut out.0),
         Query::Services(query) => services::services(&client, query.format, out),
         Query::Usage { by, format } => services::usage(&client, by, *format, out),
@@ -66,7 +67,7 @@ fn parameter(value: &Option<impl ToString>) -> String {
     value.as_ref().map(|value| escape(&value.to_string())).unwrap_or_default()
 }
 
-/// One trace is looked for in all that is stored, since its id is quick to find.
+/// A search for one trace has no default time limit, because a trace ID is cheap to find.
 fn parameters(selection: &Selection, trace: &Option<String>) -> String {
     let since = selection.since.or(trace.is_none().then(|| telemetry::unix_ms() - DEFAULT_SINCE_MS));
     format!(
@@ -78,13 +79,13 @@ fn parameters(selection: &Selection, trace: &Option<String>) -> String {
     )
 }
 
-/// Gives `take` the records of each page.
+/// Calls `on_page` with the records of each page.
 fn each_page(
     client: &Client,
     path: &str,
     listing: &Listing,
     err: &mut dyn Write,
-    mut take: impl FnMut(Vec<&Value>) -> Result<(), Failure>,
+    mut on_page: impl FnMut(Vec<&Value>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let (mut cursor, mut has_any) = (String::new(), false);
     loop {
@@ -92,28 +93,29 @@ fn each_page(
         if let Some(ms) = page["held_since_ms"].as_u64() {
             writeln!(
                 err,
-                "note: nothing before {} is stored; storage.retain keeps delivered records longer",
+                "note: no records before {} are stored; raise storage.retain to keep delivered records longer",
                 time(ms)
             )?;
         }
         if number(&page["unreadable"]) > 0 {
-            writeln!(err, "warning: {} records were deleted meanwhile or are damaged", page["unreadable"])?;
+            let records = counted(number(&page["unreadable"]), "record");
+            writeln!(err, "warning: skipped {records} that became unreadable through deletion or damage")?;
         }
         has_any |= each(&page["records"]).next().is_some();
-        take(each(&page["records"]).collect())?;
+        on_page(each(&page["records"]).collect())?;
         cursor = escape(page["next"].as_str().unwrap_or_default());
         match (page["has_more"] == true, listing.follow) {
             (true, _) => {}
-            (false, true) => std::thread::sleep(FOLLOW_EVERY),
+            (false, true) => std::thread::sleep(FOLLOW_INTERVAL),
             (false, false) if has_any => return Ok(()),
             (false, false) => {
-                return Err(Failure::Other("nothing matches; `--since all` searches everything that is stored".into()));
+                return Err(Failure::Other("no records match; use `--since all` to search all stored records".into()));
             }
         }
     }
 }
 
-/// The API writes nanoseconds as text.
+/// The API encodes nanoseconds as strings.
 fn nanoseconds(value: &Value) -> u64 {
     value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

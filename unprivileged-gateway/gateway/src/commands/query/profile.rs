@@ -1,10 +1,10 @@
-//! `gateway profile`.
+//! `gateway profile`: prints or saves a profile from the stored samples.
 
 use super::{Failure, TIMEOUT, duration, parameter, parameters};
 use crate::cli::query::{ProfileFormat, ProfileQuery};
 use crate::commands::client::Client;
 use crate::commands::text::Alignment::{Left, Right};
-use crate::commands::text::{table, words};
+use crate::commands::text::{counted, printable, table};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -28,7 +28,7 @@ pub(super) fn show(client: &Client, query: &ProfileQuery, out: &mut dyn Write) -
         ProfileFormat::Text | ProfileFormat::Json => "json",
         ProfileFormat::Folded => "folded",
         ProfileFormat::Pprof if query.output.is_none() && io::stdout().is_terminal() => {
-            return Err(Failure::Other("pprof is binary: name a file with -o".into()));
+            return Err(Failure::Other("pprof is a binary format; specify an output file with -o".into()));
         }
         ProfileFormat::Pprof => "pprof",
     };
@@ -64,18 +64,18 @@ fn functions(tree: &CallTree, off_cpu: bool) -> Result<Vec<u8>, Failure> {
         *sum = [sum[0] + own, sum[1] + if is_recursive { 0 } else { total }];
     }
     let mut sums: Vec<_> = sums.into_iter().collect();
-    // Every sleep ends in the scheduler.
+    // Every off-CPU stack ends in the scheduler, so sort those by total time.
     sums.sort_by_key(|(_, [own, total])| std::cmp::Reverse((if off_cpu { 0 } else { *own }, *total)));
     let (share, time) = (
         |count| format!("{:.1} %", 100.0 * count as f64 / tree.samples as f64),
         |count| duration(count as f64 * tree.period_ns),
     );
     let row = |&((name, file), [own, total]): &((usize, usize), [usize; 2])| {
-        vec![share(own), share(total), time(total), words(&tree.names[name], 80), words(&tree.files[file], 80)]
+        vec![share(own), share(total), time(total), printable(&tree.names[name], 80), printable(&tree.files[file], 80)]
     };
+    let kind = if off_cpu { "off CPU" } else { "of CPU time" };
     let mut out =
-        format!("{} {} in {} functions\n\n", time(tree.samples), if off_cpu { "asleep" } else { "of CPU" }, sums.len())
-            .into_bytes();
+        format!("{} {kind} in {}\n\n", time(tree.samples), counted(sums.len() as u64, "function")).into_bytes();
     table(
         &[("SELF", Right), ("TOTAL", Right), ("TIME", Right), ("FUNCTION", Left), ("FILE", Left)],
         &sums.iter().take(ROWS).map(row).collect::<Vec<_>>(),

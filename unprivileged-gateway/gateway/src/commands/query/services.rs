@@ -4,7 +4,7 @@ use super::{Failure, TIMEOUT, duration, time};
 use crate::cli::Format;
 use crate::commands::client::Client;
 use crate::commands::text::Alignment::{Left, Right};
-use crate::commands::text::{each, size, table, words};
+use crate::commands::text::{each, printable, size, table};
 use serde_json::Value;
 use std::io::Write;
 
@@ -13,17 +13,18 @@ fn decimal(value: &Value) -> String {
 }
 
 pub(super) fn services(client: &Client, format: Format, out: &mut dyn Write) -> Result<(), Failure> {
-    let answer = client.api("services", TIMEOUT)?;
+    let response = client.api("services", TIMEOUT)?;
     if format == Format::Json {
-        return Ok(writeln!(out, "{answer:#}")?);
+        return Ok(writeln!(out, "{response:#}")?);
     }
     let row = |row: &Value| {
         let [requests, errors, lines, cores] =
             ["requests_per_s", "errors_per_s", "error_lines_per_s", "cores"].map(|key| decimal(&row[key]));
         let p95 = row["p95_ms"].as_f64().map_or("-".into(), |ms| duration(ms * 1e6));
-        let change = if row["change"] == "none" { String::new() } else { words(&row["change"], 16).replace('_', " ") };
+        let change =
+            if row["change"] == "none" { String::new() } else { printable(&row["change"], 16).replace('_', " ") };
         vec![
-            words(&row["name"], 64),
+            printable(&row["name"], 64),
             requests,
             errors,
             p95,
@@ -33,7 +34,7 @@ pub(super) fn services(client: &Client, format: Format, out: &mut dyn Write) -> 
             row["errors_since_ms"].as_u64().map(time).unwrap_or_default(),
         ]
     };
-    let heads = [
+    let headers = [
         ("SERVICE", Left),
         ("REQUESTS/S", Right),
         ("FAILED/S", Right),
@@ -43,24 +44,24 @@ pub(super) fn services(client: &Client, format: Format, out: &mut dyn Write) -> 
         ("CHANGE", Left),
         ("ERRORS SINCE", Left),
     ];
-    table(&heads, &each(&answer["services"]).map(row).collect::<Vec<_>>(), out)?;
-    if answer["is_cut"] == true {
-        writeln!(out, "\nsome services are left out; `gateway top --by service` lists more")?;
+    table(&headers, &each(&response["services"]).map(row).collect::<Vec<_>>(), out)?;
+    if response["is_cut"] == true {
+        writeln!(out, "\nsome services are omitted; `gateway top --by service` lists more")?;
     }
     Ok(())
 }
 
 pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Write) -> Result<(), Failure> {
-    let answer = client.api(&format!("usage?by={by}"), TIMEOUT)?;
+    let response = client.api(&format!("usage?by={by}"), TIMEOUT)?;
     if format == Format::Json {
-        return Ok(writeln!(out, "{answer:#}")?);
+        return Ok(writeln!(out, "{response:#}")?);
     }
     let row = |row: &Value| {
-        let name = if row["name"] == "" { "(none)".into() } else { words(&row["name"], 64) };
+        let name = if row["name"] == "" { "(none)".into() } else { printable(&row["name"], 64) };
         let rate = size(&(row["bytes_per_s"].as_f64().unwrap_or(0.0) as u64).into());
         vec![
             name,
-            words(&row["signal"], 16),
+            printable(&row["signal"], 16),
             rate,
             decimal(&row["records_per_s"]),
             size(&row["bytes"]),
@@ -68,7 +69,7 @@ pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Wri
             decimal(&row["cost_per_month"]),
         ]
     };
-    let heads = [
+    let headers = [
         (&*by.to_uppercase(), Left),
         ("SIGNAL", Left),
         ("BYTES/S", Right),
@@ -77,5 +78,5 @@ pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Wri
         ("RECORDS", Right),
         ("COST/MONTH", Right),
     ];
-    Ok(table(&heads, &each(&answer["rows"]).map(row).collect::<Vec<_>>(), out)?)
+    Ok(table(&headers, &each(&response["rows"]).map(row).collect::<Vec<_>>(), out)?)
 }

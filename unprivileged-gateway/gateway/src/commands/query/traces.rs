@@ -5,7 +5,7 @@ use crate::cli::Format;
 use crate::cli::query::TracesQuery;
 use crate::commands::client::Client;
 use crate::commands::text::Alignment::{Left, Right};
-use crate::commands::text::{table, words};
+use crate::commands::text::{printable, table};
 use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ struct Span {
 
 impl From<&Value> for Span {
     fn from(span: &Value) -> Span {
-        let text = |key| words(&span[key], 200);
+        let text = |key| printable(&span[key], 200);
         let failure =
             if span["status"] == "error" { format!("  ERROR {}", text("status_message")) } else { String::new() };
         let label = format!("{}: {}{failure}", text("service"), text("name"));
@@ -42,7 +42,7 @@ impl Span {
         self.end.saturating_sub(self.start)
     }
 
-    /// The time in which none of its children ran; they are sorted by their start.
+    /// Returns the time during which no child was running. `children` must be sorted by start time.
     fn self_time(&self, children: &[&Span]) -> u64 {
         let (mut idle, mut covered) = (0, self.start);
         for child in children {
@@ -68,7 +68,7 @@ pub(super) fn show(
                 "{} {:>9} {} {}",
                 time(span.start / 1_000_000),
                 duration(span.length() as f64),
-                words(&value["trace_id"], 32),
+                printable(&value["trace_id"], 32),
                 span.label
             )
         };
@@ -86,7 +86,7 @@ pub(super) fn show(
             trace.extend(spans.into_iter().map(Span::from));
         } else {
             return Err(Failure::Other(format!(
-                "the trace has more than {TREE_SPANS_MAX} spans; --format json prints them"
+                "the trace has more than {TREE_SPANS_MAX} spans; use --format json to print them"
             )));
         }
         Ok(out.flush()?)
@@ -95,7 +95,7 @@ pub(super) fn show(
     Ok(tree(trace, out)?)
 }
 
-/// Each span appears once, also if it was stored twice, lacks its parent or is its own ancestor.
+/// Prints each span once, even if it was stored twice, has no parent or is its own ancestor.
 fn tree(mut spans: Vec<Span>, out: &mut dyn Write) -> io::Result<()> {
     spans.sort_by_key(|span| span.start);
     let Some(start) = spans.first().map(|span| span.start) else { return Ok(()) };

@@ -1,7 +1,7 @@
-//! `gateway test`: whether the rules of a configuration do what their author meant.
+//! `gateway test`: runs unit tests for the rules of a configuration.
 //!
-//! Cases come from a file ([`test_file`]) and pass the gateway's own code ([`runner`]). Metadata that senders or the cluster would add
-//! must be given in the file.
+//! Test cases are read from a file ([`test_file`]) and run through the gateway's own code ([`runner`]). Metadata that
+//! senders or Kubernetes would add must be given in the file.
 
 mod runner;
 mod test_file;
@@ -13,9 +13,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use test_file::{BY_ANY, Case, TestFile, Wanted, mistakes};
+use test_file::{BY_ANY, Case, ExpectedValue, TestFile, validation_errors};
 
-/// Largest file of tests, in bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// An expectation that was not met.
@@ -25,17 +24,15 @@ struct Difference {
     found: String,
 }
 
-/// The result of a case.
 struct CaseResult<'a> {
     file: &'a str,
     line: usize,
     case: &'a Case,
     differences: Vec<Difference>,
-    /// Printed for a failure only.
+    /// The effect of each rule. It is computed only for a failed case.
     explanation: Vec<RuleResult>,
 }
 
-/// Runs the verb; the answer goes to `out`, mistakes to `err`.
 pub fn run(
     request: &Request,
     files: &[PathBuf],
@@ -45,7 +42,7 @@ pub fn run(
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
     if request.files.is_empty() {
-        writeln!(err, "error: it is not specified which configuration is tested; name it with -c FILE")?;
+        writeln!(err, "error: specify the configuration to test with -c FILE")?;
         return Ok(Exit::Usage);
     }
     let loaded = match config::load(request, environment) {
@@ -69,7 +66,7 @@ pub fn run(
     }
     let result = match documents
         .iter()
-        .map(|(file, document)| run_case(&loaded.config, file, document))
+        .map(|(file, document)| run_file(&loaded.config, file, document))
         .collect::<Result<Vec<_>, _>>()
     {
         Ok(result) => result.into_iter().flatten().collect::<Vec<_>>(),
@@ -82,16 +79,16 @@ pub fn run(
         Format::Json => writeln!(out, "{:#}", as_json(&result))?,
         Format::Text => as_text(&result, out)?,
     }
-    let holds = result.iter().all(|result| result.differences.is_empty());
-    Ok(if holds { Exit::Success } else { Exit::Failed })
+    let all_passed = result.iter().all(|result| result.differences.is_empty());
+    Ok(if all_passed { Exit::Success } else { Exit::Failed })
 }
 
 fn read(path: &Path, config: &Config) -> io::Result<Result<StrictYaml<TestFile>, Findings>> {
     let text = config::text_file::read(path, FILE_BYTES_MAX)?;
     let document = StrictYaml::<TestFile>::read(&path.display().to_string(), &text, "tests");
-    Ok(document.and_then(|document| match mistakes(&document.value, config) {
-        mistakes if mistakes.is_empty() => Ok(document),
-        mistakes => Err(document.refuse(mistakes)),
+    Ok(document.and_then(|document| match validation_errors(&document.value, config) {
+        errors if errors.is_empty() => Ok(document),
+        errors => Err(document.refuse(errors)),
     }))
 }
 
@@ -108,20 +105,20 @@ fn refuse(refused: &[Findings], format: Format, out: &mut dyn Write, err: &mut d
     Ok(Exit::Config)
 }
 
-/// Errors: a key of `process` that cannot be read, as a sentence.
-fn run_case<'a>(
+/// Runs all cases of a file. Fails if a key file of `process` cannot be read.
+fn run_file<'a>(
     config: &Config,
     file: &'a str,
     document: &'a StrictYaml<TestFile>,
 ) -> Result<Vec<CaseResult<'a>>, String> {
-    let mut stands = BTreeMap::new();
+    let mut runners = BTreeMap::new();
     let mut all = Vec::new();
     for (at, case) in document.value.tests.iter().enumerate() {
-        let stand = match stands.entry(case.sample) {
-            std::collections::btree_map::Entry::Occupied(held) => held.into_mut(),
-            std::collections::btree_map::Entry::Vacant(free) => free.insert(TestRunner::new(config, case.sample)?),
+        let runner = match runners.entry(case.sample) {
+            std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            std::collections::btree_map::Entry::Vacant(entry) => entry.insert(TestRunner::new(config, case.sample)?),
         };
-        let differences = compare(case, &stand.run(case));
+        let differences = compare(case, &runner.run(case));
         let explanation = if differences.is_empty() { Vec::new() } else { trace_rules(config, case)? };
         all.push(CaseResult { file, line: document.line(&format!("tests.{at}")), case, differences, explanation });
     }
@@ -130,59 +127,62 @@ fn run_case<'a>(
 
 fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
     let expected = &case.expect;
-    let status_of = |wanted: &str, found: &str| {
-        vec![Difference { what: "it".to_owned(), wanted: wanted.to_owned(), found: found.to_owned() }]
+    let result_difference = |wanted: &str, found: &str| {
+        vec![Difference { what: "result".to_owned(), wanted: wanted.to_owned(), found: found.to_owned() }]
     };
     let wanted = match expected.dropped.as_deref() {
         None => "kept".to_owned(),
         Some(BY_ANY) => "dropped".to_owned(),
         Some(stage) => format!("dropped by `{stage}`"),
     };
-    let seen = match (outcome, expected.dropped.as_deref()) {
-        (Outcome::Unusable(why), _) => return status_of(&wanted, &format!("of no use: {why}")),
+    let output = match (outcome, expected.dropped.as_deref()) {
+        (Outcome::Unusable(why), _) => return result_difference(&wanted, &format!("invalid: {why}")),
         (Outcome::Dropped(by), Some(stage)) if stage == BY_ANY || stage == by => return Vec::new(),
-        (Outcome::Dropped(by), _) => return status_of(&wanted, &format!("dropped by `{by}`")),
-        (Outcome::Kept(_), Some(_)) => return status_of(&wanted, "kept"),
-        (Outcome::Kept(seen), None) => seen,
+        (Outcome::Dropped(by), _) => return result_difference(&wanted, &format!("dropped by `{by}`")),
+        (Outcome::Kept(_), Some(_)) => return result_difference(&wanted, "kept"),
+        (Outcome::Kept(output), None) => output,
     };
     let mut differences = Vec::new();
-    let mut one = |what: &str, wanted: &Wanted, found: &str| {
+    let mut one = |what: &str, wanted: &ExpectedValue, found: &str| {
         if !wanted.holds(found) {
-            let found = if found.is_empty() { "not there".to_owned() } else { format!("{found:?}") };
+            let found = if found.is_empty() { "missing".to_owned() } else { format!("{found:?}") };
             differences.push(Difference { what: what.to_owned(), wanted: wanted.shown(), found });
         }
     };
-    expected.line.iter().for_each(|wanted| one("line", wanted, &seen.text));
-    expected.name.iter().for_each(|wanted| one("name", wanted, &seen.text));
-    let found = |name: &str| seen.named.get(name).map_or("", String::as_str);
-    let named = expected.labels.as_ref().or(expected.attributes.as_ref());
-    named.into_iter().flatten().for_each(|(name, wanted)| one(name, wanted, found(name)));
-    if let Some(named) = named.filter(|_| expected.exact.unwrap_or(expected.labels.is_some())) {
-        let nothing = Wanted::Text(String::new());
-        seen.named.keys().filter(|name| !named.contains_key(*name)).for_each(|name| one(name, &nothing, found(name)));
+    expected.line.iter().for_each(|wanted| one("line", wanted, &output.text));
+    expected.name.iter().for_each(|wanted| one("name", wanted, &output.text));
+    let found = |name: &str| output.fields.get(name).map_or("", String::as_str);
+    let expected_fields = expected.labels.as_ref().or(expected.attributes.as_ref());
+    expected_fields.into_iter().flatten().for_each(|(name, wanted)| one(name, wanted, found(name)));
+    if let Some(expected_fields) = expected_fields.filter(|_| expected.exact.unwrap_or(expected.labels.is_some())) {
+        let absent = ExpectedValue::Text(String::new());
+        output
+            .fields
+            .keys()
+            .filter(|name| !expected_fields.contains_key(*name))
+            .for_each(|name| one(name, &absent, found(name)));
     }
     differences
 }
 
-/// Describes how a rule changed the outcome.
-fn did(before: &Outcome, now: &Outcome) -> String {
+fn describe_effect(before: &Outcome, now: &Outcome) -> String {
     match (before, now) {
         (_, Outcome::Dropped(_)) => "dropped it".to_owned(),
-        (_, Outcome::Unusable(why)) => format!("made it of no use: {why}"),
+        (_, Outcome::Unusable(why)) => format!("made it invalid: {why}"),
         (Outcome::Kept(before), Outcome::Kept(now)) => {
-            let names = before.named.keys().chain(now.named.keys().filter(|name| !before.named.contains_key(*name)));
-            let changed = names.filter(|name| before.named.get(*name) != now.named.get(*name)).map(String::as_str);
+            let names = before.fields.keys().chain(now.fields.keys().filter(|name| !before.fields.contains_key(*name)));
+            let changed = names.filter(|name| before.fields.get(*name) != now.fields.get(*name)).map(String::as_str);
             let text = (before.text != now.text).then_some("its text");
             format!("changed {}", text.into_iter().chain(changed).collect::<Vec<_>>().join(", "))
         }
-        (_, Outcome::Kept(_)) => "made it usable".to_owned(),
+        (_, Outcome::Kept(_)) => "made it valid".to_owned(),
     }
 }
 
 impl CaseResult<'_> {
     fn steps(&self) -> impl Iterator<Item = (&str, String)> {
-        let stops = self.explanation.iter().zip(self.explanation.iter().skip(1));
-        stops.map(|(before, now)| (now.rule.as_str(), did(&before.outcome, &now.outcome)))
+        let pairs = self.explanation.iter().zip(self.explanation.iter().skip(1));
+        pairs.map(|(before, now)| (now.rule.as_str(), describe_effect(&before.outcome, &now.outcome)))
     }
 }
 
@@ -195,7 +195,7 @@ fn as_json(all: &[CaseResult<'_>]) -> Value {
             "line": result.line,
             "ok": result.differences.is_empty(),
             "differences": result.differences.iter().map(difference).collect::<Vec<_>>(),
-            "road": result.steps().map(|(rule, did)| json!({ "rule": rule, "did": did })).collect::<Vec<_>>(),
+            "road": result.steps().map(|(rule, effect)| json!({ "rule": rule, "did": effect })).collect::<Vec<_>>(),
         })
     };
     let failed = all.iter().filter(|result| !result.differences.is_empty()).count();
@@ -214,7 +214,7 @@ fn as_text(all: &[CaseResult<'_>], out: &mut dyn Write) -> io::Result<()> {
         if steps.peek().is_none() {
             text += "  no rule changed it\n";
         }
-        steps.for_each(|(rule, did)| text += &format!("  {rule} {did}\n"));
+        steps.for_each(|(rule, effect)| text += &format!("  {rule} {effect}\n"));
         text += "\n";
     }
     let tests = |count: usize| format!("{count} test{}", if count == 1 { "" } else { "s" });

@@ -1,7 +1,8 @@
 //! Runs one case through the real stages, discovery, scrape parser and remote-write encoder.
 //!
-//! [`TestRunner::run`] gives the result; [`trace_rules`] repeats it with one more rule each time, to show which rule changed what. Limitation: a
-//! record is alone here, so nothing shows that depends on others: limits of a scrape, two series that become one.
+//! [`TestRunner::run`] returns the outcome. [`trace_rules`] repeats the run with one more rule each time, to show which
+//! rule changed what. Each record is run alone, so effects that depend on other records do not appear, such as scrape
+//! limits or two series that collide.
 
 use super::test_file::{Case, Log, METRIC_RELABEL, Output, RELABEL, Sample, Span, WRITE_RELABEL, trace_id};
 use config::{Config, ScrapeSettings, Stage};
@@ -32,7 +33,7 @@ use store::process::Stages;
 use store::reader::file_lines;
 use telemetry::source::Source;
 
-/// Of every record; the same each time, since a share of log records is chosen by all of their bytes.
+/// The timestamp of every record. It is fixed because the sampling of log records depends on all their bytes.
 const AT_MS: i64 = 1_767_225_600_000;
 const AT_TEXT: &str = "2026-01-01T00:00:00Z";
 
@@ -41,32 +42,32 @@ type Texts = BTreeMap<String, String>;
 /// The result after all rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    Kept(Seen),
-    /// By this stage.
+    Kept(RecordOutput),
+    /// Holds the name of the stage that dropped the record.
     Dropped(String),
-    /// The gateway could do nothing with it; why.
+    /// The gateway cannot process the input. Holds the reason.
     Unusable(String),
 }
 
-/// A record as its destination finds it; a target or series as it is scraped or sent. No value is empty.
+/// A record as its destination receives it, or a target or series as it is scraped or sent. Empty values are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
-    /// The line of a log record, the name of a span.
+pub(super) struct RecordOutput {
+    /// The line of a log record, or the name of a span.
     pub(super) text: String,
-    /// A record's own attributes, else its resource's; labels.
-    pub(super) named: Texts,
+    /// The labels, or the record's attributes merged over those of its resource.
+    pub(super) fields: Texts,
 }
 
-/// A configuration, ready to run one kind of case.
+/// A configuration that is prepared for cases with one `sample` setting.
 pub(super) struct TestRunner<'a> {
     config: &'a Config,
     stages: Option<Arc<Stages>>,
 }
 
 impl<'a> TestRunner<'a> {
-    /// Errors: a key of `process` that cannot be read, as a sentence.
+    /// Fails if a key file of `process` cannot be read.
     pub(super) fn new(config: &'a Config, sample: Sample) -> Result<TestRunner<'a>, String> {
-        let decided = |stage: &Stage| {
+        let with_fixed_sampling = |stage: &Stage| {
             let mut stage = stage.clone();
             if stage.share().is_some_and(|share| share > 0.0 && share < 1.0) {
                 match sample {
@@ -77,7 +78,7 @@ impl<'a> TestRunner<'a> {
             }
             stage
         };
-        let process = config.process.iter().map(decided).collect();
+        let process = config.process.iter().map(with_fixed_sampling).collect();
         let stages = Stages::new(&Config { process, ..config.clone() }, &PodIndex::default())?;
         Ok(TestRunner { config, stages })
     }
@@ -88,30 +89,30 @@ impl<'a> TestRunner<'a> {
             Case { log: Some(log), .. } => self.log(log),
             Case { span: Some(span), .. } => self.span(span),
             Case { series: Some(series), .. } => self.series(case, series),
-            Case { target: Some(target), .. } => self.target(case, target).map(|job| found(&job)),
-            _ => Err(Outcome::Unusable("nothing came in".to_owned())),
+            Case { target: Some(target), .. } => self.target(case, target).map(|job| target_output(&job)),
+            _ => Err(Outcome::Unusable("the test has no input".to_owned())),
         };
         match result {
-            Ok(mut seen) => {
-                seen.named.retain(|_, value| !value.is_empty());
-                Outcome::Kept(seen)
+            Ok(mut output) => {
+                output.fields.retain(|_, value| !value.is_empty());
+                Outcome::Kept(output)
             }
             Err(outcome) => outcome,
         }
     }
 
     /// Applies `process`, as the store does before it appends.
-    fn process(&self, offered: IncomingFrame) -> Result<IncomingFrame, Outcome> {
-        let Some(stages) = &self.stages else { return Ok(offered) };
-        let worked = stages.apply(&offered).map_err(|refusal| Outcome::Unusable(refusal.message))?;
-        if worked.is_gone {
-            let stage = stages.droppers(&worked).next().unwrap_or_default();
+    fn process(&self, frame: IncomingFrame) -> Result<IncomingFrame, Outcome> {
+        let Some(stages) = &self.stages else { return Ok(frame) };
+        let processed = stages.apply(&frame).map_err(|refusal| Outcome::Unusable(refusal.message))?;
+        if processed.is_gone {
+            let stage = stages.droppers(&processed).next().unwrap_or_default();
             return Err(Outcome::Dropped(stage.to_owned()));
         }
-        Ok(worked.offered.unwrap_or(offered))
+        Ok(processed.offered.unwrap_or(frame))
     }
 
-    fn log(&self, log: &Log) -> Result<Seen, Outcome> {
+    fn log(&self, log: &Log) -> Result<RecordOutput, Outcome> {
         let record = LogRecord {
             time_unix_nano: AT_MS as u64 * 1_000_000,
             severity_text: log.level.clone().unwrap_or_default(),
@@ -123,20 +124,20 @@ impl<'a> TestRunner<'a> {
         let resource = Resource { attributes: attributes(&log.resource), ..Resource::default() };
         let all = ResourceLogs { resource: Some(resource), scope_logs: vec![scope], ..ResourceLogs::default() };
         let request = ExportLogsServiceRequest { resource_logs: vec![all] };
-        let now = self.process(offered(Signal::Logs, Kind::OtlpLogs, request.encode_to_vec()))?;
-        let request: ExportLogsServiceRequest = decoded(&now)?;
-        let mut seen = Seen::default();
+        let frame = self.process(incoming_frame(Signal::Logs, Kind::OtlpLogs, request.encode_to_vec()))?;
+        let request: ExportLogsServiceRequest = decoded(&frame)?;
+        let mut output = RecordOutput::default();
         for all in request.resource_logs {
-            seen.add(all.resource.map(|resource| resource.attributes));
+            output.add(all.resource.map(|resource| resource.attributes));
             for record in all.scope_logs.into_iter().flat_map(|scope| scope.log_records) {
-                seen.text = text(record.body);
-                seen.add(Some(record.attributes));
+                output.text = text(record.body);
+                output.add(Some(record.attributes));
             }
         }
-        Ok(seen)
+        Ok(output)
     }
 
-    fn span(&self, span: &Span) -> Result<Seen, Outcome> {
+    fn span(&self, span: &Span) -> Result<RecordOutput, Outcome> {
         let one = trace::Span {
             trace_id: span.trace_id.as_deref().and_then(trace_id).unwrap_or_else(|| vec![1; 16]),
             span_id: vec![1; 8],
@@ -148,48 +149,48 @@ impl<'a> TestRunner<'a> {
         let resource = Resource { attributes: attributes(&span.resource), ..Resource::default() };
         let all = ResourceSpans { resource: Some(resource), scope_spans: vec![scope], ..ResourceSpans::default() };
         let request = ExportTraceServiceRequest { resource_spans: vec![all] };
-        let now = self.process(offered(Signal::Traces, Kind::OtlpTraces, request.encode_to_vec()))?;
-        let request: ExportTraceServiceRequest = decoded(&now)?;
-        let mut seen = Seen::default();
+        let frame = self.process(incoming_frame(Signal::Traces, Kind::OtlpTraces, request.encode_to_vec()))?;
+        let request: ExportTraceServiceRequest = decoded(&frame)?;
+        let mut output = RecordOutput::default();
         for all in request.resource_spans {
-            seen.add(all.resource.map(|resource| resource.attributes));
+            output.add(all.resource.map(|resource| resource.attributes));
             for span in all.scope_spans.into_iter().flat_map(|scope| scope.spans) {
-                seen.text = span.name;
-                seen.add(Some(span.attributes));
+                output.text = span.name;
+                output.add(Some(span.attributes));
             }
         }
-        Ok(seen)
+        Ok(output)
     }
 
-    /// A line of a container or of a file, as the probe passes it on.
-    fn line(&self, log: &Log) -> Result<Seen, Outcome> {
+    /// Runs a line from a container or a file, in the form in which the probe sends it.
+    fn line(&self, log: &Log) -> Result<RecordOutput, Outcome> {
         let stream = if log.stream == Output::Stderr { Stream::Stderr } else { Stream::Stdout };
         let (root, path, raw) = match log.path() {
             Some(Ok(path)) => (chunk::PODS, path, format!("{AT_TEXT} {} F {}\n", stream.name(), log.line)),
             _ => (log.file.as_deref().unwrap_or_default(), String::new(), format!("{}\n", log.line)),
         };
-        let mut offered = offered(Signal::Logs, Kind::LogChunk, raw.into_bytes());
-        offered.intake_meta.enrichment = log.attributes.clone().into_iter().collect();
-        offered.intake_meta.file = Some(FileRef { root: root.to_owned(), path, ..FileRef::default() });
-        let now = self.process(offered)?;
-        let bytes = now.body.concat();
+        let mut frame = incoming_frame(Signal::Logs, Kind::LogChunk, raw.into_bytes());
+        frame.intake_meta.enrichment = log.attributes.clone().into_iter().collect();
+        frame.intake_meta.file = Some(FileRef { root: root.to_owned(), path, ..FileRef::default() });
+        let frame = self.process(frame)?;
+        let bytes = frame.body.concat();
         let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
         let content = if root == chunk::PODS { cri::parse(line).map_or(line, |record| record.content) } else { line };
-        let file = now.intake_meta.file.unwrap_or_default();
-        let source = chunk::LogFileInfo::new(&file, &now.intake_meta.enrichment);
+        let file = frame.intake_meta.file.unwrap_or_default();
+        let source = chunk::LogFileInfo::new(&file, &frame.intake_meta.enrichment);
         let (labels, metadata) = file_lines::labels(self.config).of(&source, Some(stream));
         let text = String::from_utf8_lossy(content).into_owned();
-        Ok(Seen { text, named: metadata.into_iter().chain(labels).collect() })
+        Ok(RecordOutput { text, fields: metadata.into_iter().chain(labels).collect() })
     }
 
-    /// The job with this one target, which is still there.
+    /// Returns the job with only this target, or an outcome if the target is dropped or invalid.
     fn target(&self, case: &Case, target: &Texts) -> Result<Arc<Job>, Outcome> {
         let scrape = self.config.scrape.clone().unwrap_or_default();
         let id = case.scrape.as_deref().unwrap_or_default();
         let job = match dry_run::job_of(&scrape, id, labels(target)) {
             Some(Ok(job)) => job,
             Some(Err(bad)) => return Err(Outcome::Unusable(bad.to_string())),
-            None => return Err(Outcome::Unusable(format!("there is no `{id}`"))),
+            None => return Err(Outcome::Unusable(format!("unknown scrape job `{id}`"))),
         };
         match (&job.targets[..], &job.problem) {
             ([], Some(problem)) => Err(Outcome::Unusable(problem.clone())),
@@ -198,36 +199,36 @@ impl<'a> TestRunner<'a> {
         }
     }
 
-    /// The whole path of a series: its target's labels, `metric_relabel`, `process`, and what its destination wants.
-    fn series(&self, case: &Case, series: &Texts) -> Result<Seen, Outcome> {
-        let mut now = labels(series);
+    /// Applies the target's labels, `metric_relabel`, `process` and the destination's rules to a series.
+    fn series(&self, case: &Case, series: &Texts) -> Result<RecordOutput, Outcome> {
+        let mut series = labels(series);
         if case.scrape.is_some() {
-            now = self.scraped(case, &now)?;
+            series = self.scraped(case, &series)?;
         }
         let mut request = SeriesWriter::new(&[]);
-        request.series(&now.iter().collect::<Vec<_>>(), 1.0, AT_MS);
-        let offered = self.process(offered(Signal::Metrics, Kind::Series, request.finish()))?;
-        let record = offered.body.concat();
-        let Some(name) = &case.send else { return first(&record).map(seen) };
+        request.series(&series.iter().collect::<Vec<_>>(), 1.0, AT_MS);
+        let frame = self.process(incoming_frame(Signal::Metrics, Kind::Series, request.finish()))?;
+        let record = frame.body.concat();
+        let Some(name) = &case.send else { return first_series(&record).map(label_output) };
         let Some(to) = self.config.send.remote_write.get(name) else {
-            return Err(Outcome::Unusable(format!("there is no `{name}`")));
+            return Err(Outcome::Unusable(format!("unknown destination `{name}`")));
         };
         let mut options = remote_write::options(to).map_err(|bad| Outcome::Unusable(bad.to_string()))?;
-        // The same labels in a form that is read here.
+        // Both protocols produce the same labels, and `first_series` decodes only version 1.
         options.protocol = Protocol::One;
         let unreadable = |e: &dyn std::fmt::Display| Outcome::Unusable(e.to_string());
-        let cuts = Encoder::new(options).split(&record, SplitOptions::default()).map_err(|e| unreadable(&e))?;
-        if cuts.parts.is_empty() {
+        let split = Encoder::new(options).split(&record, SplitOptions::default()).map_err(|e| unreadable(&e))?;
+        if split.parts.is_empty() {
             return Err(Outcome::Dropped(WRITE_RELABEL.to_owned()));
         }
-        let sent = snap::raw::Decoder::new().decompress_vec(&body(cuts.parts.iter())).map_err(|e| unreadable(&e))?;
-        first(&sent).map(seen)
+        let sent = snap::raw::Decoder::new().decompress_vec(&body(split.parts.iter())).map_err(|e| unreadable(&e))?;
+        first_series(&sent).map(label_output)
     }
 
-    /// What a scrape makes of a body with this one series.
+    /// Returns the labels that result from scraping a response with only this series.
     fn scraped(&self, case: &Case, series: &Labels) -> Result<Labels, Outcome> {
-        // Any target will do where none is given: its labels are not looked at.
-        let any_text = Texts::from([("__address__".to_owned(), "localhost:1".to_owned())]);
+        // Without a target in the test, a placeholder is used and its labels are ignored.
+        let placeholder = Texts::from([("__address__".to_owned(), "localhost:1".to_owned())]);
         let (job, target) = match &case.target {
             Some(target) => {
                 let job = self.target(case, target)?;
@@ -236,9 +237,9 @@ impl<'a> TestRunner<'a> {
             }
             None => {
                 let mut config = self.config.clone();
-                requested(&mut config, case).into_iter().for_each(|requested| requested.relabel.clear());
+                job_settings(&mut config, case).into_iter().for_each(|job| job.relabel.clear());
                 let bare = TestRunner { config: &config, stages: None };
-                (bare.target(case, &any_text)?, Labels::default())
+                (bare.target(case, &placeholder)?, Labels::default())
             }
         };
         let quoted =
@@ -259,13 +260,13 @@ impl<'a> TestRunner<'a> {
         match read {
             Err(failure) => Err(Outcome::Unusable(failure.text)),
             Ok(sums) if sums.kept == 0 => Err(Outcome::Dropped(METRIC_RELABEL.to_owned())),
-            // Behind it come the series that every scrape has.
-            Ok(_) => first(&record),
+            // The synthetic series of the scrape, such as `up`, follow the scraped one.
+            Ok(_) => first_series(&record),
         }
     }
 }
 
-fn offered(signal: Signal, kind: Kind, body: Vec<u8>) -> IncomingFrame {
+fn incoming_frame(signal: Signal, kind: Kind, body: Vec<u8>) -> IncomingFrame {
     let intake_meta = IntakeMetadata { received_at: AT_MS as u64 * 1_000_000, ..IntakeMetadata::default() };
     IncomingFrame {
         signal,
@@ -278,14 +279,14 @@ fn offered(signal: Signal, kind: Kind, body: Vec<u8>) -> IncomingFrame {
     }
 }
 
-fn decoded<M: Message + Default>(offered: &IncomingFrame) -> Result<M, Outcome> {
-    M::decode(&*offered.body.concat()).map_err(|e| Outcome::Unusable(format!("what is left cannot be read: {e}")))
+fn decoded<M: Message + Default>(frame: &IncomingFrame) -> Result<M, Outcome> {
+    M::decode(&*frame.body.concat()).map_err(|e| Outcome::Unusable(format!("cannot decode the processed record: {e}")))
 }
 
-impl Seen {
+impl RecordOutput {
     fn add(&mut self, attributes: Option<Vec<KeyValue>>) {
         let pairs = attributes.into_iter().flatten().map(|pair| (pair.key, text(pair.value)));
-        self.named.extend(pairs);
+        self.fields.extend(pairs);
     }
 }
 
@@ -293,7 +294,7 @@ fn any(text: &str) -> AnyValue {
     AnyValue { value: Some(Value::StringValue(text.to_owned())) }
 }
 
-/// Everything here begins as a text, and no stage makes anything else of it.
+/// All test values are strings, and no stage changes their type.
 fn text(value: Option<AnyValue>) -> String {
     match value.and_then(|any| any.value) {
         Some(Value::StringValue(text)) => text,
@@ -314,26 +315,26 @@ fn labels(texts: &Texts) -> Labels {
     Labels::new(texts.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
-fn seen(labels: Labels) -> Seen {
-    let named = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    Seen { text: String::new(), named }
+fn label_output(labels: Labels) -> RecordOutput {
+    let fields = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    RecordOutput { text: String::new(), fields }
 }
 
-fn found(job: &Job) -> Seen {
-    job.targets.first().map(|target| seen(target.labels.clone())).unwrap_or_default()
+fn target_output(job: &Job) -> RecordOutput {
+    job.targets.first().map(|target| label_output(target.labels.clone())).unwrap_or_default()
 }
 
-/// The labels of the first series of a request.
-fn first(request: &[u8]) -> Result<Labels, Outcome> {
+/// Returns the labels of the first series in a request.
+fn first_series(request: &[u8]) -> Result<Labels, Outcome> {
     let series = parts(request).find_map(|part| match part {
         Ok(Part::Series(series)) => Some(Ok(Labels::new(series.labels.iter().copied()))),
         Ok(Part::Family(_)) => None,
         Err(e) => Some(Err(Outcome::Unusable(e.to_string()))),
     });
-    series.unwrap_or_else(|| Err(Outcome::Unusable("no series is left".to_owned())))
+    series.unwrap_or_else(|| Err(Outcome::Unusable("the request contains no series".to_owned())))
 }
 
-fn requested<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut ScrapeSettings> {
+fn job_settings<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut ScrapeSettings> {
     let wanted = case.scrape.as_ref()?.split_once('/')?;
     config
         .scrape
@@ -349,52 +350,53 @@ pub(super) struct RuleResult {
     pub(super) outcome: Outcome,
 }
 
-/// Runs a case without any rule, then with one more each time, in the order in which they apply. After the first run, only rules that changed
-/// something are reported.
+/// Runs a case without any rules, then adds one rule at a time in the order in which they apply. After the first run,
+/// only rules that changed the outcome are reported.
 pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult>, String> {
-    let mut now = config.clone();
+    let mut partial = config.clone();
     let (mut relabel, mut metric_relabel) = (Vec::new(), Vec::new());
-    if let Some(requested) = requested(&mut now, case) {
-        relabel = std::mem::take(&mut requested.relabel);
-        metric_relabel = std::mem::take(&mut requested.metric_relabel);
+    if let Some(job) = job_settings(&mut partial, case) {
+        relabel = std::mem::take(&mut job.relabel);
+        metric_relabel = std::mem::take(&mut job.metric_relabel);
     }
-    let process = std::mem::take(&mut now.process);
-    let to = case.send.as_ref().and_then(|name| now.send.remote_write.get_mut(name));
+    let process = std::mem::take(&mut partial.process);
+    let to = case.send.as_ref().and_then(|name| partial.send.remote_write.get_mut(name));
     let (external, write_relabel) = to
         .map(|to| (std::mem::take(&mut to.external_labels), std::mem::take(&mut to.write_relabel)))
         .unwrap_or_default();
-    let mut stops = vec![RuleResult { rule: String::new(), outcome: TestRunner::new(&now, case.sample)?.run(case) }];
-    let mut stop = |rule: String, now: &Config| -> Result<(), String> {
-        let outcome = TestRunner::new(now, case.sample)?.run(case);
-        if stops.last().is_none_or(|before| before.outcome != outcome) {
-            stops.push(RuleResult { rule, outcome });
+    let mut steps =
+        vec![RuleResult { rule: String::new(), outcome: TestRunner::new(&partial, case.sample)?.run(case) }];
+    let mut record_step = |rule: String, partial: &Config| -> Result<(), String> {
+        let outcome = TestRunner::new(partial, case.sample)?.run(case);
+        if steps.last().is_none_or(|before| before.outcome != outcome) {
+            steps.push(RuleResult { rule, outcome });
         }
         Ok(())
     };
     let section = case.scrape.as_deref().unwrap_or_default().replace('/', ".");
     if case.target.is_some() {
         for (at, rule) in relabel.into_iter().enumerate() {
-            requested(&mut now, case).into_iter().for_each(|requested| requested.relabel.push(rule.clone()));
-            stop(format!("rule {} of scrape.{section}.relabel", at + 1), &now)?;
+            job_settings(&mut partial, case).into_iter().for_each(|job| job.relabel.push(rule.clone()));
+            record_step(format!("rule {} of scrape.{section}.relabel", at + 1), &partial)?;
         }
     }
     for (at, rule) in metric_relabel.into_iter().enumerate().filter(|_| case.series.is_some()) {
-        requested(&mut now, case).into_iter().for_each(|requested| requested.metric_relabel.push(rule.clone()));
-        stop(format!("rule {} of scrape.{section}.metric_relabel", at + 1), &now)?;
+        job_settings(&mut partial, case).into_iter().for_each(|job| job.metric_relabel.push(rule.clone()));
+        record_step(format!("rule {} of scrape.{section}.metric_relabel", at + 1), &partial)?;
     }
     for stage in process.into_iter().filter(|stage| case.passes(stage)) {
         let name = format!("stage `{}` of process", stage.name);
-        now.process.push(stage);
-        stop(name, &now)?;
+        partial.process.push(stage);
+        record_step(name, &partial)?;
     }
-    let Some(name) = &case.send else { return Ok(stops) };
-    if let Some(to) = now.send.remote_write.get_mut(name) {
+    let Some(name) = &case.send else { return Ok(steps) };
+    if let Some(to) = partial.send.remote_write.get_mut(name) {
         to.external_labels = external;
-        stop(format!("send.remote_write.{name}.external_labels"), &now)?;
+        record_step(format!("send.remote_write.{name}.external_labels"), &partial)?;
     }
     for (at, rule) in write_relabel.into_iter().enumerate() {
-        now.send.remote_write.get_mut(name).into_iter().for_each(|to| to.write_relabel.push(rule.clone()));
-        stop(format!("rule {} of send.remote_write.{name}.write_relabel", at + 1), &now)?;
+        partial.send.remote_write.get_mut(name).into_iter().for_each(|to| to.write_relabel.push(rule.clone()));
+        record_step(format!("rule {} of send.remote_write.{name}.write_relabel", at + 1), &partial)?;
     }
-    Ok(stops)
+    Ok(steps)
 }

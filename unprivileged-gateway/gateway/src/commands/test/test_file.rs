@@ -1,6 +1,7 @@
-//! The file of a test: what comes in, and what is to become of it.
+//! The format of test files.
 //!
-//! Each case gives one record, target or series and the expected result; [`mistakes`] finds invalid cases before any is run.
+//! Each case has one record, target or series and the expected result. [`validation_errors`] finds invalid cases before
+//! any case is run.
 
 use config::unit::FreeText;
 use config::{Config, SemanticError, Stage, nearest};
@@ -10,55 +11,55 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The names under which rules of relabelling drop.
+/// The stage names that are reported when relabelling drops a target or series.
 pub(super) const RELABEL: &str = "relabel";
 pub(super) const METRIC_RELABEL: &str = "metric_relabel";
 pub(super) const WRITE_RELABEL: &str = "write_relabel";
-/// `dropped: true`: by whichever stage.
+/// `dropped: true` matches any stage.
 pub(super) const BY_ANY: &str = "true";
-/// Is in the path of a container's log; only its form matters.
+/// A placeholder for the pod UID in the path of a container's log file.
 const UID: &str = "00000000-0000-4000-8000-000000000000";
 
 type Texts = BTreeMap<String, String>;
 
-/// A file of tests.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TestFile {
     pub(super) tests: Vec<Case>,
 }
 
-/// One question. Exactly one of `log`, `span`, `target` and `series`; a series may name its target too.
+/// A test case. It has exactly one of `log`, `span`, `target` and `series`, except that a series may also have a
+/// target.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Case {
-    /// States what is to hold.
+    /// The name that is printed if the test fails.
     pub(super) name: String,
     #[serde(default)]
     pub(super) log: Option<Log>,
     #[serde(default)]
     pub(super) span: Option<Span>,
-    /// Labels from before relabelling, `__address__` among them.
+    /// The target's labels before relabelling, including `__address__`.
     #[serde(default)]
     #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
     pub(super) target: Option<Texts>,
-    /// Labels, `__name__` among them.
+    /// The labels of the series, including `__name__`.
     #[serde(default)]
     #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
     pub(super) series: Option<Texts>,
-    /// The section whose rules apply: `static/NAME` or `files/NAME`.
+    /// The scrape job whose rules apply: `static/NAME` or `files/NAME`.
     #[serde(default)]
     pub(super) scrape: Option<String>,
-    /// The destination below `send.remote_write` to which the series goes.
+    /// The destination in `send.remote_write` that receives the series.
     #[serde(default)]
     pub(super) send: Option<String>,
-    /// What stages that keep a share decide.
+    /// How sampling stages treat the record.
     #[serde(default)]
     pub(super) sample: Sample,
     pub(super) expect: Expected,
 }
 
-/// A log record: sent as OTLP, or a line of a container or of a file.
+/// An OTLP log record, or a line from a container or a file.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Log {
@@ -66,19 +67,19 @@ pub(super) struct Log {
     pub(super) line: String,
     #[serde(default)]
     pub(super) level: Option<String>,
-    /// Of a line of a container or file: what is known of it beyond its path, such as `app`.
+    /// For a line from a container or a file, these are the metadata that its path does not provide, such as `app`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, FreeText>")]
     pub(super) attributes: Texts,
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, FreeText>")]
     pub(super) resource: Texts,
-    /// `NAMESPACE/POD/CONTAINER`
+    /// The container that wrote the line, as `NAMESPACE/POD/CONTAINER`.
     #[serde(default)]
     pub(super) pod: Option<String>,
     #[serde(default)]
     pub(super) stream: Output,
-    /// A name below `logs.files`.
+    /// The entry of `logs.files` that the line was read from.
     #[serde(default)]
     pub(super) file: Option<String>,
 }
@@ -102,12 +103,13 @@ pub(super) struct Span {
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, FreeText>")]
     pub(super) resource: Texts,
-    /// 32 hex digits; decides with `sample: real`.
+    /// The trace ID as 32 hexadecimal digits. With `sample: real` it determines whether the span is kept.
     #[serde(default)]
     pub(super) trace_id: Option<String>,
 }
 
-/// No test depends on chance: a share between 0 and 100 % keeps everything, or nothing, or decides as it would in the gateway.
+/// Makes sampling deterministic. A stage that samples between 0 and 100 % keeps everything, drops everything, or
+/// decides as it would in the gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -118,24 +120,24 @@ pub(super) enum Sample {
     Real,
 }
 
-/// What is to become of it. What is not named is not compared, but for `labels`.
+/// The expected result. Fields that are not given are not compared, except for additional `labels`.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Expected {
-    /// By the stage of this name; `true`: by any.
+    /// The name of the stage that must drop the record, or `true` for any stage.
     pub(super) dropped: Option<String>,
-    pub(super) line: Option<Wanted>,
-    pub(super) name: Option<Wanted>,
-    pub(super) attributes: Option<BTreeMap<String, Wanted>>,
-    pub(super) labels: Option<BTreeMap<String, Wanted>>,
-    /// Whether there may be no others. Default: of labels yes, of attributes no.
+    pub(super) line: Option<ExpectedValue>,
+    pub(super) name: Option<ExpectedValue>,
+    pub(super) attributes: Option<BTreeMap<String, ExpectedValue>>,
+    pub(super) labels: Option<BTreeMap<String, ExpectedValue>>,
+    /// Whether additional labels or attributes fail the test. The default is true for labels and false for attributes.
     pub(super) exact: Option<bool>,
 }
 
-/// A text that must be the same, or an expression that must match all of it.
+/// An exact string, or a regular expression that must match the whole value.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub(super) enum Wanted {
+pub(super) enum ExpectedValue {
     Text(#[schemars(with = "FreeText")] String),
     Like(Like),
 }
@@ -146,12 +148,12 @@ pub(super) struct Like {
     matches: String,
 }
 
-impl Wanted {
-    /// What is not there is the empty text.
+impl ExpectedValue {
+    /// A missing value is compared as the empty string.
     pub(super) fn holds(&self, found: &str) -> bool {
         match self {
-            Wanted::Text(text) => text == found,
-            Wanted::Like(Like { matches }) => {
+            ExpectedValue::Text(text) => text == found,
+            ExpectedValue::Like(Like { matches }) => {
                 Pattern::new(matches, &mut Budget::default()).is_ok_and(|pattern| pattern.is_match(found))
             }
         }
@@ -159,15 +161,15 @@ impl Wanted {
 
     pub(super) fn shown(&self) -> String {
         match self {
-            Wanted::Text(text) if text.is_empty() => "not there".to_owned(),
-            Wanted::Text(text) => format!("{text:?}"),
-            Wanted::Like(Like { matches }) => format!("matches {matches:?}"),
+            ExpectedValue::Text(text) if text.is_empty() => "missing".to_owned(),
+            ExpectedValue::Text(text) => format!("{text:?}"),
+            ExpectedValue::Like(Like { matches }) => format!("matches {matches:?}"),
         }
     }
 }
 
 impl Expected {
-    fn wanted(&self) -> impl Iterator<Item = (String, &Wanted)> {
+    fn wanted(&self) -> impl Iterator<Item = (String, &ExpectedValue)> {
         let one = |key: &str, wanted| (key.to_owned(), wanted);
         let texts = [("line", &self.line), ("name", &self.name)];
         let maps = [("attributes", &self.attributes), ("labels", &self.labels)];
@@ -180,7 +182,7 @@ impl Expected {
 }
 
 impl Log {
-    /// The path of a container's log, if it is one. Errors: no container can be called so.
+    /// Returns the path of the container's log file if `pod` is set, or an error if `pod` is invalid.
     pub(super) fn path(&self) -> Option<Result<String, ()>> {
         let path = match self.pod.as_ref()?.split('/').collect::<Vec<_>>()[..] {
             [namespace, pod, container] => format!("{namespace}_{pod}_{UID}/{container}/0.log"),
@@ -190,20 +192,20 @@ impl Log {
     }
 }
 
-/// The errors of all invalid cases.
-pub(super) fn mistakes(document: &TestFile, config: &Config) -> Vec<SemanticError> {
+/// Returns the errors of all invalid cases.
+pub(super) fn validation_errors(document: &TestFile, config: &Config) -> Vec<SemanticError> {
     let mut validator = CaseValidator { config, at: "tests".to_owned(), found: Vec::new() };
     if document.tests.is_empty() {
         validator.emit(
             "",
-            "there is no test in it",
-            "write one: `- { name: ..., log: { line: ... }, expect: { ... } }`",
+            "the file contains no tests",
+            "add one: `- { name: ..., log: { line: ... }, expect: { ... } }`",
         );
     }
     for (at, case) in document.tests.iter().enumerate() {
         validator.at = format!("tests.{at}");
-        validator.question(case);
-        validator.answer(case);
+        validator.check_input(case);
+        validator.check_expectations(case);
     }
     validator.found
 }
@@ -220,11 +222,11 @@ impl CaseValidator<'_> {
         self.found.push(SemanticError { path, message: message.into(), help: help.into() });
     }
 
-    fn question(&mut self, case: &Case) {
+    fn check_input(&mut self, case: &Case) {
         let given = [case.log.is_some(), case.span.is_some(), case.target.is_some() || case.series.is_some()];
         if given.into_iter().filter(|given| *given).count() != 1 {
-            let message = format!("`{}` does not specify what comes in, or specifies it twice", case.name);
-            self.emit("", message, "give one of log, span, target and series; a series may have a target beside it");
+            let message = format!("test `{}` must have exactly one input", case.name);
+            self.emit("", message, "set one of log, span, target and series; a series may also have a target");
         }
         if let Some(log) = &case.log {
             self.log(log);
@@ -232,30 +234,26 @@ impl CaseValidator<'_> {
         if let Some(id) = case.span.as_ref().and_then(|span| span.trace_id.as_ref())
             && trace_id(id).is_none()
         {
-            self.emit("span.trace_id", "this is no id of a trace", "write 32 hex digits");
+            self.emit("span.trace_id", "invalid trace ID", "write 32 hexadecimal digits");
         }
         let scrape = self.config.scrape.clone().unwrap_or_default();
         let jobs: Vec<String> = scrape.jobs().map(|(section, name, _)| format!("{section}/{name}")).collect();
         match &case.scrape {
             None if case.target.is_some() => {
-                self.emit(
-                    "target",
-                    "it is not specified whose target this is",
-                    format!("add `scrape: {}`", one_of(&jobs)),
-                );
+                self.emit("target", "the target has no scrape job", format!("add `scrape: {}`", one_of(&jobs)));
             }
             Some(_) if case.target.is_none() && case.series.is_none() => {
-                self.emit("scrape", "only targets and series are scraped", "remove the line");
+                self.emit("scrape", "`scrape` applies only to targets and series", "remove the line");
             }
-            Some(name) => self.known("scrape", name, &jobs, "static and files below `scrape`"),
+            Some(name) => self.known("scrape", name, &jobs, "jobs in `scrape.static` and `scrape.files`"),
             None => {}
         }
         if let Some(name) = &case.send {
             match case.series {
-                None => self.emit("send", "only a series is followed to its destination", "remove the line"),
+                None => self.emit("send", "`send` applies only to series", "remove the line"),
                 Some(_) => {
                     let names: Vec<String> = self.config.send.remote_write.keys().cloned().collect();
-                    self.known("send", name, &names, "destinations below `send.remote_write`");
+                    self.known("send", name, &names, "destinations in `send.remote_write`");
                 }
             }
         }
@@ -263,30 +261,30 @@ impl CaseValidator<'_> {
 
     fn log(&mut self, log: &Log) {
         if log.pod.is_some() && log.file.is_some() {
-            self.emit("log.file", "a line comes from a container or from a file", "remove `pod` or `file`");
+            self.emit("log.file", "`pod` and `file` are mutually exclusive", "remove `pod` or `file`");
         }
         if matches!(log.path(), Some(Err(()))) {
             self.emit(
                 "log.pod",
-                "no container can be called so",
+                "invalid container reference",
                 "write NAMESPACE/POD/CONTAINER, such as shop/cart-0/web",
             );
         }
         if let Some(name) = &log.file {
             let files: Vec<String> = self.config.logs.iter().flat_map(|logs| logs.files.keys()).cloned().collect();
-            self.known("log.file", name, &files, "names below `logs.files`");
+            self.known("log.file", name, &files, "entries in `logs.files`");
         }
         if log.pod.is_none() && log.file.is_none() {
             return;
         }
         if log.line.contains(['\n', '\r']) {
-            self.emit("log.line", "this is more than one line", "make a test for each");
+            self.emit("log.line", "the line contains a line break", "write one test per line");
         }
         if log.level.is_some() {
-            self.emit("log.level", "the level of such a line is read from the line", "remove `level`");
+            self.emit("log.level", "the level of a container or file line is detected from its text", "remove `level`");
         }
         if !log.resource.is_empty() {
-            self.emit("log.resource", "such a line has no resource", "write it below `attributes`");
+            self.emit("log.resource", "a container or file line has no resource", "move the values to `attributes`");
         }
     }
 
@@ -300,19 +298,27 @@ impl CaseValidator<'_> {
         }
     }
 
-    fn answer(&mut self, case: &Case) {
+    fn check_expectations(&mut self, case: &Case) {
         let expected = &case.expect;
         let others = expected.wanted().next().is_some();
         match &expected.dropped {
             None if !others => {
-                self.emit("expect", "nothing is expected", "name what is to be found, or write `dropped: true`");
+                self.emit(
+                    "expect",
+                    "the test has no expectations",
+                    "add the expected values, or write `dropped: true`",
+                );
             }
-            Some(_) if others => self.emit("expect.dropped", "what is dropped has nothing to compare", "keep one"),
+            Some(_) if others => self.emit(
+                "expect.dropped",
+                "a dropped record has no values to compare",
+                "remove `dropped` or the other expectations",
+            ),
             Some(stage) if stage != BY_ANY => self.stage(case, stage),
             _ => {}
         }
         let has_labels = case.target.is_some() || case.series.is_some();
-        let fitting = |key: &str| match key {
+        let applies = |key: &str| match key {
             "line" => case.log.is_some(),
             "name" => case.span.is_some(),
             "labels" => has_labels,
@@ -320,11 +326,12 @@ impl CaseValidator<'_> {
         };
         for (path, wanted) in expected.wanted() {
             let key = path.split('.').next().unwrap_or_default();
-            if !fitting(key) {
-                let help = "a log has line and attributes, a span name and attributes, a target or series labels";
-                self.emit(&format!("expect.{path}"), format!("this has no `{key}`"), help);
+            if !applies(key) {
+                let help = "a log has `line` and `attributes`, a span has `name` and `attributes`, and a target or \
+                    series has `labels`";
+                self.emit(&format!("expect.{path}"), format!("this input has no `{key}`"), help);
             }
-            if let Wanted::Like(Like { matches }) = wanted
+            if let ExpectedValue::Like(Like { matches }) = wanted
                 && let Err(why) = Pattern::new(matches, &mut Budget::default())
             {
                 self.emit(
@@ -336,7 +343,7 @@ impl CaseValidator<'_> {
         }
     }
 
-    /// A stage that is not there drops nothing, so a test of it would mislead when it fails.
+    /// Rejects an unknown stage name, which would otherwise cause a misleading test failure.
     fn stage(&mut self, case: &Case, stage: &str) {
         let rules = [
             (RELABEL, case.target.is_some()),
@@ -346,7 +353,7 @@ impl CaseValidator<'_> {
         let rules = rules.into_iter().filter(|(_, given)| *given).map(|(name, _)| name.to_owned());
         let stages = self.config.process.iter().filter(|stage| case.passes(stage)).map(|stage| stage.name.clone());
         let names: Vec<String> = rules.chain(stages).collect();
-        self.known("expect.dropped", stage, &names, "stages that it passes");
+        self.known("expect.dropped", stage, &names, "stages that apply to this input");
     }
 }
 
@@ -363,7 +370,7 @@ impl Case {
 }
 
 fn one_of(names: &[String]) -> String {
-    if names.is_empty() { "there is none".to_owned() } else { names.join(", ") }
+    if names.is_empty() { "(none)".to_owned() } else { names.join(", ") }
 }
 
 pub(super) fn trace_id(text: &str) -> Option<Vec<u8>> {

@@ -1,12 +1,13 @@
-//! `gateway top`: rates of the running gateway.
+//! `gateway top`: shows live rates of the running gateway.
 //!
-//! They come from two samples ([`StatusDelta`]) and the gateway's own clock, so a late response does not distort them.
+//! Rates are computed from two samples ([`StatusDelta`]) with the gateway's own clock, so a late response does not
+//! distort them.
 
 mod screen;
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
-use crate::commands::text::{Alignment, age, each, number, size, table, words};
+use crate::commands::text::{Alignment, age, counted, each, number, printable, size, table};
 use config::Config;
 use screen::{Screen, WaitResult};
 use serde_json::Value;
@@ -14,42 +15,40 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// How long one answer may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum width of the last column when the terminal's width is unknown. Unit: characters.
-const WORDS_CHARS: usize = 120;
+/// The maximum length of an error, a reason or a source name.
+const TEXT_CHARS: usize = 120;
 
-/// Widest sentence about a destination. Unit: characters.
+/// The maximum length of a destination's summary.
 const SUMMARY_CHARS: usize = 480;
-/// Maximum length of a refusal's text, which is wrapped below the table.
+/// The maximum length of a refusal's text, which is wrapped below the table.
 const REFUSAL_CHARS: usize = 640;
 
-/// How often, and how many times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefreshOptions {
     pub interval: Duration,
-    /// None: until the user ends it.
+    /// The number of refreshes, or `None` to run until the user quits.
     pub count: Option<u64>,
 }
 
-type Answer = Result<Value, ClientError>;
+type StatusResult = Result<Value, ClientError>;
 
-/// Shows tables until there were enough, or the user ends it. Ends with 69 if no gateway answers.
-pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+/// Refreshes until `count` is reached or the user quits. Exits with 69 if the gateway is unreachable.
+pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let client = match Client::new(config) {
         Ok(client) => client,
-        Err(trouble) => return refuse(&trouble, err),
+        Err(error) => return report_error(&error, err),
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            writeln!(err, "error: no event loop could be started: {e}")?;
+            writeln!(err, "error: failed to start the async runtime: {e}")?;
             return Ok(Exit::Failed);
         }
     };
-    // A request may block; key presses must not wait for it.
+    // Requests block, so they run on their own thread and do not delay key presses.
     let (send_request, requested) = mpsc::channel::<()>();
-    let (notify, mut answers) = tokio::sync::mpsc::channel::<Answer>(1);
+    let (notify, mut responses) = tokio::sync::mpsc::channel::<StatusResult>(1);
     std::thread::spawn(move || {
         while requested.recv().is_ok() && notify.blocking_send(client.api("status", TIMEOUT)).is_ok() {}
     });
@@ -59,57 +58,57 @@ pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mu
     let (mut shown, mut document) = (0, String::new());
     loop {
         let _ = send_request.send(());
-        let mut trouble = None;
-        match runtime.block_on(screen.wait_for(answers.recv())) {
-            WaitResult::Done(Some(Ok(answer))) => before = now.replace(answer),
-            // On a screen, wait for a gateway that restarts; for a script, fail.
-            WaitResult::Done(Some(Err(e))) if is_screen && now.is_some() => trouble = Some(e),
+        let mut last_error = None;
+        match runtime.block_on(screen.wait_for(responses.recv())) {
+            WaitResult::Done(Some(Ok(status))) => before = now.replace(status),
+            // On a terminal, wait for the gateway to restart. A script gets an error instead.
+            WaitResult::Done(Some(Err(e))) if is_screen && now.is_some() => last_error = Some(e),
             WaitResult::Done(Some(Err(e))) => {
                 drop(screen);
-                return refuse(&e, err);
+                return report_error(&e, err);
             }
             WaitResult::Done(None) | WaitResult::Ended => break,
         }
         if let Some(now) = now.as_ref().filter(|_| is_screen || before.is_some()) {
             let (width, height) = screen.size().unwrap_or((usize::MAX, usize::MAX));
-            document = StatusDelta { before: before.as_ref().filter(|_| trouble.is_none()), now }.document(width)?;
-            if let Some(trouble) = trouble {
-                document = format!("{}\n{document}", words(&Value::from(format!("no answer: {trouble}")), width));
+            document = StatusDelta { before: before.as_ref().filter(|_| last_error.is_none()), now }.document(width)?;
+            if let Some(error) = last_error {
+                document = format!("{}\n{document}", printable(&Value::from(format!("error: {error}")), width));
             }
             screen.draw(&document, height, out)?;
             // The first table has no rates yet, so it does not count.
             shown += u64::from(before.is_some());
         }
-        if pace.count.is_some_and(|count| shown >= count) {
+        if refresh.count.is_some_and(|count| shown >= count) {
             break;
         }
-        // A rate needs time to pass; `--interval` sets how much.
-        let pause = async { tokio::time::sleep(pace.interval).await };
+        let pause = async { tokio::time::sleep(refresh.interval).await };
         if matches!(runtime.block_on(screen.wait_for(pause)), WaitResult::Ended) {
             break;
         }
     }
     drop(screen);
     if is_screen {
-        // What was seen last stays on the terminal.
+        // Keep the last table visible after leaving the alternate screen.
         out.write_all(document.as_bytes())?;
     }
     Ok(Exit::Success)
 }
 
-fn refuse(trouble: &ClientError, err: &mut dyn Write) -> io::Result<Exit> {
-    writeln!(err, "error: no running gateway could be reached: {trouble}")?;
-    Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
+fn report_error(error: &ClientError, err: &mut dyn Write) -> io::Result<Exit> {
+    writeln!(err, "error: {error}")?;
+    Ok(if matches!(error, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
 }
 
-/// Two answers of `/api/v1/status`, one after the other.
+/// Two consecutive responses of `/api/v1/status`.
 struct StatusDelta<'a> {
     before: Option<&'a Value>,
     now: &'a Value,
 }
 
 impl StatusDelta<'_> {
-    /// How fast a number grows, a second. None: there is nothing to compare with, such as after a restart.
+    /// Returns a counter's increase per second, or `None` if there is no comparable sample, for example after a
+    /// restart.
     fn rate(&self, of: impl Fn(&Value) -> u64) -> Option<f64> {
         let before = self.before.filter(|before| before["node"]["started_ms"] == self.now["node"]["started_ms"])?;
         let ms = number(&self.now["now_ms"]).checked_sub(number(&before["now_ms"])).filter(|ms| *ms > 0)?;
@@ -123,21 +122,21 @@ impl StatusDelta<'_> {
         let storage = &now["storage"];
         writeln!(
             out,
-            "{}, version {}, up {}; {} of {} on the disk; {}\n",
-            words(&now["node"]["name"], 64),
-            words(&now["node"]["version"], 32),
+            "{}, version {}, up {}; {} of {} on disk; {}\n",
+            printable(&now["node"]["name"], 64),
+            printable(&now["node"]["version"], 32),
             age(up as f64),
             size(&storage["bytes"]),
             size(&storage["max_bytes"]),
             match each(&now["ready"]["why"]).next() {
-                Some(why) => format!("not ready: {}", words(why, WORDS_CHARS)),
+                Some(why) => format!("not ready: {}", printable(why, TEXT_CHARS)),
                 None => "ready".to_owned(),
             },
         )?;
         self.signals(&mut out)?;
         writeln!(out)?;
         self.destinations(&mut out)?;
-        self.troubles(width, &mut out)?;
+        self.problems(width, &mut out)?;
         let text = String::from_utf8_lossy(&out);
         let cut = |line: &str| line.chars().take(width).chain(['\n']).collect::<String>();
         Ok(text.lines().map(cut).collect())
@@ -163,7 +162,7 @@ impl StatusDelta<'_> {
             })
             .collect();
         let right = Alignment::Right;
-        let heads = [
+        let headers = [
             ("SIGNAL", Alignment::Left),
             ("IN/S", right),
             ("REFUSED/S", right),
@@ -171,7 +170,7 @@ impl StatusDelta<'_> {
             ("SIZE", right),
             ("FULL", right),
         ];
-        table(&heads, &rows, out)
+        table(&headers, &rows, out)
     }
 
     fn destinations(&self, out: &mut Vec<u8>) -> io::Result<()> {
@@ -185,51 +184,52 @@ impl StatusDelta<'_> {
                 let error = &to["last_error"];
                 let ago = number(&self.now["now_ms"]).saturating_sub(number(&error["at_ms"])) / 1000;
                 vec![
-                    format!("{}/{}", words(&to["kind"], 32), words(&to["name"], 64)),
+                    format!("{}/{}", printable(&to["kind"], 32), printable(&to["name"], 64)),
                     if to["state"] == "retrying" && to["refusal"].is_object() {
                         "refused".to_owned()
                     } else {
-                        words(&to["state"], 16)
+                        printable(&to["state"], 16)
                     },
                     per_second(self.rate(sent)),
                     number(&waiting["records"]).to_string(),
                     size(&waiting["bytes"]),
                     age(waiting["oldest_age_s"].as_f64().unwrap_or_default()),
                     match (&to["summary"], error.is_null()) {
-                        (Value::String(_), _) => words(&to["summary"], SUMMARY_CHARS),
-                        // A gateway of an earlier version.
+                        (Value::String(_), _) => printable(&to["summary"], SUMMARY_CHARS),
+                        // Older gateways send no summary.
                         (_, true) => String::new(),
-                        (_, false) => format!("{} ago: {}", age(ago as f64), words(&error["text"], WORDS_CHARS)),
+                        (_, false) => format!("{} ago: {}", age(ago as f64), printable(&error["text"], TEXT_CHARS)),
                     },
                 ]
             })
             .collect();
         let (left, right) = (Alignment::Left, Alignment::Right);
-        let heads = [
+        let headers = [
             ("DESTINATION", left),
             ("STATE", left),
             ("SENT/S", right),
             ("WAITING", right),
             ("SIZE", right),
             ("OLDEST", right),
-            ("DOING", left),
+            ("DETAILS", left),
         ];
-        table(&heads, &rows, out)
+        table(&headers, &rows, out)
     }
 
-    /// What destinations refuse, rejected or fail on, and what can be done about it. The lines are wrapped at `width`,
-    /// because the cause is at their end.
-    fn troubles(&self, width: usize, out: &mut Vec<u8>) -> io::Result<()> {
+    /// Prints each destination's problems with their remedies. Lines are wrapped at `width` instead of truncated,
+    /// because the cause is at the end.
+    fn problems(&self, width: usize, out: &mut Vec<u8>) -> io::Result<()> {
         let mut lines = Vec::new();
         for to in each(&self.now["destinations"]) {
-            let name = format!("{}/{}", words(&to["kind"], 32), words(&to["name"], 64));
-            let of = |from: &Value| match words(from, WORDS_CHARS) {
+            let name = format!("{}/{}", printable(&to["kind"], 32), printable(&to["name"], 64));
+            let of = |from: &Value| match printable(from, TEXT_CHARS) {
                 from if from.is_empty() => from,
-                from => format!(" of {from}"),
+                from => format!(" from {from}"),
             };
             if to["refusal"].is_object() {
-                lines.push(format!("{name} refuses: {}", words(&to["refusal"]["text"], REFUSAL_CHARS)));
-                lines.push("Its records wait. Check its URL, credentials and TLS settings.".to_owned());
+                lines
+                    .push(format!("{name} refuses all requests: {}", printable(&to["refusal"]["text"], REFUSAL_CHARS)));
+                lines.push("Its records stay in the WAL. Check its URL, credentials and TLS settings.".to_owned());
             }
             if to["quarantine_full"] == true {
                 lines.push(format!(
@@ -239,19 +239,19 @@ impl StatusDelta<'_> {
             }
             if to["suspects"]["others_accepted"] == true {
                 lines.push(format!(
-                    "{name} fails on records{}; to put them into quarantine: gateway wal set-aside {name}",
+                    "{name} fails on records{}; to quarantine them, run: gateway wal set-aside {name}",
                     of(&to["suspects"]["from"])
                 ));
             }
             for one in each(&to["rejections"]) {
                 let ago = number(&self.now["now_ms"]).saturating_sub(number(&one["at_ms"])) / 1000;
                 lines.push(format!(
-                    "{name} rejected {} records ({}), the last{} {} ago: {}",
-                    number(&one["records"]),
-                    words(&one["reason"], 32),
+                    "{name} rejected {} ({}), most recently{} {} ago: {}",
+                    counted(number(&one["records"]), "record"),
+                    printable(&one["reason"], 32),
                     of(&one["from"]),
                     age(ago as f64),
-                    words(&one["text"], WORDS_CHARS)
+                    printable(&one["text"], TEXT_CHARS)
                 ));
             }
         }
@@ -267,7 +267,7 @@ impl StatusDelta<'_> {
     }
 }
 
-/// Of constant width, so that the columns do not shift.
+/// Formats a rate with a constant width, so that the columns do not shift.
 fn per_second(rate: Option<f64>) -> String {
     match rate {
         None => format!("{:>9}", "-"),
@@ -303,19 +303,21 @@ mod tests {
     #[test]
     fn a_rate_is_the_difference_between_two_samples() {
         let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 10_000, 3000, 11));
-        let document =
-            StatusDelta { before: Some(&before), now: &now }.document(usize::MAX).expect("memory takes every line");
-        let wanted = "\
-n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on the disk; ready
+        let document = StatusDelta { before: Some(&before), now: &now }
+            .document(usize::MAX)
+            .expect("writing to a Vec cannot fail");
+        let expected = "\
+n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on disk; ready
 
 SIGNAL       IN/S  REFUSED/S  DROPPED/S     SIZE  FULL
 logs         1000         10        100  2.0 KiB  13 %
 
-DESTINATION  STATE        SENT/S  WAITING     SIZE     OLDEST  DOING
+DESTINATION  STATE        SENT/S  WAITING     SIZE     OLDEST  DETAILS
 loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J from 127.0.0.1:3100
 ";
-        assert_eq!(document, wanted);
-        let narrow = StatusDelta { before: Some(&before), now: &now }.document(20).expect("memory takes every line");
+        assert_eq!(document, expected);
+        let narrow =
+            StatusDelta { before: Some(&before), now: &now }.document(20).expect("writing to a Vec cannot fail");
         assert!(narrow.lines().all(|line| line.chars().count() <= 20), "{narrow}");
     }
 
@@ -323,15 +325,16 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     fn rejected_and_failing_records_are_listed_with_the_remedy() {
         let mut now = status(102_000, 10_000, 3000, 11);
         let to = &mut now["destinations"][0];
-        to["summary"] = "waits for 1 record of shop/cart: HTTP 500, others get through".into();
+        to["summary"] = "retrying 1 record from shop/cart while others are accepted: HTTP 500".into();
         to["suspects"] = json!({ "records": 1, "from": "shop/cart", "others_accepted": true });
         to["rejections"] =
             json!([{ "reason": "refused", "records": 41, "from": "{a=\"b\"}", "text": "too old", "at_ms": 97_000 }]);
-        let document = StatusDelta { before: None, now: &now }.document(usize::MAX).expect("memory takes every line");
+        let document =
+            StatusDelta { before: None, now: &now }.document(usize::MAX).expect("writing to a Vec cannot fail");
         for line in [
-            "1 min 1 s  waits for 1 record of shop/cart: HTTP 500, others get through\n",
-            "loki/logs fails on records of shop/cart; to put them into quarantine: gateway wal set-aside loki/logs\n",
-            "loki/logs rejected 41 records (refused), the last of {a=\"b\"} 5 s ago: too old\n",
+            "1 min 1 s  retrying 1 record from shop/cart while others are accepted: HTTP 500\n",
+            "loki/logs fails on records from shop/cart; to quarantine them, run: gateway wal set-aside loki/logs\n",
+            "loki/logs rejected 41 records (refused), most recently from {a=\"b\"} 5 s ago: too old\n",
         ] {
             assert!(document.contains(line), "{document}");
         }
@@ -341,7 +344,7 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     fn a_refusal_and_a_full_quarantine_are_shown_in_full_on_a_narrow_terminal() {
         let text = "HTTP 400 from http://loki.example:3100/loki/api/v1/push: plain HTTP request was sent to HTTPS port";
         let mut now = status(102_000, 10_000, 3000, 11);
-        let shown = |now: &Value| StatusDelta { before: None, now }.document(80).expect("memory takes every line");
+        let shown = |now: &Value| StatusDelta { before: None, now }.document(80).expect("writing to a Vec cannot fail");
         now["destinations"][0]["refusal"] = json!({ "text": text });
         let document = shown(&now);
         assert!(document.contains("loki/logs    refused"), "{document}");

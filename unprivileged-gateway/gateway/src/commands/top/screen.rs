@@ -1,6 +1,6 @@
 //! Full-screen output and unbuffered keys for `gateway top`.
 //!
-//! The terminal is restored on `q`, a signal or an error. Without a terminal, outputs are printed one after the other.
+//! The terminal is restored on `q`, a signal or an error. Without a terminal, the tables are printed one after another.
 
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 use std::future::Future;
@@ -8,38 +8,37 @@ use std::io::{self, IsTerminal, Read, Write};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Enters the alternate screen and hides the cursor; and back.
+/// `ENTER` switches to the alternate screen and hides the cursor, and `LEAVE` reverses that.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
-/// To the upper left; the rest of the line; the rest of the page.
+/// Moves the cursor to the top left corner.
 const HOME: &str = "\x1b[H";
 const CLEAR_LINE: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
-/// What Ctrl-C and Ctrl-D send while they are keys like others.
-const ENDS: [u8; 4] = [b'q', b'Q', 3, 4];
+/// Ctrl-C and Ctrl-D arrive as the bytes 3 and 4, because `ISIG` and `ICANON` are off.
+const QUIT_KEYS: [u8; 4] = [b'q', b'Q', 3, 4];
 
-/// Why a wait ended.
 pub(super) enum WaitResult<T> {
     Done(T),
-    /// A key or a signal ends the command.
+    /// A key or a signal asked the command to quit.
     Ended,
 }
 
 pub(super) struct Screen {
     is_open: bool,
-    /// How the keys were set before.
-    keys: Option<Termios>,
+    /// The terminal settings to restore.
+    saved_settings: Option<Termios>,
     pressed: mpsc::Receiver<()>,
     signals: [Signal; 3],
 }
 
 impl Screen {
-    /// Call it within a runtime. Without `is_terminal`, the terminal's settings are left alone.
+    /// Must be called inside a Tokio runtime. The terminal is not changed unless `is_terminal` is true.
     pub(super) fn open(is_terminal: bool) -> io::Result<Screen> {
         let (press, pressed) = mpsc::channel(1);
         let signals =
             [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
-        let mut screen = Screen { is_open: is_terminal, keys: None, pressed, signals };
+        let mut screen = Screen { is_open: is_terminal, saved_settings: None, pressed, signals };
         if !is_terminal {
             return Ok(screen);
         }
@@ -48,11 +47,11 @@ impl Screen {
             let mut now = before.clone();
             now.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHO | LocalFlags::ISIG);
             tcsetattr(io::stdin(), SetArg::TCSANOW, &now)?;
-            screen.keys = Some(before);
-            // It waits for a key until the program ends.
+            screen.saved_settings = Some(before);
+            // The thread blocks on stdin until a quit key is pressed or the process exits.
             std::thread::spawn(move || {
-                let ends = io::stdin().lock().bytes().map_while(Result::ok).any(|byte| ENDS.contains(&byte));
-                let _ = if ends { press.blocking_send(()) } else { Ok(()) };
+                let is_quit = io::stdin().lock().bytes().map_while(Result::ok).any(|byte| QUIT_KEYS.contains(&byte));
+                let _ = if is_quit { press.blocking_send(()) } else { Ok(()) };
             });
         }
         let mut out = io::stdout();
@@ -61,26 +60,26 @@ impl Screen {
         Ok(screen)
     }
 
-    /// Columns and rows. None: there is no terminal, or it does not report its size.
+    /// Returns the columns and rows, or `None` if there is no terminal or it does not report its size.
     pub(super) fn size(&self) -> Option<(usize, usize)> {
         let (width, height) = terminal_size::terminal_size().filter(|_| self.is_open)?;
         Some((width.0.into(), height.0.into())).filter(|(width, height)| *width > 0 && *height > 0)
     }
 
-    pub(super) async fn wait_for<T>(&mut self, what: impl Future<Output = T>) -> WaitResult<T> {
+    pub(super) async fn wait_for<T>(&mut self, future: impl Future<Output = T>) -> WaitResult<T> {
         let [interrupt, terminate, hangup] = &mut self.signals;
         tokio::select! {
             biased;
-            // None: keys are not read.
+            // The channel is closed if stdin is not a terminal, which disables this branch.
             Some(()) = self.pressed.recv() => WaitResult::Ended,
             _ = interrupt.recv() => WaitResult::Ended,
             _ = terminate.recv() => WaitResult::Ended,
             _ = hangup.recv() => WaitResult::Ended,
-            done = what => WaitResult::Done(done),
+            done = future => WaitResult::Done(done),
         }
     }
 
-    /// Lines must not be wider than the terminal; those that do not fit below each other are left out.
+    /// Lines must not be wider than the terminal. Lines beyond `height` are omitted.
     pub(super) fn draw(&self, document: &str, height: usize, out: &mut dyn Write) -> io::Result<()> {
         if !self.is_open {
             writeln!(out, "{document}")?;
@@ -94,7 +93,7 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        if let Some(before) = &self.keys {
+        if let Some(before) = &self.saved_settings {
             let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, before);
         }
         if self.is_open {

@@ -1,11 +1,12 @@
-//! Records written out, one JSON object a line: from the folder as it is walked, from a running gateway page by page.
+//! Exports records as JSON, one object per line, from the storage directory or page by page from a running gateway.
 //!
-//! One frame, or one page, is in memory at a time. What cannot be read is named on stderr and the export continues; it then ends with code 1, because
-//! a user may take it for complete. Limitation: a running gateway keeps deleting what it has delivered; an export of it shows what was there when
-//! each page was read.
+//! Only one frame or page is in memory at a time. Unreadable ranges are reported on stderr and skipped, and the exit
+//! code is then 1 so that the export is not mistaken for a complete one. A running gateway keeps deleting delivered
+//! records, so its export is not a consistent snapshot.
 
-use super::{Answer, Client, Failure, SOON, Source, requested};
+use super::{Client, CommandResult, Failure, SHORT_TIMEOUT, Source, unavailable};
 use crate::cli::Exit;
+use crate::commands::text::counted;
 use model::visible::Escaping;
 use serde_json::Value;
 use std::fs::OpenOptions;
@@ -19,20 +20,18 @@ use store::quarantine::Markers;
 use wal::QUARANTINE;
 use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
 
-/// Exported logs are private.
+/// Exported records may contain sensitive data.
 const OWNER_ONLY: u32 = 0o600;
 
-/// Writes one frame.
-type Line<'a> = &'a mut dyn FnMut(&ExportedFrame, &mut dyn Write) -> io::Result<()>;
+type FrameWriter<'a> = &'a mut dyn FnMut(&ExportedFrame, &mut dyn Write) -> io::Result<()>;
 
-/// `gateway wal export`.
 pub(super) fn logs(
     source: &Source,
     signal: Option<&str>,
     output: Option<&Path>,
     out: &mut dyn Write,
     err: &mut dyn Write,
-) -> Answer<Exit> {
+) -> CommandResult<Exit> {
     let names = source.log_names()?;
     let is_wanted = |log: &&str| signal_of(log).is_some_and(|of| signal.is_none_or(|wanted| wanted == of.name()));
     let mut wanted: Vec<&str> = names.iter().map(String::as_str).filter(is_wanted).collect();
@@ -41,25 +40,24 @@ pub(super) fn logs(
     export(source, &wanted, output, &mut line, out, err)
 }
 
-/// `gateway wal quarantine export`.
 pub(super) fn quarantine(
     source: &Source,
     output: Option<&Path>,
     out: &mut dyn Write,
     err: &mut dyn Write,
-) -> Answer<Exit> {
-    // A marker follows the items that it changes, so the log is read twice.
+) -> CommandResult<Exit> {
+    // A marker is written after the items that it changes, so the WAL is read twice.
     let mut markers = Markers::default();
-    let mut notes = |stored: &ExportedFrame, _: &mut dyn Write| {
+    let mut read_markers = |stored: &ExportedFrame, _: &mut dyn Write| {
         markers.read(stored.seq, &stored.payload);
         Ok(())
     };
-    export(source, &[QUARANTINE], None, &mut notes, &mut io::sink(), &mut io::sink())?;
+    export(source, &[QUARANTINE], None, &mut read_markers, &mut io::sink(), &mut io::sink())?;
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match stored.quarantined(usize::MAX) {
         _ if markers.read(stored.seq, &stored.payload) || markers.is_resolved(stored.hash()) => Ok(()),
-        Some(mut piece) => {
-            piece.header = markers.renamed(piece.id, piece.header);
-            line(out, &log_json::piece(&piece))
+        Some(mut item) => {
+            item.header = markers.renamed(item.id, item.header);
+            line(out, &log_json::piece(&item))
         }
         None => line(out, &stored.line()),
     };
@@ -75,15 +73,15 @@ fn export(
     source: &Source,
     wanted: &[&str],
     output: Option<&Path>,
-    line: Line<'_>,
+    line: FrameWriter<'_>,
     out: &mut dyn Write,
     err: &mut dyn Write,
-) -> Answer<Exit> {
+) -> CommandResult<Exit> {
     let mut file = match output.filter(|path| *path != Path::new("-")) {
         None => None,
         Some(path) => {
             let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path);
-            let failed = |e| Failure(Exit::Failed, format!("{} cannot be written: {e}", path.display()));
+            let failed = |e| Failure(Exit::Failed, format!("cannot write {}: {e}", path.display()));
             Some(Escaping(BufWriter::new(opened.map_err(failed)?)))
         }
     };
@@ -94,34 +92,38 @@ fn export(
     let mut unreadable = 0;
     for log in wanted {
         unreadable += match source {
-            Source::Folder(seen) => walk(seen, log, line, out, err)?,
+            Source::Folder(inspection) => walk(inspection, log, line, out, err)?,
             Source::Gateway(client) => pages(client, log, line, out, err)?,
         };
     }
     out.flush()?;
     if unreadable > 0 {
-        writeln!(
-            err,
-            "error: {unreadable} stretches cannot be read, so the export is not complete; see `gateway wal verify`"
-        )?;
+        let ranges = counted(unreadable, "unreadable range");
+        writeln!(err, "error: the export is incomplete because of {ranges}; run `gateway wal verify` for details")?;
         return Ok(Exit::Failed);
     }
     Ok(Exit::Success)
 }
 
-/// Returns how many stretches could not be read.
-fn walk(seen: &Inspection, log: &str, line: Line<'_>, out: &mut dyn Write, err: &mut dyn Write) -> Answer<u64> {
-    if !seen.logs.iter().any(|name| name == log) {
+/// Returns the number of unreadable ranges.
+fn walk(
+    inspection: &Inspection,
+    log: &str,
+    line: FrameWriter<'_>,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> CommandResult<u64> {
+    if !inspection.logs.iter().any(|name| name == log) {
         return Ok(0);
     }
-    let view = seen.log(log).map_err(Failure::storage)?;
+    let view = inspection.log(log).map_err(Failure::storage)?;
     let from = if log == QUARANTINE { log_json::quarantine_start(&view) } else { 0 };
     let mut unreadable = 0;
     for found in view.walk(from) {
         match found {
-            Found::Unreadable(u) => {
+            Found::Unreadable(range) => {
                 unreadable += 1;
-                emit(&log_json::unreadable(log, &u), err)?;
+                report_unreadable(&log_json::unreadable(log, &range), err)?;
             }
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
                 line(&ExportedFrame::new(log, *frame), out)?
@@ -132,25 +134,35 @@ fn walk(seen: &Inspection, log: &str, line: Line<'_>, out: &mut dyn Write, err: 
     Ok(unreadable)
 }
 
-fn pages(client: &Client, log: &str, line: Line<'_>, out: &mut dyn Write, err: &mut dyn Write) -> Answer<u64> {
+fn pages(
+    client: &Client,
+    log: &str,
+    line: FrameWriter<'_>,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> CommandResult<u64> {
     let (mut from, mut unreadable) = (0, 0);
     loop {
-        let mut page = match client.get(&format!("export/{log}?from={from}"), SOON) {
+        let mut page = match client.get(&format!("export/{log}?from={from}"), SHORT_TIMEOUT) {
             Ok(page) => page,
-            // Not every signal has a log.
+            // Not every signal has a WAL.
             Err(super::ClientError::Refused { status: 404, .. }) => return Ok(unreadable),
-            Err(e) => return Err(requested(e).into()),
+            Err(e) => return Err(unavailable(e).into()),
         };
-        for u in page["unreadable"].as_array().into_iter().flatten() {
+        for range in page["unreadable"].as_array().into_iter().flatten() {
             unreadable += 1;
-            emit(u, err)?;
+            report_unreadable(range, err)?;
         }
         if let Value::Array(frames) = page["frames"].take() {
             for frame in frames {
                 let stored: ExportedFrame = serde_json::from_value(frame).map_err(|e| {
                     Failure(
                         Exit::Unavailable,
-                        format!("the gateway at {} answers in another version's words: {e}", client.address()),
+                        format!(
+                            "the gateway at {} sent an unexpected response, possibly because it is a different \
+                            version: {e}",
+                            client.address()
+                        ),
                     )
                 })?;
                 line(&stored, out)?;
@@ -163,7 +175,7 @@ fn pages(client: &Client, log: &str, line: Line<'_>, out: &mut dyn Write, err: &
     }
 }
 
-fn emit(u: &Value, err: &mut dyn Write) -> io::Result<()> {
-    let (file, why) = (u["file"].as_str().unwrap_or_default(), u["why"].as_str().unwrap_or_default());
-    writeln!(err, "unreadable: {file} {}..{}: {why}", u["from"], u["to"])
+fn report_unreadable(range: &Value, err: &mut dyn Write) -> io::Result<()> {
+    let (file, why) = (range["file"].as_str().unwrap_or_default(), range["why"].as_str().unwrap_or_default());
+    writeln!(err, "unreadable: {file} {}..{}: {why}", range["from"], range["to"])
 }

@@ -1,9 +1,9 @@
 //! `gateway wal forget`: removes a destination and its backlog permanently.
 //!
-//! A running gateway does it itself. Otherwise the folder is locked and each WAL gets a tombstone; the next start frees the space. It is refused
-//! without a configuration, which shows what is still in use.
+//! A running gateway does this itself. Otherwise the storage directory is locked, each WAL gets a tombstone, and the
+//! next start frees the space. That requires a configuration, which shows whether the destination is still in use.
 
-use super::{Failure, SOON, Source, requested, views};
+use super::{Failure, SHORT_TIMEOUT, Source, unavailable, views};
 use crate::cli::Exit;
 use crate::commands::client::ClientError;
 use config::{Config, Loaded};
@@ -20,62 +20,63 @@ pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Resu
     match source {
         Source::Gateway(client) => {
             let path = format!("forget/{}/{}", encoded(kind), encoded(name));
-            client.post(&path, SOON).map_err(|e| match e {
+            client.post(&path, SHORT_TIMEOUT).map_err(|e| match e {
                 ClientError::Refused { status: 404 | 409, message, .. } => Failure(Exit::Failed, message),
-                e => requested(e),
+                e => unavailable(e),
             })
         }
-        Source::Folder(seen) => {
+        Source::Folder(inspection) => {
             if loaded.built_in() {
                 return Err(Failure(
                     Exit::Usage,
                     format!(
-                        "name the configuration with -c: without it it is unknown whether {destination} is still in use"
+                        "specify the configuration with -c; it is needed to check that {destination} is no longer in \
+                         use"
                     ),
                 ));
             }
             let id = DestinationId::new(kind, name);
-            let logs =
-                unconfigured(&views(&seen)?, &id, &loaded.config).map_err(|e| Failure(Exit::Failed, e.to_string()))?;
-            Ok(given(destination, &offline(&loaded.config, &seen.logs, &logs, &id)?))
+            let logs = unconfigured(&views(&inspection)?, &id, &loaded.config)
+                .map_err(|e| Failure(Exit::Failed, e.to_string()))?;
+            Ok(given(destination, &offline(&loaded.config, &inspection.logs, &logs, &id)?))
         }
     }
 }
 
-/// Names of the logs that know the destination although the configuration gives it to them no more.
+/// Returns the names of the WALs in which the destination is registered but no longer configured.
 fn unconfigured(
     views: &[wal::inspect::LogView],
     id: &DestinationId,
     config: &Config,
 ) -> Result<Vec<String>, ForgetError> {
-    let (mut logs, mut kept, mut known) = (Vec::new(), false, BTreeSet::new());
+    let (mut logs, mut is_in_use, mut known) = (Vec::new(), false, BTreeSet::new());
     for view in views {
         let ids: Vec<DestinationId> = view.destinations().into_iter().map(|d| d.id).collect();
         match (ids.contains(id), is_configured(config, &view.name, id)) {
-            (true, true) => kept = true,
+            (true, true) => is_in_use = true,
             (true, false) => logs.push(view.name.clone()),
             (false, _) => {}
         }
         known.extend(ids.iter().map(DestinationId::to_string));
     }
     let destination = id.to_string();
-    match (logs.is_empty(), kept) {
+    match (logs.is_empty(), is_in_use) {
         (false, _) => Ok(logs),
         (true, true) => Err(ForgetError::Configured { destination }),
         (true, false) => Err(ForgetError::Unknown { destination, known: listed(&known) }),
     }
 }
 
-/// The storage folder of a stopped gateway, under the real lock, which a gateway that starts meanwhile respects.
+/// The storage directory of a stopped gateway. It holds the lock, so no gateway can start on the directory meanwhile.
 pub(super) struct StoppedStorage {
     folder: Folder,
     space: Arc<Space>,
 }
 
 impl StoppedStorage {
-    /// `logs` are the names of all WALs in the folder.
+    /// `logs` are the names of all WALs in the directory.
     pub(super) fn lock(config: &Config, logs: &[String]) -> Result<StoppedStorage, Failure> {
-        // A folder that exists on tmpfs was made there on purpose.
+        // If the directory already exists on tmpfs, it was put there on purpose.
         let options = FolderOptions { allow_volatile: true };
         let folder =
             Folder::open_with(&config.storage.path, options, &mut || fastrand::u64(..)).map_err(Failure::storage)?;
@@ -97,16 +98,16 @@ fn offline(
     logs: &[String],
     id: &DestinationId,
 ) -> Result<Vec<DroppedBacklog>, Failure> {
-    let (storage, mut done) = (StoppedStorage::lock(config, all)?, Vec::new());
+    let (storage, mut results) = (StoppedStorage::lock(config, all)?, Vec::new());
     for name in logs {
         let log = storage.open(name)?;
-        let gone = log.forget(id, now_ns()).map_err(Failure::storage)?;
-        done.push(DroppedBacklog { log: name.clone(), records: gone.items, bytes: gone.bytes });
+        let dropped = log.forget(id, now_ns()).map_err(Failure::storage)?;
+        results.push(DroppedBacklog { log: name.clone(), records: dropped.items, bytes: dropped.bytes });
     }
-    Ok(done)
+    Ok(results)
 }
 
-/// Percent-encoded as one segment of a path.
+/// Percent-encodes one segment of a URL path.
 pub(super) fn encoded(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {

@@ -1,7 +1,8 @@
-//! `gateway wal`: inspects the WALs, through the running gateway if one holds the folder's lock, else directly.
+//! `gateway wal`: inspects the WALs through the running gateway if one has locked the storage directory, and directly
+//! otherwise.
 //!
-//! Only `forget` and `purge` write. Limitation: a gateway on an address that this configuration does not name is not
-//! found, though its folder is seen to be held.
+//! Only `forget` and `purge` write to the directory. A gateway that listens on another address than the configured one
+//! cannot be queried, although its lock is detected.
 
 mod export;
 mod forget;
@@ -26,14 +27,14 @@ use telemetry::now_ns;
 use wal::inspect::{InspectError, Inspection, LockHolder, LogView, holder};
 use wal::{DestinationId, QUARANTINE};
 
-/// Rows of `wal quarantine list`; the API gives no more at a time.
+/// The maximum number of rows of `wal quarantine list`, which is also the API's limit.
 const ROWS_MAX: usize = 1_000;
 /// Timeout for reading the counters or a page of an export.
-const SOON: Duration = Duration::from_secs(30);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for reading every record of a large backlog.
-const LONG: Duration = Duration::from_secs(3600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Why a verb ends without an answer, and with which code.
+/// An exit code and the error message to print.
 pub(crate) struct Failure(Exit, String);
 
 impl Failure {
@@ -43,14 +44,14 @@ impl Failure {
 }
 
 enum CommandError {
-    With(Failure),
-    /// The answer could not be written.
+    Failed(Failure),
+    /// The output could not be written.
     Output(io::Error),
 }
 
 impl From<Failure> for CommandError {
     fn from(failure: Failure) -> CommandError {
-        CommandError::With(failure)
+        CommandError::Failed(failure)
     }
 }
 
@@ -60,43 +61,43 @@ impl From<io::Error> for CommandError {
     }
 }
 
-type Answer<T> = Result<T, CommandError>;
+type CommandResult<T> = Result<T, CommandError>;
 
-/// Runs a verb; the answer goes to stdout, errors to stderr as one sentence each.
-pub fn run(loaded: &Loaded, verb: &WalCommand) -> ExitCode {
+/// Runs a command. The output goes to stdout, and errors go to stderr.
+pub fn run(loaded: &Loaded, command: &WalCommand) -> ExitCode {
     let mut out = Escaping(BufWriter::new(io::stdout().lock()));
-    answer(loaded, verb, &mut out, &mut Escaping(io::stderr().lock())).into()
+    run_with_output(loaded, command, &mut out, &mut Escaping(io::stderr().lock())).into()
 }
 
-/// The same, to any output.
-pub fn answer(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
-    let ended = perform(loaded, verb, out, err).and_then(|exit| Ok(out.flush().map(|()| exit)?));
-    match ended {
+/// Runs a command with the given output streams.
+pub fn run_with_output(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
+    let result = perform(loaded, command, out, err).and_then(|exit| Ok(out.flush().map(|()| exit)?));
+    match result {
         Ok(exit) => exit,
         // A closed pipe (`gateway wal export | head`) needs no message.
         Err(CommandError::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Success,
         Err(CommandError::Output(e)) => {
-            let _ = writeln!(err, "error: writing the answer failed: {e}");
+            let _ = writeln!(err, "error: cannot write the output: {e}");
             Exit::Failed
         }
-        Err(CommandError::With(Failure(exit, text))) => {
+        Err(CommandError::Failed(Failure(exit, text))) => {
             let _ = writeln!(err, "error: {text}");
             exit
         }
     }
 }
 
-fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Answer<Exit> {
+fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> CommandResult<Exit> {
     let source = Source::find(loaded)?;
-    let exit = match verb {
+    let exit = match command {
         WalCommand::Stats { format } => {
             let value = source.stats(loaded)?;
-            shown(&value, *format, crate::commands::text::stats, out)?;
+            print(&value, *format, crate::commands::text::stats, out)?;
             Exit::Success
         }
         WalCommand::Verify { format } => {
             let value = source.verify()?;
-            shown(&value, *format, crate::commands::text::verified, out)?;
+            print(&value, *format, crate::commands::text::verified, out)?;
             if value["ok"] == true { Exit::Success } else { Exit::Failed }
         }
         WalCommand::Export { signal, output } => export::logs(&source, signal.as_deref(), output.as_deref(), out, err)?,
@@ -115,11 +116,11 @@ fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dy
             replay(&source, destination, (*since, *until), signal.as_deref(), out)?
         }
         WalCommand::Quarantine(QuarantineCommand::List { format }) => {
-            shown(&source.quarantine(ROWS_MAX)?, *format, crate::commands::text::quarantine, out)?;
+            print(&source.quarantine(ROWS_MAX)?, *format, crate::commands::text::quarantine, out)?;
             Exit::Success
         }
         WalCommand::Quarantine(QuarantineCommand::Show { id }) => {
-            crate::commands::text::piece(&source.piece(*id)?, out)?;
+            crate::commands::text::quarantine_item(&source.quarantine_item(*id)?, out)?;
             Exit::Success
         }
         WalCommand::Quarantine(QuarantineCommand::Export { output }) => {
@@ -132,10 +133,14 @@ fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dy
             purge::purge(&source, &loaded.config, &selection(destination.as_deref(), *id), *yes, out)?
         }
     };
-    if let Source::Folder(seen) = &source
-        && let Err(e) = seen.still_free()
+    if let Source::Folder(inspection) = &source
+        && let Err(e) = inspection.still_free()
     {
-        writeln!(err, "warning: a process has taken the folder while it was being read, the answer may be torn: {e}")?;
+        writeln!(
+            err,
+            "warning: a process locked the storage directory while it was being read, so the output may be \
+             inconsistent: {e}"
+        )?;
     }
     Ok(exit)
 }
@@ -146,7 +151,7 @@ fn replay(
     (since, until): (Option<Duration>, Option<Duration>),
     signal: Option<&str>,
     out: &mut dyn Write,
-) -> Answer<Exit> {
+) -> CommandResult<Exit> {
     let ago = |name, ago: Option<Duration>| {
         ago.map(|ago| format!("{name}={}", (now_ns() / 1_000_000).saturating_sub(ago.as_millis() as u64)))
     };
@@ -154,9 +159,9 @@ fn replay(
     let query: Vec<String> = [ago("from", since), ago("to", until), signal].into_iter().flatten().collect();
     let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
     let value = source.replay(&format!("replay/{}/{}?{}", encoded(kind), encoded(name), query.join("&")))?;
-    crate::commands::text::replayed_held(&value, out)?;
-    let stays = |row: &Value| row["refused"] != 0 || !row["stopped_at_ms"].is_null();
-    let is_incomplete = value["signals"].as_array().is_some_and(|rows| rows.iter().any(stays));
+    crate::commands::text::replayed_retained(&value, out)?;
+    let has_failures = |row: &Value| row["refused"] != 0 || !row["stopped_at_ms"].is_null();
+    let is_incomplete = value["signals"].as_array().is_some_and(|rows| rows.iter().any(has_failures));
     Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
 }
 
@@ -170,15 +175,15 @@ fn selection_query(Selection { destination, id }: &Selection) -> String {
     destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect::<Vec<_>>().join("&")
 }
 
-fn replay_quarantine(source: &Source, selection: &Selection, out: &mut dyn Write) -> Answer<Exit> {
+fn replay_quarantine(source: &Source, selection: &Selection, out: &mut dyn Write) -> CommandResult<Exit> {
     let value = source.replay(&format!("quarantine/replay?{}", selection_query(selection)))?;
     crate::commands::text::replayed(&value, out)?;
-    let stays = |row: &Value| row["refused"] != 0 || row["left"] != 0;
-    let is_incomplete = value["destinations"].as_array().is_some_and(|rows| rows.iter().any(stays));
+    let has_failures = |row: &Value| row["refused"] != 0 || row["left"] != 0;
+    let is_incomplete = value["destinations"].as_array().is_some_and(|rows| rows.iter().any(has_failures));
     Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
 }
 
-fn shown(
+fn print(
     value: &Value,
     format: Format,
     text: impl Fn(&Value, &mut dyn Write) -> io::Result<()>,
@@ -197,17 +202,17 @@ enum Source {
 }
 
 impl Source {
-    /// Checks the lock, then queries its holder, to be sure that this process responds.
+    /// Checks the lock, and verifies that the gateway that responds is the process that holds it.
     fn find(loaded: &Loaded) -> Result<Source, Failure> {
         let config = &loaded.config;
         let path = &config.storage.path;
         let pid = match holder(path) {
             Ok(LockHolder::NoObserver) => return Inspection::open(path).map(Source::Folder).map_err(Failure::storage),
             Ok(LockHolder::Process(pid)) => pid,
-            // Another user's folder: that gateway may still answer.
+            // The directory belongs to another user, but that user's gateway may still respond.
             Err(e @ InspectError::Unreadable { .. }) => {
-                let requested = Client::new(config).and_then(|client| Ok((client.get("stats", SOON)?, client)));
-                return match requested {
+                let response = Client::new(config).and_then(|client| Ok((client.get("stats", SHORT_TIMEOUT)?, client)));
+                return match response {
                     Ok((stats, client)) if stats["path"] == *path.display().to_string() => Ok(Source::Gateway(client)),
                     _ => Err(Failure::storage(e)),
                 };
@@ -215,112 +220,119 @@ impl Source {
             Err(e) => return Err(Failure::storage(e)),
         };
         let name = pid.map_or("a process".to_owned(), |pid| format!("process {pid}"));
-        let held =
-            |what: &dyn Display| Failure(Exit::Unavailable, format!("{name} holds {}, and {what}", path.display()));
-        let client = Client::new(config).map_err(|e| held(&e))?;
-        let stats = client.get("stats", SOON).map_err(|e| held(&e))?;
+        let locked_error = |detail: &dyn Display| {
+            Failure(Exit::Unavailable, format!("{} is locked by {name}: {detail}", path.display()))
+        };
+        let client = Client::new(config).map_err(|e| locked_error(&e))?;
+        let stats = client.get("stats", SHORT_TIMEOUT).map_err(|e| locked_error(&e))?;
         if pid.is_some() && stats["pid"] != json!(pid) {
-            let other = stats["path"].as_str().unwrap_or("another folder");
+            let other = stats["path"].as_str().unwrap_or("another directory");
             let address = client.address();
-            return Err(held(&format!(
-                "the gateway at {address} has {other} instead: name the holder's configuration with -c, or its address with --http"
+            return Err(locked_error(&format!(
+                "the gateway at {address} uses {other} instead; pass the configuration of the locking process with \
+                 -c, or its address with --http"
             )));
         }
         Ok(Source::Gateway(client))
     }
 
     fn stats(&self, loaded: &Loaded) -> Result<Value, Failure> {
-        let seen = match self {
-            Source::Gateway(client) => return client.get("stats", SOON).map_err(requested),
-            Source::Folder(seen) => seen,
+        let inspection = match self {
+            Source::Gateway(client) => return client.get("stats", SHORT_TIMEOUT).map_err(unavailable),
+            Source::Folder(inspection) => inspection,
         };
         let mut logs = Vec::new();
-        for view in views(seen)? {
+        for view in views(inspection)? {
             let configured = |id: &_| (!loaded.built_in()).then(|| is_configured(&loaded.config, &view.name, id));
             logs.push(log_json::stats(&view, now_ns(), &configured));
         }
-        let mut value = framed(seen, logs);
+        let mut value = with_storage_info(inspection, logs);
         value["max_bytes"] = loaded.config.storage.max.into();
         Ok(value)
     }
 
     fn log_names(&self) -> Result<Vec<String>, Failure> {
         let stats = match self {
-            Source::Gateway(client) => client.get("stats", SOON).map_err(requested)?,
-            Source::Folder(seen) => return Ok(seen.logs.clone()),
+            Source::Gateway(client) => client.get("stats", SHORT_TIMEOUT).map_err(unavailable)?,
+            Source::Folder(inspection) => return Ok(inspection.logs.clone()),
         };
         Ok(crate::commands::text::each(&stats["logs"]).filter_map(|log| log["name"].as_str()).map(Into::into).collect())
     }
 
     fn verify(&self) -> Result<Value, Failure> {
-        let seen = match self {
-            Source::Gateway(client) => return client.post("verify", LONG).map_err(requested),
-            Source::Folder(seen) => seen,
+        let inspection = match self {
+            Source::Gateway(client) => return client.post("verify", LONG_TIMEOUT).map_err(unavailable),
+            Source::Folder(inspection) => inspection,
         };
-        let logs: Vec<Value> = views(seen)?.iter().map(|view| log_json::verified(&view.name, &view.verify())).collect();
-        let ok = seen.problems.is_empty() && logs.iter().all(|log| log["ok"] == true);
-        let mut value = framed(seen, logs);
+        let logs: Vec<Value> =
+            views(inspection)?.iter().map(|view| log_json::verified(&view.name, &view.verify())).collect();
+        let ok = inspection.problems.is_empty() && logs.iter().all(|log| log["ok"] == true);
+        let mut value = with_storage_info(inspection, logs);
         value["ok"] = ok.into();
         Ok(value)
     }
 
     fn quarantine(&self, limit: usize) -> Result<Value, Failure> {
         match self {
-            Source::Gateway(client) => client.get(&format!("quarantine?limit={limit}"), LONG).map_err(requested),
-            Source::Folder(seen) => match quarantine_of(seen)? {
+            Source::Gateway(client) => {
+                client.get(&format!("quarantine?limit={limit}"), LONG_TIMEOUT).map_err(unavailable)
+            }
+            Source::Folder(inspection) => match quarantine_of(inspection)? {
                 Some(view) => Ok(log_json::quarantine_list(&view, &mut Summary::default(), limit, None)),
                 None => Ok(json!({"total": 0, "bytes": 0, "records": 0, "items": []})),
             },
         }
     }
 
-    /// Only a running gateway has destinations.
+    /// Sends a request that needs a running gateway, because only that has destinations.
     fn replay(&self, path: &str) -> Result<Value, Failure> {
         let Source::Gateway(client) = self else {
-            let text = "no gateway runs on this folder: start it, its destinations are what sends".to_owned();
+            let text =
+                "this command needs a running gateway, and none is using the storage directory; start it and retry"
+                    .to_owned();
             return Err(Failure(Exit::Unavailable, text));
         };
-        client.post(path, LONG).map_err(|e| match e {
+        client.post(path, LONG_TIMEOUT).map_err(|e| match e {
             ClientError::Refused { status: 404 | 409 | 503, message, .. } => Failure(Exit::Failed, message),
-            e => requested(e),
+            e => unavailable(e),
         })
     }
 
-    fn piece(&self, id: u64) -> Result<Value, Failure> {
-        let missing = || Failure(Exit::Failed, format!("no quarantined record has the number {id}"));
+    fn quarantine_item(&self, id: u64) -> Result<Value, Failure> {
+        let missing = || Failure(Exit::Failed, format!("no quarantined item has the ID {id}"));
         match self {
-            Source::Gateway(client) => client.get(&format!("quarantine/{id}"), LONG).map_err(|e| match e {
+            Source::Gateway(client) => client.get(&format!("quarantine/{id}"), LONG_TIMEOUT).map_err(|e| match e {
                 ClientError::Refused { status: 404, .. } => missing(),
-                e => requested(e),
+                e => unavailable(e),
             }),
-            Source::Folder(seen) => quarantine_of(seen)?
+            Source::Folder(inspection) => quarantine_of(inspection)?
                 .and_then(|view| log_json::quarantine_show(&view, &mut Summary::default(), id))
                 .ok_or_else(missing),
         }
     }
 }
 
-fn requested(e: ClientError) -> Failure {
+fn unavailable(e: ClientError) -> Failure {
     Failure(Exit::Unavailable, e.to_string())
 }
 
-fn views(seen: &Inspection) -> Result<Vec<LogView>, Failure> {
-    seen.logs.iter().map(|name| seen.log(name).map_err(Failure::storage)).collect()
+fn views(inspection: &Inspection) -> Result<Vec<LogView>, Failure> {
+    inspection.logs.iter().map(|name| inspection.log(name).map_err(Failure::storage)).collect()
 }
 
-fn quarantine_of(seen: &Inspection) -> Result<Option<LogView>, Failure> {
-    match seen.logs.iter().any(|name| name == QUARANTINE) {
-        true => seen.log(QUARANTINE).map(Some).map_err(Failure::storage),
+fn quarantine_of(inspection: &Inspection) -> Result<Option<LogView>, Failure> {
+    match inspection.logs.iter().any(|name| name == QUARANTINE) {
+        true => inspection.log(QUARANTINE).map(Some).map_err(Failure::storage),
         false => Ok(None),
     }
 }
 
-fn framed(seen: &Inspection, logs: Vec<Value>) -> Value {
+fn with_storage_info(inspection: &Inspection, logs: Vec<Value>) -> Value {
     json!({
-        "path": seen.path.display().to_string(),
+        "path": inspection.path.display().to_string(),
         "pid": null,
-        "node": seen.node.map(|node| node.to_string()),
-        "problems": seen.problems,
+        "node": inspection.node.map(|node| node.to_string()),
+        "problems": inspection.problems,
         "logs": logs,
     })
 }

@@ -1,11 +1,11 @@
 //! `gateway wal quarantine purge`: deletes quarantined records permanently. Without `--yes` it only shows them.
 //!
-//! A running gateway does it itself. Otherwise the folder is locked and its quarantine is opened here.
+//! A running gateway does this itself. Otherwise the command locks the storage directory and opens the quarantine.
 
 use super::forget::StoppedStorage;
-use super::{Answer, Failure, Source, quarantine_of, selection_query};
+use super::{CommandResult, Failure, Source, quarantine_of, selection_query};
 use crate::cli::Exit;
-use crate::commands::text::{each, number, size, words};
+use crate::commands::text::{each, number, printable, size};
 use config::Config;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -21,20 +21,20 @@ pub(super) fn purge(
     selection: &Selection,
     is_confirmed: bool,
     out: &mut dyn Write,
-) -> Answer<Exit> {
+) -> CommandResult<Exit> {
     let response = match source {
         Source::Gateway(_) => {
             source.replay(&format!("quarantine/purge?confirm={is_confirmed}&{}", selection_query(selection)))?
         }
-        Source::Folder(seen) => match quarantine_of(seen)? {
-            Some(_) if is_confirmed => purge_stopped(config, seen, selection)?,
+        Source::Folder(inspection) => match quarantine_of(inspection)? {
+            Some(_) if is_confirmed => purge_stopped(config, inspection, selection)?,
             Some(view) => preview_purge(&view, selection),
             None => json!({"destinations": []}),
         },
     };
     let verb = if is_confirmed { "deleted" } else { "would delete" };
     for row in each(&response["destinations"]) {
-        let (destination, signal) = (words(&row["destination"], usize::MAX), words(&row["signal"], 16));
+        let (destination, signal) = (printable(&row["destination"], usize::MAX), printable(&row["signal"], 16));
         let (records, bytes) = (number(&row["records"]), size(&row["bytes"]));
         let noun = if records == 1 { "record" } else { "records" };
         writeln!(out, "{destination}: {verb} {records} {noun} of {signal} ({bytes})")?;
@@ -48,8 +48,8 @@ pub(super) fn purge(
     Ok(Exit::Success)
 }
 
-fn purge_stopped(config: &Config, seen: &Inspection, selection: &Selection) -> Result<Value, Failure> {
-    let storage = StoppedStorage::lock(config, &seen.logs)?;
+fn purge_stopped(config: &Config, inspection: &Inspection, selection: &Selection) -> Result<Value, Failure> {
+    let storage = StoppedStorage::lock(config, &inspection.logs)?;
     let log = storage.open(QUARANTINE)?;
     log.register(&[QuarantineLog::retaining_destination()], now_ns()).map_err(Failure::storage)?;
     let view = LogView::live(&log).map_err(Failure::storage)?;
@@ -59,7 +59,9 @@ fn purge_stopped(config: &Config, seen: &Inspection, selection: &Selection) -> R
     let purged = quarantine.purge(&view, selection);
     quarantine.stop();
     match log.stats().closed.filter(|_| log.pending().cursors) {
-        Some(why) => Err(Failure::storage(format!("the purge may not have been saved: {why}; fix that and repeat it"))),
+        Some(why) => Err(Failure::storage(format!(
+            "the purge may not have been saved: {why}; fix the cause and repeat the command"
+        ))),
         None => purged.map_err(Failure::storage),
     }
 }

@@ -4,26 +4,26 @@ mod stages;
 
 use super::*;
 
-fn converted(files: &[(&str, &str)], named: &str) -> (Exit, String, String, String) {
-    let folder = tempfile::tempdir().expect("a folder for the test");
+fn converted(files: &[(&str, &str)], input: &str) -> (Exit, String, String, String) {
+    let dir = tempfile::tempdir().expect("a directory");
     for (name, text) in files {
-        std::fs::write(folder.path().join(name), text).expect("the file is written");
+        std::fs::write(dir.path().join(name), text).expect("the file is written");
     }
-    let report = folder.path().join("report.md");
+    let report = dir.path().join("report.md");
     let task = ConvertRequest {
         from: SourceFormat::Alloy,
-        files: vec![folder.path().join(named)],
+        files: vec![dir.path().join(input)],
         output: None,
         report: Some(report.clone()),
         targets: files
             .iter()
             .filter(|(name, _)| name.ends_with(".json"))
-            .map(|(name, _)| folder.path().join(name))
+            .map(|(name, _)| dir.path().join(name))
             .collect(),
     };
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let exit = run(&task, &mut out, &mut err).expect("memory takes every answer");
-    let text = |bytes| String::from_utf8(bytes).expect("answers are text");
+    let exit = run(&task, &mut out, &mut err).expect("writing to a Vec cannot fail");
+    let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
     (exit, text(out), text(err), std::fs::read_to_string(report).unwrap_or_default())
 }
 
@@ -32,7 +32,7 @@ const LISTENER: &str =
 const OUT: &str = "otelcol.exporter.otlp \"out\" {\n  client { endpoint = \"http://127.0.0.1:9\" }\n}\n";
 
 #[test]
-fn a_folder_is_one_configuration_and_losses_have_a_code_of_their_own() {
+fn a_directory_is_one_configuration_and_losses_have_their_own_exit_code() {
     let (exit, yaml, err, report) = converted(&[("a.alloy", LISTENER), ("b.alloy", OUT), ("c.txt", "}")], "");
     assert_eq!((exit, err.as_str()), (Exit::Success, ""));
     assert!(yaml.contains("grpc: \"0.0.0.0:4317\"") && report.contains("otelcol.exporter.otlp.out"), "{yaml}{report}");
@@ -43,8 +43,9 @@ fn a_folder_is_one_configuration_and_losses_have_a_code_of_their_own() {
 }
 
 #[test]
-fn a_target_that_nothing_would_scrape_any_more_is_a_loss() {
-    let scrape = "prometheus.scrape \"s\" {\n  targets = [{ __address__ = \"a:1\" }]\n  forward_to = [prometheus.remote_write.p.receiver]\n}\n\
+fn a_target_that_is_no_longer_scraped_is_a_loss() {
+    let scrape = "prometheus.scrape \"s\" {\n  targets = [{ __address__ = \"a:1\" }]\n  forward_to = \
+        [prometheus.remote_write.p.receiver]\n}\n\
             prometheus.remote_write \"p\" {\n  endpoint {\n    url = \"http://p/w\"\n  }\n}\n";
     let saved = |address: &str| {
         format!(
@@ -55,7 +56,7 @@ fn a_target_that_nothing_would_scrape_any_more_is_a_loss() {
     let (exit, _, err, report) = converted(&[("a.alloy", scrape), ("t.json", &saved("a:1"))], "a.alloy");
     assert_eq!(
         (exit, err.as_str()),
-        (Exit::Success, "targets: scraped as before: 1, with other labels: 0, through monitors: 0, lost: 0, new: 0\n")
+        (Exit::Success, "targets: unchanged: 1, changed labels: 0, through monitors: 0, lost: 0, new: 0\n")
     );
     assert!(report.contains("## Targets"), "{report}");
     let (exit, _, err, report) = converted(&[("a.alloy", scrape), ("t.json", &saved("b:1"))], "a.alloy");
@@ -66,7 +67,7 @@ fn a_target_that_nothing_would_scrape_any_more_is_a_loss() {
     );
     let (exit, out, err, _) = converted(&[("a.alloy", scrape), ("t.json", "{}")], "a.alloy");
     assert_eq!((exit, out.as_str()), (Exit::Config, ""));
-    assert!(err.contains("t.json: no targets are listed there"), "{err}");
+    assert!(err.contains("t.json: no target list found"), "{err}");
 }
 
 #[test]
@@ -76,5 +77,5 @@ fn unreadable_input_is_reported_and_nothing_is_written() {
     assert!(err.contains("a.alloy:2:1") || err.contains("a.alloy:1:"), "{err}");
     let (exit, _, err, _) = converted(&[], "");
     assert_eq!(exit, Exit::Config);
-    assert!(err.contains("holds no *.alloy file"), "{err}");
+    assert!(err.contains("contains no *.alloy files"), "{err}");
 }

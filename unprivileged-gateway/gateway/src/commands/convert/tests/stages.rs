@@ -17,41 +17,45 @@ use std::sync::Arc;
 
 const MAX: usize = 1 << 20;
 
-/// The stages of the converted test file; `chance`: whether to include those that sample.
-fn stages(chance: bool) -> StagePipeline {
+/// Returns the stages of the converted test file, with or without the sampling stages.
+fn stages(with_sampling: bool) -> StagePipeline {
     let text = include_str!("../../../../../convert/tests/alloy/stages.alloy").to_owned();
     let done = convert::convert(SourceFormat::Alloy, vec![Input { name: "stages.alloy".to_owned(), text }]);
     let yaml = done.unwrap_or_else(|unreadable| panic!("{unreadable}")).yaml;
     let stages: Vec<Stage> =
         read_section("x", &yaml, &["process"], &|_| None).unwrap_or_else(|e| panic!("{}", e.render()));
     let hasher = Hasher(Arc::new(|secret| secret.len() as u64));
-    let kept = stages.iter().filter(|stage| chance || stage.sample.is_none());
+    let kept = stages.iter().filter(|stage| with_sampling || stage.sample.is_none());
     let compiled: Vec<_> = kept.filter_map(|stage| stage.compiled(hasher.clone())).collect();
-    StagePipeline::new(&compiled).expect("what is converted is sound")
+    StagePipeline::new(&compiled).expect("the converted stages are valid")
 }
 
-/// What is left of a line of a pod; none: it was dropped.
-fn line(chain: &StagePipeline, pod: [&str; 4], offset: u64, text: &str) -> Option<String> {
+/// Returns a pod's log line after processing, or `None` if it was dropped.
+fn line(pipeline: &StagePipeline, pod: [&str; 4], offset: u64, text: &str) -> Option<String> {
     let names = ["namespace", "app", "pod", "container"];
     let known: Vec<_> = names.iter().zip(pod).map(|(name, value)| ((*name).to_owned(), value.to_owned())).collect();
     let raw = format!("2026-01-01T00:00:00Z stdout F {text}\n");
-    let piece =
+    let chunk =
         FileChunk { raw: raw.as_bytes(), offset, is_pods: true, known: &known, open: ContinuedLines::default() };
-    let left = chain.lines(&piece, MAX).expect("it does not grow").body.unwrap_or_else(|| raw.clone().into_bytes());
-    let left = String::from_utf8(left).expect("text stays text");
-    left.trim_end().split_once(" F ").map(|(_, text)| text.to_owned())
+    let processed = pipeline
+        .lines(&chunk, MAX)
+        .expect("the result is within the size limit")
+        .body
+        .unwrap_or_else(|| raw.clone().into_bytes());
+    let processed = String::from_utf8(processed).expect("the line is UTF-8");
+    processed.trim_end().split_once(" F ").map(|(_, text)| text.to_owned())
 }
 
 #[test]
-fn lines_become_what_alloys_stages_made_of_them() {
-    let chain = stages(false);
+fn converted_stages_process_lines_as_alloy_does() {
+    let pipeline = stages(false);
     let shop = ["shop", "shop", "shop-1", "web"];
     let all = [
         (shop, "hello", Some("hello")),
         (shop, "GET /healthz 200", None),
         (shop, "POST /healthz 200", Some("POST /healthz 200")),
         (shop, "card=1234567890123456 ok", Some("card=**** ok")),
-        // The selector leaves this pod out, and other applications.
+        // The selector excludes this pod and other applications.
         (["shop", "shop", "shop-0", "web"], "card=1234567890123456", Some("card=1234567890123456")),
         (["shop", "till", "shop-1", "web"], "card=1234567890123456", Some("card=1234567890123456")),
         (["shop", "shop", "shop-1", "istio-proxy"], "hello", None),
@@ -60,18 +64,19 @@ fn lines_become_what_alloys_stages_made_of_them() {
         (["developers", "shop", "shop-1", "web"], "hello", Some("hello")),
         (["kube-system", "dns", "dns-1", "dns"], "hello", None),
     ];
-    all.iter()
-        .for_each(|(pod, text, wanted)| assert_eq!(line(&chain, *pod, 0, text).as_deref(), *wanted, "{pod:?} {text}"));
+    all.iter().for_each(|(pod, text, expected)| {
+        assert_eq!(line(&pipeline, *pod, 0, text).as_deref(), *expected, "{pod:?} {text}")
+    });
 }
 
 #[test]
-fn a_share_of_the_lines_stays_where_the_selector_reports_it() {
-    let chain = stages(true);
-    let left =
-        |app: &str| (0..4_000).filter(|n| line(&chain, ["shop", app, "x", "web"], *n, "hello").is_some()).count();
-    assert_eq!(left("shop"), 4_000);
-    let some = left("till");
-    assert!((900..1_100).contains(&some), "{some} of 4,000 are not a quarter");
+fn sampling_applies_only_to_lines_that_match_the_selector() {
+    let pipeline = stages(true);
+    let processed =
+        |app: &str| (0..4_000).filter(|n| line(&pipeline, ["shop", app, "x", "web"], *n, "hello").is_some()).count();
+    assert_eq!(processed("shop"), 4_000);
+    let kept_count = processed("till");
+    assert!((900..1_100).contains(&kept_count), "expected a quarter of 4,000 lines, got {kept_count}");
 }
 
 fn attributes(pairs: &[(&str, &str)]) -> Vec<KeyValue> {
@@ -82,9 +87,9 @@ fn attributes(pairs: &[(&str, &str)]) -> Vec<KeyValue> {
         .collect()
 }
 
-/// All attributes of a span, its own over its resource's; none: it was dropped.
+/// Returns the merged span and resource attributes after processing, or `None` if the span was dropped.
 fn span(
-    chain: &StagePipeline,
+    pipeline: &StagePipeline,
     name: &str,
     service: &[(&str, &str)],
     own: &[(&str, &str)],
@@ -96,15 +101,15 @@ fn span(
         resource_spans: vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }],
     };
     let bytes = request.encode_to_vec();
-    let left = chain
+    let processed = pipeline
         .otlp(StageSignal::Traces, &bytes, &ResourceAttributes::default(), MAX)
-        .expect("it does not grow")
+        .expect("the result is within the size limit")
         .body
         .unwrap_or(bytes);
-    let left = ExportTraceServiceRequest::decode(&left[..]).expect("it stays a request");
-    let folder = left.resource_spans.first()?;
-    let span = folder.scope_spans.first()?.spans.first()?;
-    let all = folder.resource.iter().flat_map(|resource| &resource.attributes).chain(&span.attributes);
+    let processed = ExportTraceServiceRequest::decode(&processed[..]).expect("the result is a valid request");
+    let resource_spans = processed.resource_spans.first()?;
+    let span = resource_spans.scope_spans.first()?.spans.first()?;
+    let all = resource_spans.resource.iter().flat_map(|resource| &resource.attributes).chain(&span.attributes);
     let text = |pair: &KeyValue| match pair.value.clone()?.value? {
         Value::StringValue(text) => Some((pair.key.clone(), text)),
         _ => None,
@@ -113,29 +118,34 @@ fn span(
 }
 
 #[test]
-fn spans_become_what_alloys_processors_made_of_them() {
-    let chain = stages(false);
+fn converted_stages_process_spans_as_alloy_does() {
+    let pipeline = stages(false);
     let shop = [("service.name", "shop")];
-    let left = |name: &str, service: &[(&str, &str)], own: &[(&str, &str)]| span(&chain, name, service, own);
-    let wanted = |pairs: &[(&str, &str)]| Some(pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect());
+    let processed = |name: &str, service: &[(&str, &str)], own: &[(&str, &str)]| span(&pipeline, name, service, own);
+    let expected =
+        |pairs: &[(&str, &str)]| Some(pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect());
     let env = "deployment.environment";
-    assert_eq!(left("a", &shop, &[]), wanted(&[("service.name", "shop"), (env, "prod"), ("team", "checkout")]));
-    assert_eq!(left("a", &[(env, "dev")], &[]), wanted(&[(env, "dev")]), "`insert` leaves alone what is there");
-    assert_eq!(left("a", &[], &[("http.route", "/healthz")]), None);
+    assert_eq!(processed("a", &shop, &[]), expected(&[("service.name", "shop"), (env, "prod"), ("team", "checkout")]));
+    assert_eq!(processed("a", &[(env, "dev")], &[]), expected(&[(env, "dev")]), "`insert` keeps an existing value");
+    assert_eq!(processed("a", &[], &[("http.route", "/healthz")]), None);
     let other = [("http.route", "/healthz/x")];
-    assert_eq!(left("a", &[], &other), wanted(&[other[0], (env, "prod")]));
-    assert_eq!(left("poll queue", &[("service.name", "worker")], &[]), None);
-    assert!(left("poll queue", &shop, &[]).is_some() && left("a poll", &[("service.name", "worker")], &[]).is_some());
+    assert_eq!(processed("a", &[], &other), expected(&[other[0], (env, "prod")]));
+    assert_eq!(processed("poll queue", &[("service.name", "worker")], &[]), None);
+    assert!(
+        processed("poll queue", &shop, &[]).is_some()
+            && processed("a poll", &[("service.name", "worker")], &[]).is_some()
+    );
     let secret = [("http.request.header.cookie", "x"), ("enduser.id", "me"), ("process.command_args", "y")];
-    assert_eq!(left("a", &[], &secret), wanted(&[("enduser.id", "0000000000000002"), (env, "prod")]));
+    assert_eq!(processed("a", &[], &secret), expected(&[("enduser.id", "0000000000000002"), (env, "prod")]));
 }
 
-/// Every result that is beside the file it was made from, but values of the chart, which Helm's tests read.
+/// Covers all golden results except chart values, which the Helm tests check.
 #[test]
 fn every_converted_file_is_accepted_without_a_warning() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../convert/tests");
-    let files =
-        ["alloy", "others"].iter().flat_map(|name| std::fs::read_dir(folder.join(name)).expect("a folder of ours"));
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../convert/tests");
+    let files = ["alloy", "others"]
+        .iter()
+        .flat_map(|name| std::fs::read_dir(dir.join(name)).expect("the test directory exists"));
     let files: Vec<PathBuf> = files.map(|entry| entry.expect("an entry").path()).collect();
     let converted = |path: &&PathBuf| {
         path.to_string_lossy().ends_with(".gateway.yaml") && !path.to_string_lossy().contains("-values")
@@ -143,11 +153,11 @@ fn every_converted_file_is_accepted_without_a_warning() {
     let converted: Vec<&PathBuf> = files.iter().filter(converted).collect();
     assert!(converted.len() >= 6, "{converted:?}");
     let known = |name: &str| (name.to_owned(), "x".to_owned());
-    let around =
+    let environment =
         FakeEnvironment { variables: ["LOKI_PASSWORD", "HOME"].map(known).into(), ..FakeEnvironment::default() };
     for path in converted {
         let request = Request { files: vec![path.clone()], ..Request::default() };
-        let loaded = load(&request, &around).unwrap_or_else(|e| panic!("{e}"));
+        let loaded = load(&request, &environment).unwrap_or_else(|e| panic!("{e}"));
         assert!(loaded.findings.is_empty(), "{}", loaded.findings.render());
     }
 }

@@ -1,4 +1,4 @@
-//! The `wal` verbs on real folders, with a gateway that has ended, one that runs, and one that cannot be reached.
+//! Tests of the `wal` commands on real storage directories, with a stopped, a running and an unreachable gateway.
 
 mod replay;
 mod trouble;
@@ -27,7 +27,7 @@ use store::intake::{IncomingFrame, Intake};
 use store::operations::FORGET_RULE;
 use store::{QuarantineItem, Store};
 use telemetry::Telemetry;
-use telemetry::source::Source as From_;
+use telemetry::source::Source as IntakeSource;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use wal::DestinationId;
@@ -62,13 +62,13 @@ impl TestGateway {
         (Store::open(&self.loaded(send).config, telemetry.clone()).unwrap(), telemetry)
     }
 
-    /// 20 requests of two log lines each, an invalid frame, and three quarantined pieces.
+    /// Stores 20 requests of two log lines each, an invalid frame and three quarantined items.
     async fn fill(&self) -> Store {
         let (store, _) = self.store(OLD);
         for i in 0..20 {
-            offer(&store, request(i).encode_to_vec().into(), 2).await;
+            append(&store, request(i).encode_to_vec().into(), 2).await;
         }
-        offer(&store, "no protobuf".into(), 1).await;
+        append(&store, "no protobuf".into(), 1).await;
         let id = DestinationId::new("loki", "logs");
         let item = |seq, reason, format| QuarantineItem::new(&id, Signal::Logs, seq, reason, "too\u{7}long", format);
         let labels = "{app=\"a\"}".to_owned();
@@ -86,17 +86,17 @@ impl TestGateway {
         store.close();
     }
 
-    fn emit(&self, send: &str, verb: &WalCommand) -> CommandOutput {
-        run_verb(&self.loaded(send), verb)
+    fn run(&self, send: &str, command: &WalCommand) -> CommandOutput {
+        run_command(&self.loaded(send), command)
     }
 }
 
-async fn offer(store: &Store, body: bytes::Bytes, items: u32) {
+async fn append(store: &Store, body: bytes::Bytes, items: u32) {
     let intake_meta = IntakeMetadata { received_at: now_ns(), peer: "127.0.0.1:7".into(), ..IntakeMetadata::default() };
     let kind = Kind::OtlpLogs;
-    let (signal, source) = (Signal::Logs, From_::OtlpHttp);
-    let offered = IncomingFrame { signal, kind, items, intake_meta, body: vec![body], source, origin: None };
-    store.accept(offered).await.unwrap();
+    let (signal, source) = (Signal::Logs, IntakeSource::OtlpHttp);
+    let frame = IncomingFrame { signal, kind, items, intake_meta, body: vec![body], source, origin: None };
+    store.accept(frame).await.unwrap();
 }
 
 fn request(i: u64) -> ExportLogsServiceRequest {
@@ -112,7 +112,7 @@ fn request(i: u64) -> ExportLogsServiceRequest {
     }
 }
 
-/// A span.
+/// Returns an encoded OTLP request with one span.
 fn spans() -> Vec<u8> {
     let mut span = Vec::new();
     wire::put_bytes(&mut span, 1, &[7; 16]);
@@ -123,7 +123,7 @@ fn spans() -> Vec<u8> {
     })
 }
 
-/// One stream, one entry, one pair of metadata, as Loki takes it.
+/// Returns a Loki push with one stream, one entry and one metadata pair.
 fn push() -> bytes::Bytes {
     let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
     let time = [0x08, 0x05, 0x10, 0x07];
@@ -150,9 +150,9 @@ impl CommandOutput {
     }
 }
 
-fn run_verb(loaded: &Loaded, verb: &WalCommand) -> CommandOutput {
+fn run_command(loaded: &Loaded, command: &WalCommand) -> CommandOutput {
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let exit = answer(loaded, verb, &mut out, &mut err);
+    let exit = run_with_output(loaded, command, &mut out, &mut err);
     CommandOutput { exit, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }
 
@@ -168,7 +168,7 @@ fn export() -> WalCommand {
     WalCommand::Export { signal: None, output: None }
 }
 
-fn forgetting(destination: &str) -> WalCommand {
+fn forget_command(destination: &str) -> WalCommand {
     WalCommand::Forget { destination: destination.to_owned() }
 }
 
@@ -201,25 +201,25 @@ fn destination<'a>(stats: &'a Value, log: &str, name: &str) -> &'a Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_gateways_folder_is_shown_and_not_a_byte_of_it_changes() {
+async fn inspecting_a_stopped_gateway_does_not_change_its_files() {
     let fixture = TestGateway::new();
     fixture.filled().await;
     let mut before = BTreeMap::new();
     files(&fixture.storage(), &mut before);
     tokio::task::block_in_place(|| {
-        let value = fixture.emit(NEW, &stats(Format::Json)).json();
+        let value = fixture.run(NEW, &stats(Format::Json)).json();
         let (kept, gone) = (destination(&value, "logs", "loki/logs"), destination(&value, "logs", "loki/old"));
         assert_eq!((&kept["waiting"]["records"], &kept["configured"]), (&41.into(), &true.into()));
         assert_eq!((&gone["waiting"]["records"], &gone["configured"]), (&41.into(), &false.into()));
-        let text = fixture.emit(NEW, &stats(Format::Text)).out;
-        assert!(text.contains("held by no process") && text.contains("loki/old"), "{text}");
-        let checked = fixture.emit(NEW, &verify(Format::Json));
+        let text = fixture.run(NEW, &stats(Format::Text)).out;
+        assert!(text.contains("not in use") && text.contains("loki/old"), "{text}");
+        let checked = fixture.run(NEW, &verify(Format::Json));
         assert_eq!((checked.exit, &checked.json()["ok"]), (Exit::Success, &true.into()));
-        let text = fixture.emit(NEW, &verify(Format::Text)).out;
-        assert!(text.contains("whole") && !text.contains("DAMAGED"), "{text}");
-        assert_eq!(fixture.emit(NEW, &export()).lines().len(), 21);
-        assert_eq!(fixture.emit(NEW, &list()).json()["total"], 3);
-        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines().len(), 3);
+        let text = fixture.run(NEW, &verify(Format::Text)).out;
+        assert!(text.contains("  ok\n") && !text.contains("DAMAGED"), "{text}");
+        assert_eq!(fixture.run(NEW, &export()).lines().len(), 21);
+        assert_eq!(fixture.run(NEW, &list()).json()["total"], 3);
+        assert_eq!(fixture.run(NEW, &export_quarantine()).lines().len(), 3);
     });
     let mut after = BTreeMap::new();
     files(&fixture.storage(), &mut after);
@@ -232,8 +232,8 @@ async fn an_export_has_the_records_that_were_sent() {
     fixture.filled().await;
     tokio::task::block_in_place(|| {
         let file = fixture.dir.path().join("out.jsonl");
-        let verb = WalCommand::Export { signal: Some("logs".to_owned()), output: Some(file.clone()) };
-        let outcome = fixture.emit(NEW, &verb);
+        let command = WalCommand::Export { signal: Some("logs".to_owned()), output: Some(file.clone()) };
+        let outcome = fixture.run(NEW, &command);
         assert_eq!((outcome.exit, outcome.out.as_str(), outcome.err.as_str()), (Exit::Success, "", ""));
         assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let text = std::fs::read_to_string(&file).unwrap();
@@ -249,7 +249,7 @@ async fn an_export_has_the_records_that_were_sent() {
             assert_eq!(line["appended_at"], line["sidecar"]["received_at"]);
         }
         assert_eq!(lines[20]["payload"], json!({"encoding": "base64", "value": "bm8gcHJvdG9idWY="}));
-        assert!(lines[20]["problem"].as_str().unwrap().contains("no OTLP request"), "{}", lines[20]);
+        assert!(lines[20]["problem"].as_str().unwrap().contains("invalid OTLP logs request"), "{}", lines[20]);
     });
 }
 
@@ -271,34 +271,34 @@ async fn pages_of_an_export_join_without_gap_or_repeat() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quarantined_pieces_are_listed_newest_first_and_opened() {
+async fn quarantined_items_are_listed_newest_first_and_can_be_shown() {
     let fixture = TestGateway::new();
     fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let value = fixture.emit(NEW, &list()).json();
+        let value = fixture.run(NEW, &list()).json();
         let items = value["items"].as_array().unwrap();
         let seqs: Vec<&Value> = items.iter().map(|item| &item["seq"]).collect();
         assert_eq!((seqs, &value["records"]), (vec![&json!(5), &json!(4), &json!(3)], &json!(4)));
         let id = |i: usize| items[i]["id"].as_u64().unwrap();
-        let text = fixture.emit(NEW, &show(id(2))).out;
+        let text = fixture.run(NEW, &show(id(2))).out;
         assert!(text.contains("line_too_long") && text.contains("a line") && text.contains("too long"), "{text}");
-        let text = fixture.emit(NEW, &show(id(0))).out;
+        let text = fixture.run(NEW, &show(id(0))).out;
         for part in ["hello", "5000000007", "\"k\": \"v\"", "app="] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        let missing = fixture.emit(NEW, &show(99));
+        let missing = fixture.run(NEW, &show(99));
         assert_eq!(missing.exit, Exit::Failed);
         assert!(missing.err.contains("99"), "{}", missing.err);
-        let lines = fixture.emit(NEW, &export_quarantine()).lines();
+        let lines = fixture.run(NEW, &export_quarantine()).lines();
         let back: ExportLogsServiceRequest = serde_json::from_value(lines[1]["payload"]["value"].clone()).unwrap();
         assert_eq!((back, &lines[0]["payload"]["value"]), (request(4), &"a line".into()));
-        let text = fixture.emit(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text })).out;
-        assert!(text.contains("3 pieces, 4 records") && !text.contains('\u{7}'), "{text}");
+        let text = fixture.run(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text })).out;
+        assert!(text.contains("3 items, 4 records") && !text.contains('\u{7}'), "{text}");
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_ends_verify_and_export_with_one_and_is_named() {
+async fn verify_and_export_report_damage_and_exit_with_one() {
     let fixture = TestGateway::new();
     fixture.filled().await;
     tokio::task::block_in_place(|| {
@@ -309,7 +309,7 @@ async fn damage_ends_verify_and_export_with_one_and_is_named() {
         let at = bytes.windows(7).position(|w| w == b"line 20").unwrap();
         let file = std::fs::OpenOptions::new().write(true).open(logs.join(&name)).unwrap();
         file.write_all_at(b"rot", at as u64).unwrap();
-        let checked = fixture.emit(NEW, &verify(Format::Json));
+        let checked = fixture.run(NEW, &verify(Format::Json));
         assert_eq!((checked.exit, &checked.json()["ok"]), (Exit::Failed, &false.into()));
         let log = &checked.json()["logs"][0];
         assert_eq!((&log["name"], &log["lost_records"]), (&"logs".into(), &2.into()));
@@ -317,22 +317,22 @@ async fn damage_ends_verify_and_export_with_one_and_is_named() {
         assert_eq!(hole["file"], format!("logs/{name}"));
         let range = hole["from"].as_u64().unwrap()..hole["to"].as_u64().unwrap();
         assert!(range.contains(&(at as u64)), "{hole}");
-        let text = fixture.emit(NEW, &verify(Format::Text)).out;
+        let text = fixture.run(NEW, &verify(Format::Text)).out;
         assert!(text.contains("DAMAGED") && text.contains(&format!("logs/{name}: bytes")), "{text}");
-        let outcome = fixture.emit(NEW, &export());
+        let outcome = fixture.run(NEW, &export());
         assert_eq!((outcome.exit, outcome.lines().len()), (Exit::Failed, 20));
-        assert!(outcome.err.contains(&name) && outcome.err.contains("not complete"), "{}", outcome.err);
+        assert!(outcome.err.contains(&name) && outcome.err.contains("is incomplete"), "{}", outcome.err);
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_folder_whose_holder_does_not_answer_is_refused_with_its_pid() {
+async fn an_unreachable_lock_holder_is_reported_with_its_pid() {
     let fixture = TestGateway::new();
     let store = fixture.fill().await;
     tokio::task::block_in_place(|| {
-        for verb in [stats(Format::Text), verify(Format::Text), export(), forgetting("loki/old"), list()] {
-            let outcome = fixture.emit(NEW, &verb);
-            assert_eq!((outcome.exit, outcome.out.as_str()), (Exit::Unavailable, ""), "{verb:?}");
+        for command in [stats(Format::Text), verify(Format::Text), export(), forget_command("loki/old"), list()] {
+            let outcome = fixture.run(NEW, &command);
+            assert_eq!((outcome.exit, outcome.out.as_str()), (Exit::Unavailable, ""), "{command:?}");
             assert!(outcome.err.contains(&format!("process {}", std::process::id())), "{}", outcome.err);
             assert!(outcome.err.contains("127.0.0.1:9"), "{}", outcome.err);
         }
@@ -340,22 +340,22 @@ async fn a_held_folder_whose_holder_does_not_answer_is_refused_with_its_pid() {
     store.close();
     drop(store);
     std::fs::remove_dir_all(fixture.storage()).unwrap();
-    let outcome = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    let outcome = tokio::task::block_in_place(|| fixture.run(NEW, &stats(Format::Text)));
     assert_eq!(outcome.exit, Exit::Storage);
-    assert!(outcome.err.contains("there is no storage folder") && !fixture.storage().exists(), "{}", outcome.err);
+    assert!(outcome.err.contains("does not exist") && !fixture.storage().exists(), "{}", outcome.err);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused() {
+async fn offline_forget_persists_and_rejects_configured_destinations() {
     let fixture = TestGateway::new();
     fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let outcome = fixture.emit(OLD, &forgetting("loki/old"));
+        let outcome = fixture.run(OLD, &forget_command("loki/old"));
         assert_eq!(outcome.exit, Exit::Failed);
         assert!(outcome.err.contains("still in the configuration"), "{}", outcome.err);
-        let outcome = fixture.emit(NEW, &forgetting("loki/none"));
+        let outcome = fixture.run(NEW, &forget_command("loki/none"));
         assert!(outcome.exit == Exit::Failed && outcome.err.contains("loki/logs, loki/old"), "{}", outcome.err);
-        let outcome = fixture.emit(NEW, &forgetting("operator/keep"));
+        let outcome = fixture.run(NEW, &forget_command("operator/keep"));
         assert!(outcome.exit == Exit::Failed && outcome.err.contains("still in the configuration"), "{}", outcome.err);
         let place = ("storage.path", fixture.storage().display().to_string());
         let overrides = vec![Override {
@@ -364,13 +364,13 @@ async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused
             value: config::OverrideValue::At(place.0, place.1),
         }];
         let unconfigured = load(&Request { overrides, ..Request::default() }, &FakeEnvironment::default()).unwrap();
-        let outcome = run_verb(&unconfigured, &forgetting("loki/old"));
+        let outcome = run_command(&unconfigured, &forget_command("loki/old"));
         assert!(outcome.exit == Exit::Usage && outcome.err.contains("-c"), "{}", outcome.err);
 
-        let outcome = fixture.emit(NEW, &forgetting("loki/old"));
+        let outcome = fixture.run(NEW, &forget_command("loki/old"));
         assert_eq!((outcome.exit, outcome.err.as_str()), (Exit::Success, ""));
-        assert!(outcome.out.contains("loki/old is forgotten in the logs log: 41 records"), "{}", outcome.out);
-        let value = fixture.emit(NEW, &stats(Format::Json)).json();
+        assert!(outcome.out.contains("removed loki/old from the logs WAL and dropped 41 records"), "{}", outcome.out);
+        let value = fixture.run(NEW, &stats(Format::Json)).json();
         assert_eq!(destination(&value, "logs", "loki/old"), &Value::Null);
         assert_eq!(destination(&value, "logs", "loki/logs")["waiting"]["records"], 41);
     });
@@ -380,7 +380,7 @@ async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused
     store.close();
 }
 
-/// A running gateway's admin server on a port that is then written into the configuration.
+/// Starts a gateway's admin server on a free port, and writes that port into the configuration.
 async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, Telemetry, oneshot::Sender<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     fixture.more = format!("http: {{ listen: '{}'{http} }}\n", listener.local_addr().unwrap());
@@ -417,37 +417,37 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, T
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_gateway_answers_as_its_folder_would() {
+async fn a_running_gateway_gives_the_same_results_as_its_directory() {
     let mut fixture = TestGateway::new();
     fixture.filled().await;
-    let (alone, kept) = tokio::task::block_in_place(|| {
-        (fixture.emit(NEW, &export()).lines(), fixture.emit(NEW, &export_quarantine()).lines())
+    let (offline_export, kept) = tokio::task::block_in_place(|| {
+        (fixture.run(NEW, &export()).lines(), fixture.run(NEW, &export_quarantine()).lines())
     });
     let (store, telemetry, _open) = serving(&mut fixture, "", NEW).await;
     tokio::task::block_in_place(|| {
-        let value = fixture.emit(NEW, &stats(Format::Json)).json();
+        let value = fixture.run(NEW, &stats(Format::Json)).json();
         assert_eq!(value["pid"], std::process::id());
         assert_eq!(destination(&value, "logs", "loki/old")["configured"], false);
         assert_eq!(destination(&value, "logs", "loki/old")["waiting"]["records"], 41);
-        let text = fixture.emit(NEW, &stats(Format::Text)).out;
-        assert!(text.contains("which answers"), "{text}");
-        assert_eq!(fixture.emit(NEW, &verify(Format::Text)).exit, Exit::Success);
-        assert_eq!(fixture.emit(NEW, &export()).lines(), alone);
-        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines(), kept);
-        let listed = fixture.emit(NEW, &list()).json();
+        let text = fixture.run(NEW, &stats(Format::Text)).out;
+        assert!(text.contains("read through its API"), "{text}");
+        assert_eq!(fixture.run(NEW, &verify(Format::Text)).exit, Exit::Success);
+        assert_eq!(fixture.run(NEW, &export()).lines(), offline_export);
+        assert_eq!(fixture.run(NEW, &export_quarantine()).lines(), kept);
+        let listed = fixture.run(NEW, &list()).json();
         assert_eq!(listed["total"], 3);
-        let shown = fixture.emit(NEW, &show(listed["items"][2]["id"].as_u64().unwrap()));
+        let shown = fixture.run(NEW, &show(listed["items"][2]["id"].as_u64().unwrap()));
         assert!(shown.out.contains("a line"), "{shown:?}");
-        let missing = fixture.emit(NEW, &show(99));
+        let missing = fixture.run(NEW, &show(99));
         assert_eq!((missing.exit, missing.err.contains("99")), (Exit::Failed, true));
 
-        for (name, sentence) in [("loki/logs", "still in the configuration"), ("loki/no/ne", "not registered")] {
-            let outcome = fixture.emit(NEW, &forgetting(name));
-            assert!(outcome.exit == Exit::Failed && outcome.err.contains(sentence), "{outcome:?}");
+        for (name, message) in [("loki/logs", "still in the configuration"), ("loki/no/ne", "not registered")] {
+            let outcome = fixture.run(NEW, &forget_command(name));
+            assert!(outcome.exit == Exit::Failed && outcome.err.contains(message), "{outcome:?}");
         }
-        let outcome = fixture.emit(NEW, &forgetting("loki/old"));
+        let outcome = fixture.run(NEW, &forget_command("loki/old"));
         assert!(outcome.exit == Exit::Success && outcome.out.contains("41 records"), "{outcome:?}");
-        assert_eq!(destination(&fixture.emit(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
+        assert_eq!(destination(&fixture.run(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
     });
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
     assert_eq!(dropped.get(FORGET_RULE), Some(&41));
@@ -455,18 +455,18 @@ async fn a_running_gateway_answers_as_its_folder_would() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gateway_that_has_another_folder_is_not_taken_for_the_holder() {
-    let (mut requested, mut other) = (TestGateway::new(), TestGateway::new());
-    let held = requested.fill().await;
+async fn a_gateway_with_another_directory_is_not_mistaken_for_the_lock_holder() {
+    let (mut holder, mut other) = (TestGateway::new(), TestGateway::new());
+    let held = holder.fill().await;
     let (store, _, _open) = serving(&mut other, ", auth: none", NEW).await;
-    requested.more = other.more.clone();
-    // One process acts as both gateways here, so the lock of the first is made to name another.
-    std::fs::write(requested.storage().join("lock"), "1\n").unwrap();
-    let outcome = tokio::task::block_in_place(|| requested.emit(NEW, &forgetting("loki/old")));
+    holder.more = other.more.clone();
+    // One process acts as both gateways, so write a different PID into the first lock file.
+    std::fs::write(holder.storage().join("lock"), "1\n").unwrap();
+    let outcome = tokio::task::block_in_place(|| holder.run(NEW, &forget_command("loki/old")));
     assert_eq!(outcome.exit, Exit::Unavailable);
-    assert!(outcome.err.contains("process 1 holds") && outcome.err.contains("instead"), "{}", outcome.err);
-    let outcome = tokio::task::block_in_place(|| other.emit(NEW, &stats(Format::Text)));
-    assert_eq!(outcome.exit, Exit::Success, "auth: none needs no key");
+    assert!(outcome.err.contains("locked by process 1:") && outcome.err.contains("instead"), "{}", outcome.err);
+    let outcome = tokio::task::block_in_place(|| other.run(NEW, &stats(Format::Text)));
+    assert_eq!(outcome.exit, Exit::Success, "auth: none needs no token");
     held.close();
     store.close();
 }
@@ -476,22 +476,22 @@ async fn over_https_only_the_configured_certificate_is_trusted() {
     let mut fixture = TestGateway::new();
     let pem = |name: &str| fixture.dir.path().join(name);
     for name in ["a", "b"] {
-        let made = rcgen::generate_simple_self_signed(vec!["elsewhere.example".to_owned()]).unwrap();
-        std::fs::write(pem(&format!("{name}.crt")), made.cert.pem()).unwrap();
-        std::fs::write(pem(&format!("{name}.key")), made.signing_key.serialize_pem()).unwrap();
+        let generated = rcgen::generate_simple_self_signed(vec!["elsewhere.example".to_owned()]).unwrap();
+        std::fs::write(pem(&format!("{name}.crt")), generated.cert.pem()).unwrap();
+        std::fs::write(pem(&format!("{name}.key")), generated.signing_key.serialize_pem()).unwrap();
     }
     let (cert, key) = (pem("a.crt"), pem("a.key"));
     let tls = format!(", tls: {{ cert_file: '{}', key_file: '{}' }}", cert.display(), key.display());
     let (store, _, _open) = serving(&mut fixture, &tls, NEW).await;
-    let outcome = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    let outcome = tokio::task::block_in_place(|| fixture.run(NEW, &stats(Format::Text)));
     assert_eq!((outcome.exit, outcome.err.as_str()), (Exit::Success, ""));
     std::fs::copy(fixture.dir.path().join("b.crt"), &cert).unwrap();
-    let outcome = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    let outcome = tokio::task::block_in_place(|| fixture.run(NEW, &stats(Format::Text)));
     assert_eq!(outcome.exit, Exit::Unavailable);
-    assert!(outcome.err.contains("another certificate"), "{}", outcome.err);
+    assert!(outcome.err.contains("certificate differs"), "{}", outcome.err);
     let mut mutual = fixture.loaded(NEW);
     mutual.config.http.auth = Auth::Mtls;
-    let outcome = tokio::task::block_in_place(|| run_verb(&mutual, &stats(Format::Text)));
+    let outcome = tokio::task::block_in_place(|| run_command(&mutual, &stats(Format::Text)));
     assert!(outcome.exit == Exit::Unavailable && outcome.err.contains("client certificate"), "{}", outcome.err);
     store.close();
 }

@@ -1,4 +1,4 @@
-//! Quarantine sent again, in every form that a piece can have, to backends that refuse it at first.
+//! Tests of replay and purge, with every format of quarantined item and with backends that reject them at first.
 
 use super::*;
 use deliver::replay::retained::{self, TimeRange};
@@ -11,7 +11,7 @@ fn replay(destination: Option<&str>, id: Option<u64>) -> WalCommand {
     WalCommand::Quarantine(QuarantineCommand::Replay { destination: destination.map(str::to_owned), id })
 }
 
-/// One series with one sample, as in a `WriteRequest`.
+/// Returns a `WriteRequest` with one series and one sample.
 fn series() -> Vec<u8> {
     let label = |name: &str, value: &str| {
         let mut label = Vec::new();
@@ -26,14 +26,14 @@ fn series() -> Vec<u8> {
     request
 }
 
-/// A profile with a period and no sample.
+/// Returns a pprof profile with a period and no samples.
 fn profile() -> Vec<u8> {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&[0x60, 1]).unwrap();
     gzip.finish().unwrap()
 }
 
-fn aside(to: &str, signal: Signal, format: &str, labels: &str, bytes: Vec<u8>) -> QuarantineItem {
+fn quarantine_item(to: &str, signal: Signal, format: &str, labels: &str, bytes: Vec<u8>) -> QuarantineItem {
     let (kind, name) = to.split_once('/').unwrap();
     let id = DestinationId::new(kind, name);
     QuarantineItem::new(&id, signal, 1, "refused", "no", format)
@@ -55,8 +55,9 @@ async fn backends() -> (Sink, String) {
     let sink = Sink::start(options).await.unwrap();
     let at = |listener: Option<std::net::SocketAddr>| format!("http://{}", listener.unwrap());
     let send = format!(
-        "send:\n  loki: {{ logs: {{ url: '{}/loki/api/v1/push' }} }}\n  otlp: {{ tempo: {{ endpoint: '{}', protocol: http, signals: [ traces ] }} }}\n  \
-         pyroscope: {{ p: {{ url: '{}' }} }}\n  remote_write: {{ prom: {{ url: '{}/api/v1/write' }} }}\n",
+        "send:\n  loki: {{ logs: {{ url: '{}/loki/api/v1/push' }} }}\n  otlp: {{ tempo: {{ endpoint: '{}', protocol: \
+         http, signals: [ traces ] }} }}\n  pyroscope: {{ p: {{ url: '{}' }} }}\n  remote_write: {{ prom: {{ url: \
+         '{}/api/v1/write' }} }}\n",
         at(sink.loki),
         at(sink.otlp_http),
         at(sink.pyroscope),
@@ -66,39 +67,39 @@ async fn backends() -> (Sink, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_delivers_pieces_that_are_now_accepted_and_keeps_the_rest() {
+async fn replay_delivers_items_that_are_now_accepted_and_keeps_the_rest() {
     let (sink, send) = backends().await;
     let mut fixture = TestGateway::new();
     let (store, _, _open) = serving(&mut fixture, "", &send).await;
-    let lying =
+    let raw_frame =
         [&envelope::header(Kind::OtlpLogs, &IntakeMetadata::default()), &request(2).encode_to_vec()[..]].concat();
     let labels = "{__name__=\"process_cpu\", service_name=\"a \\\"b\\\"\"}";
-    let pieces = [
-        aside("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec()),
-        aside("loki/logs", Signal::Logs, "otlp", "{app=\"pod\"}", request(1).encode_to_vec()),
-        aside("loki/gone", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec()),
-        aside("loki/logs", Signal::Logs, "frame", "", lying),
-        aside("otlp/tempo", Signal::Traces, "otlp", "", spans()),
-        aside("remote_write/prom", Signal::Metrics, "series", "{__name__=\"up\"}", series()),
-        aside("pyroscope/p", Signal::Profiles, "pprof", labels, profile()),
+    let items = [
+        quarantine_item("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec()),
+        quarantine_item("loki/logs", Signal::Logs, "otlp", "{app=\"pod\"}", request(1).encode_to_vec()),
+        quarantine_item("loki/gone", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec()),
+        quarantine_item("loki/logs", Signal::Logs, "frame", "", raw_frame),
+        quarantine_item("otlp/tempo", Signal::Traces, "otlp", "", spans()),
+        quarantine_item("remote_write/prom", Signal::Metrics, "series", "{__name__=\"up\"}", series()),
+        quarantine_item("pyroscope/p", Signal::Profiles, "pprof", labels, profile()),
     ];
-    for piece in &pieces {
-        store.quarantine().store(piece).await.unwrap();
+    for item in &items {
+        store.quarantine().store(item).await.unwrap();
     }
-    let total = |fixture: &TestGateway| fixture.emit(&send, &list()).json()["total"].as_u64().unwrap();
+    let total = |fixture: &TestGateway| fixture.run(&send, &list()).json()["total"].as_u64().unwrap();
 
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, None)));
+    let outcome = tokio::task::block_in_place(|| fixture.run(&send, &replay(None, None)));
     assert_eq!((outcome.exit, outcome.err.as_str()), (Exit::Failed, ""), "{outcome:?}");
     assert!(
-        outcome.out.contains("loki/logs: 3 refused again, 0 not tried; still in quarantine: HTTP 400"),
+        outcome.out.contains("loki/logs: 3 rejected again, 0 not tried; still in quarantine: HTTP 400"),
         "{}",
         outcome.out
     );
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &replay(Some("loki/logs"), None)));
+    let outcome = tokio::task::block_in_place(|| fixture.run(&send, &replay(Some("loki/logs"), None)));
     assert!(
-        outcome.out.contains("loki/logs: 0 refused again, 3 not tried; still in quarantine: HTTP 503"),
+        outcome.out.contains("loki/logs: 0 rejected again, 3 not tried; still in quarantine: HTTP 503"),
         "{}",
         outcome.out
     );
@@ -106,33 +107,33 @@ async fn replay_delivers_pieces_that_are_now_accepted_and_keeps_the_rest() {
 
     sink.fault(Fault::default());
     tokio::task::block_in_place(|| {
-        let second = fixture.emit(&send, &list()).json()["items"][5]["id"].as_u64();
-        let outcome = fixture.emit(&send, &replay(None, second));
-        assert_eq!((outcome.exit, outcome.out.as_str()), (Exit::Success, "loki/logs: 1 piece sent, 1 record\n"));
+        let second = fixture.run(&send, &list()).json()["items"][5]["id"].as_u64();
+        let outcome = fixture.run(&send, &replay(None, second));
+        assert_eq!((outcome.exit, outcome.out.as_str()), (Exit::Success, "loki/logs: sent 1 item (1 record)\n"));
         assert_eq!(total(&fixture), 6);
         assert_eq!(
-            fixture.emit(&send, &replay(None, second)).out,
-            "there was nothing to send\n",
-            "it is marked as handled"
+            fixture.run(&send, &replay(None, second)).out,
+            "no quarantined record matches\n",
+            "the item is marked as delivered"
         );
-        let outcome = fixture.emit(&send, &replay(None, None));
+        let outcome = fixture.run(&send, &replay(None, None));
         assert_eq!(outcome.exit, Exit::Failed);
         assert!(
-            outcome.out.contains("loki/gone: 0 refused again, 1 not tried")
+            outcome.out.contains("loki/gone: 0 rejected again, 1 not tried")
                 && outcome.out.contains("not in the configuration"),
             "{}",
             outcome.out
         );
         assert_eq!(total(&fixture), 1);
-        let left = fixture.emit(&send, &export_quarantine()).lines();
+        let left = fixture.run(&send, &export_quarantine()).lines();
         assert_eq!((left.len(), &left[0]["destination"]), (1, &"loki/gone".into()));
     });
 
     let lines = sink.recent();
     let seen = |line: &str| lines.iter().find(|entry| entry["line"] == line).map(|entry| entry["labels"].clone());
-    assert_eq!(seen("hello"), Some("{app=\"a\"}".into()), "as it was refused");
-    assert_eq!(seen("line 3"), Some("{app=\"pod\"}".into()), "in the stream that it had been held back from");
-    assert!(seen("line 4").is_some(), "as it would lie in the log");
+    assert_eq!(seen("hello"), Some("{app=\"a\"}".into()), "the rejected push is sent unchanged");
+    assert_eq!(seen("line 3"), Some("{app=\"pod\"}".into()), "the record is sent to its original stream");
+    assert!(seen("line 4").is_some(), "a raw WAL frame can be replayed");
     assert!(lines.iter().any(|entry| entry["lane"] == "otlp_traces"), "{lines:?}");
     assert_eq!(sink.series(|series| series.at(identity([("__name__", "up")].into_iter()), 7)), Some(1f64.to_bits()));
     let profiles = sink.profiles();
@@ -148,23 +149,23 @@ fn purge(destination: Option<&str>, id: Option<u64>, yes: bool) -> WalCommand {
 async fn a_purge_deletes_only_when_confirmed_with_and_without_a_gateway() {
     let mut fixture = TestGateway::new();
     fixture.filled().await;
-    let total = |fixture: &TestGateway| fixture.emit(NEW, &list()).json()["total"].as_u64().unwrap();
+    let total = |fixture: &TestGateway| fixture.run(NEW, &list()).json()["total"].as_u64().unwrap();
     let purges = |fixture: &TestGateway, id, records: &str| {
         let before = total(fixture);
-        let shown = fixture.emit(NEW, &purge(None, Some(id), false));
+        let shown = fixture.run(NEW, &purge(None, Some(id), false));
         assert!(shown.out.contains(&format!("loki/logs: would delete {records} of logs")), "{shown:?}");
         assert_eq!((shown.exit, total(fixture)), (Exit::Failed, before));
-        let other = fixture.emit(NEW, &purge(Some("loki/other"), None, true));
+        let other = fixture.run(NEW, &purge(Some("loki/other"), None, true));
         assert_eq!((other.exit, other.out.as_str()), (Exit::Success, "no quarantined record matches\n"));
-        let done = fixture.emit(NEW, &purge(Some("loki/logs"), Some(id), true));
+        let done = fixture.run(NEW, &purge(Some("loki/logs"), Some(id), true));
         assert!(done.out.contains(&format!("loki/logs: deleted {records} of logs")) && done.err.is_empty(), "{done:?}");
         assert_eq!((done.exit, total(fixture)), (Exit::Success, before - 1));
-        assert_eq!(fixture.emit(NEW, &show(id)).exit, Exit::Failed);
-        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines().len() as u64, before - 1);
+        assert_eq!(fixture.run(NEW, &show(id)).exit, Exit::Failed);
+        assert_eq!(fixture.run(NEW, &export_quarantine()).lines().len() as u64, before - 1);
     };
     tokio::task::block_in_place(|| {
         purges(&fixture, 2, "2 records");
-        let outcome = fixture.emit(NEW, &replay(None, None));
+        let outcome = fixture.run(NEW, &replay(None, None));
         assert!(outcome.exit == Exit::Unavailable && outcome.err.contains("start it"), "{outcome:?}");
     });
     let (store, telemetry, _open) = serving(&mut fixture, "", NEW).await;
@@ -180,29 +181,28 @@ async fn retained_records_are_replayed_from_the_given_time() {
     let mut fixture = TestGateway::new();
     let (store, _, _open) = serving(&mut fixture, "", &send).await;
     for i in 0..10 {
-        offer(&store, request(i).encode_to_vec().into(), 2).await;
+        append(&store, request(i).encode_to_vec().into(), 2).await;
     }
     let middle = now_ns();
     for i in 10..20 {
-        offer(&store, request(i).encode_to_vec().into(), 2).await;
+        append(&store, request(i).encode_to_vec().into(), 2).await;
     }
-    // Everything was delivered; it is held all the same.
+    // The records are retained even after they have been delivered.
     let log = &store.log(Signal::Logs).unwrap().log;
     log.advance(&DestinationId::new("loki", "logs"), 21, 40, 21);
-    let again = |to: &str| WalCommand::Replay { destination: to.to_owned(), since: None, until: None, signal: None };
+    let replay_retained =
+        |to: &str| WalCommand::Replay { destination: to.to_owned(), since: None, until: None, signal: None };
     let arrived = |sink: &Sink| sink.report(false).listeners.get("loki").map_or(0, |listener| listener.records);
     tokio::task::block_in_place(|| {
-        let outcome = fixture.emit(&send, &again("loki/logs"));
+        let outcome = fixture.run(&send, &replay_retained("loki/logs"));
         assert!(
             outcome.exit == Exit::Success
-                && outcome.out.contains("loki/logs: 40 records of logs sent, 0 records refused"),
+                && outcome.out.contains("loki/logs: 40 records of logs sent, 0 records rejected"),
             "{outcome:?}"
         );
         assert_eq!(arrived(&sink), 40);
-        for (to, why) in
-            [("remote_write/prom", "in the order of their times"), ("loki/none", "not in the configuration")]
-        {
-            let outcome = fixture.emit(&send, &again(to));
+        for (to, why) in [("remote_write/prom", "out of order"), ("loki/none", "not in the configuration")] {
+            let outcome = fixture.run(&send, &replay_retained(to));
             assert!(outcome.exit == Exit::Failed && outcome.err.contains(why), "{outcome:?}");
         }
     });
@@ -211,26 +211,30 @@ async fn retained_records_are_replayed_from_the_given_time() {
     let row = retained::replay((&store, &config), &DestinationId::new("loki", "logs"), Signal::Logs, span).await;
     assert_eq!((row.map(|row| row.sent), arrived(&sink)), (Ok(20), 60));
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &again("loki/logs")));
+    let outcome = tokio::task::block_in_place(|| fixture.run(&send, &replay_retained("loki/logs")));
     assert!(
-        outcome.exit == Exit::Failed && outcome.out.contains("0 records of logs sent, 40 records refused"),
+        outcome.exit == Exit::Failed && outcome.out.contains("0 records of logs sent, 40 records rejected"),
         "{outcome:?}"
     );
-    assert_eq!((arrived(&sink), store.quarantine().kept()), (60, 0), "the log has them; they need no second place");
+    assert_eq!(
+        (arrived(&sink), store.quarantine().kept()),
+        (60, 0),
+        "records that are still in the WAL are not quarantined"
+    );
     store.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn once_everything_is_sent_nothing_is_kept_in_whatever_order_it_went() {
+async fn the_quarantine_empties_whatever_the_replay_order() {
     let (_sink, send) = backends().await;
     let mut fixture = TestGateway::new();
     let (store, _, _open) = serving(&mut fixture, "", &send).await;
     for _ in 0..3 {
-        let piece = aside("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
-        store.quarantine().store(&piece).await.unwrap();
+        let item = quarantine_item("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
+        store.quarantine().store(&item).await.unwrap();
     }
     for (id, kept) in [(Some(3), 2), (Some(1), 1), (None, 0)] {
-        let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, id)));
+        let outcome = tokio::task::block_in_place(|| fixture.run(&send, &replay(None, id)));
         assert_eq!((outcome.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {outcome:?}");
     }
     store.close();
@@ -241,42 +245,39 @@ async fn items_follow_their_destination_through_renames_and_a_reuse_of_the_name(
     let (sink, _) = backends().await;
     let url = format!("url: 'http://{}/loki/api/v1/push'", sink.loki.unwrap());
     let loki = |name: &str, was: &str| format!("send: {{ loki: {{ {name}: {{ {url}, {was} }} }} }}\n");
-    let piece = |to: &str| aside(to, Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
+    let item = |to: &str| quarantine_item(to, Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
     let mut fixture = TestGateway::new();
     let (store, _) = fixture.store(&loki("a", ""));
-    store.quarantine().store(&piece("loki/a")).await.unwrap();
+    store.quarantine().store(&item("loki/a")).await.unwrap();
     store.reconfigure(&fixture.loaded(&loki("b", "was: a")).config).unwrap();
-    store.quarantine().store(&piece("loki/b")).await.unwrap();
+    store.quarantine().store(&item("loki/b")).await.unwrap();
     store.reconfigure(&fixture.loaded(&loki("c", "was: b")).config).unwrap();
-    // The name is in use again, for another backend.
-    store.quarantine().store(&piece("loki/a")).await.unwrap();
-    store.quarantine().store(&piece("loki/flood").with_payload(vec![7; 100 << 10].into(), 1)).await.unwrap();
+    // The old name is reused for another backend.
+    store.quarantine().store(&item("loki/a")).await.unwrap();
+    store.quarantine().store(&item("loki/flood").with_payload(vec![7; 100 << 10].into(), 1)).await.unwrap();
     store.close();
     drop(store);
 
     let send = loki("c", "");
     let names = |fixture: &TestGateway| {
         let names = |items: &[Value]| items.iter().map(|item| item["destination"].to_string()).collect::<Vec<_>>();
-        let mut listed = names(fixture.emit(&send, &list()).json()["items"].as_array().unwrap());
+        let mut listed = names(fixture.run(&send, &list()).json()["items"].as_array().unwrap());
         listed.reverse();
-        assert_eq!(listed, names(&fixture.emit(&send, &export_quarantine()).lines()));
+        assert_eq!(listed, names(&fixture.run(&send, &export_quarantine()).lines()));
         listed.join(" ").replace('"', "")
     };
     tokio::task::block_in_place(|| {
         assert_eq!(names(&fixture), "loki/c loki/c loki/a loki/flood");
-        assert!(fixture.emit(&send, &show(1)).out.contains("loki/c"));
-        // This purge frees enough for the other items to be copied.
-        assert_eq!(fixture.emit(&send, &purge(Some("loki/flood"), None, true)).exit, Exit::Success);
-        assert_eq!(
-            (names(&fixture), fixture.emit(&send, &show(1)).exit),
-            ("loki/c loki/c loki/a".into(), Exit::Failed)
-        );
+        assert!(fixture.run(&send, &show(1)).out.contains("loki/c"));
+        // This purge frees enough space to trigger compaction, which copies the other items.
+        assert_eq!(fixture.run(&send, &purge(Some("loki/flood"), None, true)).exit, Exit::Success);
+        assert_eq!((names(&fixture), fixture.run(&send, &show(1)).exit), ("loki/c loki/c loki/a".into(), Exit::Failed));
     });
     let send = loki("d", "was: c");
     let (store, _, _open) = serving(&mut fixture, "", &send).await;
     tokio::task::block_in_place(|| {
-        assert_eq!(fixture.emit(&send, &replay(Some("loki/d"), None)).out, "loki/d: 2 pieces sent, 2 records\n");
-        assert_eq!(fixture.emit(&send, &list()).json()["items"][0]["destination"], "loki/a");
+        assert_eq!(fixture.run(&send, &replay(Some("loki/d"), None)).out, "loki/d: sent 2 items (2 records)\n");
+        assert_eq!(fixture.run(&send, &list()).json()["items"][0]["destination"], "loki/a");
     });
     store.close();
 }

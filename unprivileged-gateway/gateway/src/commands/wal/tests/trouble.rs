@@ -1,4 +1,4 @@
-//! A failing destination as an operator sees it: its status, and the remedy.
+//! Tests of the status of a failing destination and of `gateway wal set-aside`.
 
 use super::*;
 use crate::commands::client::Client;
@@ -11,7 +11,7 @@ fn set_aside(to: &str) -> WalCommand {
 
 fn status(fixture: &TestGateway) -> Value {
     let client = Client::new(&fixture.loaded(NEW).config).unwrap();
-    client.api("status", SOON).unwrap()["destinations"][0].clone()
+    client.api("status", SHORT_TIMEOUT).unwrap()["destinations"][0].clone()
 }
 
 fn fails_on_a_record(ledger: &Ledger) {
@@ -31,41 +31,44 @@ async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
     let (store, _, _open) = serving(&mut fixture, "", NEW).await;
     let log = store.log(Signal::Logs).unwrap();
     let ledger = log.ledger(&DestinationId::new("loki", "logs")).unwrap();
-    offer(&store, request(1).encode_to_vec().into(), 2).await;
+    append(&store, request(1).encode_to_vec().into(), 2).await;
     tokio::task::block_in_place(|| {
-        let outcome = fixture.emit(NEW, &set_aside("loki/logs"));
+        let outcome = fixture.run(NEW, &set_aside("loki/logs"));
         assert!(outcome.exit == Exit::Failed && outcome.err.contains("nothing to set aside"), "{outcome:?}");
-        let outcome = fixture.emit(NEW, &set_aside("loki/other"));
-        assert!(outcome.exit == Exit::Failed && outcome.err.contains("registered are loki/logs"), "{outcome:?}");
+        let outcome = fixture.run(NEW, &set_aside("loki/other"));
+        assert!(outcome.exit == Exit::Failed && outcome.err.contains("known destinations: loki/logs"), "{outcome:?}");
         assert!(!ledger.takes_set_aside());
 
         fails_on_a_record(&ledger);
-        let outcome = fixture.emit(NEW, &set_aside("loki/logs"));
-        assert!(outcome.exit == Exit::Success && outcome.out.contains("1 record of shop/cart"), "{outcome:?}");
+        let outcome = fixture.run(NEW, &set_aside("loki/logs"));
+        assert!(outcome.exit == Exit::Success && outcome.out.contains("1 record from shop/cart"), "{outcome:?}");
         assert!(ledger.takes_set_aside() && !ledger.takes_set_aside());
 
-        fixture.emit(NEW, &set_aside("loki/logs"));
+        fixture.run(NEW, &set_aside("loki/logs"));
         ledger.suspects(None);
-        assert!(!ledger.takes_set_aside(), "the request was for those records, not for the next ones");
+        assert!(!ledger.takes_set_aside(), "the request does not apply to later suspects");
     });
     store.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_names_the_trouble_and_is_idle_once_nothing_waits() {
+async fn the_status_describes_the_failure_and_is_idle_once_the_backlog_is_empty() {
     let mut fixture = TestGateway::new();
     let (store, _, _open) = serving(&mut fixture, "", NEW).await;
     let log = store.log(Signal::Logs).unwrap();
     let id = DestinationId::new("loki", "logs");
     let ledger = log.ledger(&id).unwrap();
-    offer(&store, request(1).encode_to_vec().into(), 2).await;
+    append(&store, request(1).encode_to_vec().into(), 2).await;
     tokio::task::block_in_place(|| {
         fails_on_a_record(&ledger);
         ledger.rejected("refused", 3, "HTTP 400: too old", "{app=\"a\"}");
         ledger.rejected("refused", 2, "HTTP 400: too far behind", "{app=\"b\"}");
         let shown = status(&fixture);
         assert_eq!(shown["state"], "retrying");
-        assert_eq!(shown["summary"], "waits for 1 record of shop/cart: HTTP 500: invalid name, others get through");
+        assert_eq!(
+            shown["summary"],
+            "retrying 1 record from shop/cart while others are accepted: HTTP 500: invalid name"
+        );
         assert_eq!(shown["suspects"]["from"], "shop/cart");
         let [row] = &shown["rejections"].as_array().unwrap()[..] else { panic!("{shown}") };
         assert_eq!((&row["reason"], &row["records"]), (&json!("refused"), &json!(5)));
@@ -76,7 +79,7 @@ async fn the_status_names_the_trouble_and_is_idle_once_nothing_waits() {
         let shown = status(&fixture);
         assert_eq!((&shown["state"], &shown["suspects"]), (&json!("idle"), &Value::Null));
         assert_eq!(shown["next_try_ms"], Value::Null);
-        assert_eq!(shown["rejections"].as_array().unwrap().len(), 1, "they are not forgotten");
+        assert_eq!(shown["rejections"].as_array().unwrap().len(), 1, "past rejections are still listed");
     });
     store.close();
 }
