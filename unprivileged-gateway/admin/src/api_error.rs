@@ -1,4 +1,4 @@
-//! Answers: JSON for programs, one sentence when something is wrong.
+//! Builds JSON, text and error responses.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -6,7 +6,7 @@ use http::{HeaderValue, StatusCode, header};
 use model::visible::escape_string;
 use serde::Serialize;
 
-/// An error of the API: a status and a message with the remedy. Printed as `{"error":"..."}`.
+/// An API error, which is sent as `{"error":"..."}`. The message should include the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
@@ -27,7 +27,7 @@ impl ApiError {
         ApiError::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// Could be answered, but not now.
+    /// Returns a 503 error for a request that may succeed later.
     pub fn busy(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
@@ -44,19 +44,19 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// `value` as JSON. A value that cannot be written (none of ours) is a 500.
+/// Returns `value` as JSON, or a 500 error if it cannot be serialised.
 pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     match serde_json::to_string(value) {
         Ok(body) => typed(status, "application/json", escape_string(body)),
         Err(_) => typed(
             StatusCode::INTERNAL_SERVER_ERROR,
             "application/json",
-            br#"{"error":"the answer could not be written"}"#.to_vec(),
+            br#"{"error":"failed to serialise the response"}"#.to_vec(),
         ),
     }
 }
 
-/// Text for users and probes; ends in a line end.
+/// Returns a plain-text response that ends with a newline.
 pub(super) fn text(status: StatusCode, text: &str) -> Response {
     typed(status, "text/plain; charset=utf-8", escape_string(format!("{}\n", text.trim_end())))
 }

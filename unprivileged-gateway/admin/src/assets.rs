@@ -1,7 +1,7 @@
 //! Serves the web UI, which is embedded from `ui/dist`.
 //!
-//! Files with a hash in their name are cached permanently, others by ETag. Limitation: a gateway built without `ui/dist` shows one
-//! sentence and the numbers as JSON.
+//! Files with a hash in their name are cached permanently, and others are revalidated by ETag. A gateway that was built
+//! without `ui/dist` serves `fallback.html` instead.
 
 use crate::api_error::{text, typed};
 use axum::response::Response;
@@ -16,7 +16,7 @@ struct Dist;
 const FALLBACK: &str = include_str!("fallback.html");
 const INDEX: &str = "index.html";
 
-/// A file of the web UI, or 404. `/` is the index.
+/// Returns a file of the web UI, or 404. `/` maps to `index.html`.
 pub(super) fn file(uri: &Uri, headers: &HeaderMap) -> Response {
     let name = match uri.path().trim_start_matches('/') {
         "" => INDEX,
@@ -25,17 +25,14 @@ pub(super) fn file(uri: &Uri, headers: &HeaderMap) -> Response {
     match Dist::get(name) {
         Some(file) => {
             let tag: String = file.metadata.sha256_hash()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-            answer(name, &file.data, &format!("\"{tag}\""), headers)
+            respond(name, &file.data, &format!("\"{tag}\""), headers)
         }
-        None if name == INDEX => answer(INDEX, FALLBACK.as_bytes(), "\"fallback\"", headers),
-        None => text(
-            StatusCode::NOT_FOUND,
-            "there is no such page here; the routes of the page are behind #, as in /#/logs",
-        ),
+        None if name == INDEX => respond(INDEX, FALLBACK.as_bytes(), "\"fallback\"", headers),
+        None => text(StatusCode::NOT_FOUND, "not found; routes of the web UI start with #, as in /#/logs"),
     }
 }
 
-fn answer(name: &str, bytes: &[u8], tag: &str, headers: &HeaderMap) -> Response {
+fn respond(name: &str, bytes: &[u8], tag: &str, headers: &HeaderMap) -> Response {
     let known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     let fresh = known.flat_map(|value| value.split(',')).any(|one| one.trim().trim_start_matches("W/") == tag);
     let mut response = match fresh {
@@ -63,7 +60,7 @@ fn content_type(name: &str) -> &'static str {
     }
 }
 
-/// `assets/app-VBWU3ZV2.js`: eight capitals or digits before the dot, as the web UI's bundler writes them.
+/// Recognises the bundler's hashed names, such as `assets/app-VBWU3ZV2.js`, by their eight capitals or digits.
 fn is_hashed(name: &str) -> bool {
     let stem = name.strip_prefix("assets/").and_then(|name| name.split_once('.')).map(|(stem, _)| stem);
     let hash = stem.and_then(|stem| stem.rsplit_once('-')).map(|(_, hash)| hash);
@@ -75,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_with_a_hash_are_kept_for_ever() {
+    fn only_names_with_a_hash_are_cached_permanently() {
         assert!(is_hashed("assets/app-VBWU3ZV2.js"));
         for name in ["index.html", "assets/app.js", "assets/app-short.js", "app-VBWU3ZV2.js", "assets/app-vbwu3zv2.js"]
         {
@@ -84,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_file_is_not_sent_again() {
+    fn a_matching_etag_returns_not_modified() {
         let index = file(&Uri::from_static("/"), &HeaderMap::new());
         let mut headers = HeaderMap::new();
         headers.insert(header::IF_NONE_MATCH, index.headers()[header::ETAG].clone());

@@ -1,7 +1,8 @@
 //! Authorises requests to port 12345 (ADR 10).
 //!
-//! Three checks in order: Host, against DNS rebinding; Origin, for requests that change state; credentials (token, bearer, basic or
-//! client certificate), except for health and metrics. Limitation: there are no roles.
+//! Three checks run in order: the Host header, to prevent DNS rebinding; the Origin header, for requests that change
+//! state; and the credentials (token, bearer, basic or client certificate), except for health checks and metrics. There
+//! are no roles, so every authorised client has full access.
 
 use arc_swap::ArcSwapOption;
 use config::{Auth, Secret, SecretError};
@@ -14,32 +15,30 @@ use std::time::{Duration, Instant};
 
 use crate::query_string::Query;
 
-/// Paths that need no credential: health checks, and the cluster's endpoints, whose messages are authenticated by the cluster key.
-const OPEN: [&str; 6] = ["/-/ready", "/-/healthy", "/-/live", "/metrics", PACKET_PATH, EXCHANGE_PATH];
-/// Open on loopback only (Alloy's peer lists).
+/// Paths that need no credential: health checks, metrics, and the cluster endpoints, which the cluster key protects.
+const OPEN_PATHS: [&str; 6] = ["/-/ready", "/-/healthy", "/-/live", "/metrics", PACKET_PATH, EXCHANGE_PATH];
+/// Alloy's peer lists need no credential on loopback.
 const OPEN_ON_LOOPBACK: &str = "/api/v0/web/";
-/// Open to any client on this machine: a process here can as well send the signal.
+/// A loopback client needs no credential for this path, because a local process could also send SIGHUP.
 pub(super) const RELOAD_PATH: &str = "/-/reload";
-/// How long a credential that was read from its file is used before it is read again.
-const REREAD: Duration = Duration::from_secs(1);
+/// How long a credential from a file is cached.
+const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// What the socket knows about a request.
+/// The properties of the connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
-    /// Our end.
     pub(super) local: SocketAddr,
-    /// The other end.
     pub(super) peer: SocketAddr,
     pub(super) tls: bool,
-    /// A client certificate was shown and verified.
+    /// Whether the client presented a valid certificate.
     pub(super) certified: bool,
 }
 
-/// The result of an authorization check.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Decision {
     Pass,
-    /// The token came in the URL of a page: keep it as a cookie, and continue to the URL without it.
+    /// The token was in the URL of the web UI. It is stored in a cookie, and the client is redirected to the URL
+    /// without it.
     SetCookie {
         cookie: String,
         to: String,
@@ -59,9 +58,9 @@ impl Decision {
 
 pub(super) struct Authorizer {
     auth: Auth,
-    /// Required when `auth` is unset.
+    /// The token that is required when `auth` is unset.
     token: Secret,
-    /// `http.hosts`, lower-case.
+    /// The entries of `http.hosts`, in lower case.
     hosts: Vec<String>,
     known: ArcSwapOption<(Instant, Secret)>,
 }
@@ -83,13 +82,13 @@ impl Authorizer {
             return refused;
         }
         if !matches!(*method, Method::GET | Method::HEAD)
-            && let Some(refused) = is_cross_origin(headers)
+            && let Some(refused) = reject_cross_origin(headers)
         {
             return refused;
         }
         let path = uri.path();
         let loopback = connection.local.ip().to_canonical().is_loopback();
-        if OPEN.contains(&path) || (loopback && path.starts_with(OPEN_ON_LOOPBACK)) {
+        if OPEN_PATHS.contains(&path) || (loopback && path.starts_with(OPEN_ON_LOOPBACK)) {
             return Decision::Pass;
         }
         if path == RELOAD_PATH && connection.peer.ip().to_canonical().is_loopback() {
@@ -99,30 +98,31 @@ impl Authorizer {
             Auth::Open => Decision::Pass,
             Auth::Mtls if connection.certified => Decision::Pass,
             Auth::Mtls => {
-                Decision::refuse(StatusCode::UNAUTHORIZED, "a client certificate is needed (http.auth: mtls)")
+                Decision::refuse(StatusCode::UNAUTHORIZED, "a client certificate is required (http.auth: mtls)")
             }
             Auth::Basic(_) => self.basic(headers),
-            Auth::Unset | Auth::Bearer(_) => self.keyed(method, uri, headers, connection),
+            Auth::Unset | Auth::Bearer(_) => self.check_token(method, uri, headers, connection),
         }
     }
 
-    /// Host, and the authority of an absolute URL, must be a name of ours.
+    /// Rejects a request unless its Host header, and the host of an absolute URL, are allowed.
     fn host_not_allowed(&self, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Option<Decision> {
         let mut named = headers.get_all(header::HOST).iter().map(|value| value.to_str().unwrap_or("?"));
         let host = named.next().unwrap_or_default();
         if host.is_empty() || named.next().is_some() {
-            return Some(Decision::refuse(StatusCode::BAD_REQUEST, "a request must name one Host"));
+            return Some(Decision::refuse(StatusCode::BAD_REQUEST, "the request must have exactly one Host header"));
         }
         let authority = uri.authority().map(|authority| authority.as_str());
-        let foreign = [Some(host), authority].into_iter().flatten().find(|name| !self.is_ours(name, connection))?;
-        let shown: String = foreign.chars().filter(|c| !c.is_control()).take(100).collect();
+        let disallowed =
+            [Some(host), authority].into_iter().flatten().find(|name| !self.is_allowed_host(name, connection))?;
+        let shown: String = disallowed.chars().filter(|c| !c.is_control()).take(100).collect();
         let message = format!(
-            "the name \"{shown}\" is not one of this gateway's: use localhost or its address, or add the name to http.hosts"
+            "host \"{shown}\" is not allowed; use localhost or the gateway's IP address, or add the name to http.hosts"
         );
         Some(Decision::refuse(StatusCode::FORBIDDEN, message))
     }
 
-    fn is_ours(&self, authority: &str, connection: Connection) -> bool {
+    fn is_allowed_host(&self, authority: &str, connection: Connection) -> bool {
         let name = host_of(authority).to_ascii_lowercase();
         if name == "localhost" || self.hosts.iter().any(|host| *host == name || *host == authority.to_ascii_lowercase())
         {
@@ -130,67 +130,70 @@ impl Authorizer {
         }
         let bare = name.trim_start_matches('[').trim_end_matches(']');
         let local = connection.local.ip().to_canonical();
-        // A name can be pointed anywhere, an address cannot: the one this connection came in on is safe, and so is loopback.
+        // DNS rebinding cannot affect an IP address, so the connection's local address and loopback are safe.
         bare.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == local || (local.is_loopback() && ip.is_loopback()))
     }
 
     fn basic(&self, headers: &HeaderMap) -> Decision {
-        let shown = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes()).and_then(|v| after(v, "Basic "));
+        let shown =
+            headers.get(header::AUTHORIZATION).map(|value| value.as_bytes()).and_then(|v| strip_scheme(v, "Basic "));
         match self.expected() {
-            Ok(expected) if shown.is_some_and(|shown| same(shown, expected.expose().as_bytes())) => Decision::Pass,
+            Ok(expected) if shown.is_some_and(|shown| constant_time_eq(shown, expected.expose().as_bytes())) => {
+                Decision::Pass
+            }
             Ok(_) => Decision::Refuse {
                 status: StatusCode::UNAUTHORIZED,
-                message: "user and password are needed (http.auth: basic)".to_owned(),
+                message: "a user name and password are required (http.auth: basic)".to_owned(),
                 challenge: Some("Basic realm=\"bulkhead\", charset=\"UTF-8\""),
             },
             Err(error) => credentials_unavailable(&error),
         }
     }
 
-    /// The token of the printed URL, or the bearer secret: in a header, a cookie, or the URL.
-    fn keyed(&self, method: &Method, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Decision {
+    /// Checks the token or bearer secret, which may be in a header, a cookie or the URL.
+    fn check_token(&self, method: &Method, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Decision {
         let expected = match self.expected() {
             Ok(expected) => expected,
             Err(error) => return credentials_unavailable(&error),
         };
-        let right = |shown: &[u8]| same(shown, expected.expose().as_bytes());
-        let bearer = headers.get(header::AUTHORIZATION).and_then(|value| after(value.as_bytes(), "Bearer "));
-        if bearer.is_some_and(right) {
+        let is_valid = |shown: &[u8]| constant_time_eq(shown, expected.expose().as_bytes());
+        let bearer = headers.get(header::AUTHORIZATION).and_then(|value| strip_scheme(value.as_bytes(), "Bearer "));
+        if bearer.is_some_and(is_valid) {
             return Decision::Pass;
         }
-        let in_url = right(Query::parse(uri.query()).text("token").as_bytes());
-        let page = !uri.path().starts_with("/api/");
+        let in_url = is_valid(Query::parse(uri.query()).text("token").as_bytes());
+        let is_web_ui = !uri.path().starts_with("/api/");
         let cookie =
-            cookie(headers, &cookie_name(connection)).and_then(|value| unhex(&value)).is_some_and(|v| right(&v));
-        match (in_url, page && matches!(*method, Method::GET | Method::HEAD), cookie) {
+            cookie(headers, &cookie_name(connection)).and_then(|value| unhex(&value)).is_some_and(|v| is_valid(&v));
+        match (in_url, is_web_ui && matches!(*method, Method::GET | Method::HEAD), cookie) {
             (true, true, _) => {
                 Decision::SetCookie { cookie: set_cookie(&expected, connection), to: without_token(uri) }
             }
             (true, false, _) | (false, _, true) => Decision::Pass,
             (false, _, false) => Decision::Refuse {
                 status: StatusCode::UNAUTHORIZED,
-                message: self.what_is_needed().to_owned(),
+                message: self.missing_token_message().to_owned(),
                 challenge: Some("Bearer"),
             },
         }
     }
 
-    fn what_is_needed(&self) -> &'static str {
+    fn missing_token_message(&self) -> &'static str {
         match self.auth {
             Auth::Unset => {
-                "a token is needed: open the URL that the gateway printed at its start, or send the content of the file \
-                 \"token\" in storage.path as Authorization: Bearer"
+                "a token is required: open the URL that the gateway printed at startup, or send the contents of the \
+                 file \"token\" in storage.path in an Authorization: Bearer header"
             }
-            _ => "a credential is needed: send it as Authorization: Bearer (http.auth: bearer_file)",
+            _ => "a bearer token is required: send it in an Authorization: Bearer header (http.auth: bearer_file)",
         }
     }
 
-    /// The secret to compare with; a file is read at most once in [`REREAD`].
+    /// Returns the expected secret. A file is read at most once per [`CREDENTIAL_CACHE_TTL`].
     fn expected(&self) -> Result<Secret, SecretError> {
         if self.auth.is_unset() {
             return Ok(self.token.clone());
         }
-        if let Some(known) = self.known.load_full().filter(|known| known.0.elapsed() < REREAD) {
+        if let Some(known) = self.known.load_full().filter(|known| known.0.elapsed() < CREDENTIAL_CACHE_TTL) {
             return Ok(known.1.clone());
         }
         let secret = match &self.auth {
@@ -206,28 +209,29 @@ impl Authorizer {
     }
 }
 
-/// The credential cannot be checked, so the request is refused; the cause is logged and not sent to the client.
+/// Rejects the request. The cause is only logged, because it may reveal file paths.
 fn credentials_unavailable(error: &SecretError) -> Decision {
-    tracing::error!(%error, "the credential of http.auth cannot be read: all requests are refused");
+    tracing::error!(%error, "cannot read the credential in http.auth; rejecting requests that need it");
     Decision::refuse(
         StatusCode::SERVICE_UNAVAILABLE,
-        "this gateway cannot check credentials at the moment; its log has the reason",
+        "the gateway cannot check credentials at the moment; see its process log",
     )
 }
 
-/// A browser that sends Origin must have loaded the page from the same host that it requests now.
-fn is_cross_origin(headers: &HeaderMap) -> Option<Decision> {
+/// Rejects a request whose Origin header does not match its Host header.
+fn reject_cross_origin(headers: &HeaderMap) -> Option<Decision> {
     let origin = headers.get(header::ORIGIN)?.to_str().unwrap_or("?");
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let of = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
-    if of.is_some_and(|of| of.eq_ignore_ascii_case(host)) {
+    let origin_host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
+    if origin_host.is_some_and(|origin_host| origin_host.eq_ignore_ascii_case(host)) {
         return None;
     }
-    let message = "a request that changes something must come from this gateway's own page, or carry no Origin";
+    let message = "cross-origin request rejected; a request that changes state must come from this gateway's web UI \
+        or have no Origin header";
     Some(Decision::refuse(StatusCode::FORBIDDEN, message))
 }
 
-/// `host:port`, `[v6]:port` or `host`, without the port.
+/// Removes the port from `host:port`, `[v6]:port` or `host`.
 fn host_of(authority: &str) -> &str {
     let end = match authority.find(']') {
         Some(bracket) if authority.starts_with('[') => bracket + 1,
@@ -236,18 +240,18 @@ fn host_of(authority: &str) -> &str {
     &authority[..end]
 }
 
-/// What follows the scheme, whose name is case-insensitive (RFC 9110, 11.1).
-fn after<'a>(value: &'a [u8], scheme: &str) -> Option<&'a [u8]> {
+/// Returns the credential that follows the scheme, which is case-insensitive (RFC 9110, 11.1).
+fn strip_scheme<'a>(value: &'a [u8], scheme: &str) -> Option<&'a [u8]> {
     let (head, tail) = value.split_at_checked(scheme.len())?;
     head.eq_ignore_ascii_case(scheme.as_bytes()).then(|| tail.trim_ascii())
 }
 
-/// Takes as long for a nearly right credential as for a wrong one; only the length can be learnt.
-fn same(left: &[u8], right: &[u8]) -> bool {
+/// Compares in constant time, so that timing reveals only the length.
+fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     left.len() == right.len() && black_box(left.iter().zip(right).fold(0, |diff, (a, b)| diff | (a ^ b))) == 0
 }
 
-/// Cookies do not know ports; two gateways on one machine must not overwrite each other's.
+/// The name includes the port because browsers share cookies between ports, and one machine may run two gateways.
 fn cookie_name(connection: Connection) -> String {
     format!("bulkhead_{}", connection.local.port())
 }
@@ -272,7 +276,7 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok()).collect()
 }
 
-/// Path and query without `token`; always below our own root, so that it can be no other site.
+/// Returns the path and query without `token`. The result has one leading slash, so it cannot redirect to another site.
 fn without_token(uri: &Uri) -> String {
     let path = format!("/{}", uri.path().trim_start_matches(['/', '\\']));
     let rest =
@@ -303,8 +307,13 @@ mod tests {
 
     #[test]
     fn comparison_is_by_content() {
-        assert!(same(b"abc", b"abc") && !same(b"abc", b"abd") && !same(b"abc", b"ab") && same(b"", b""));
-        assert_eq!(after(b"bEARER  x ", "Bearer "), Some(b"x".as_slice()));
+        assert!(
+            constant_time_eq(b"abc", b"abc")
+                && !constant_time_eq(b"abc", b"abd")
+                && !constant_time_eq(b"abc", b"ab")
+                && constant_time_eq(b"", b"")
+        );
+        assert_eq!(strip_scheme(b"bEARER  x ", "Bearer "), Some(b"x".as_slice()));
         assert_eq!(unhex("616"), None);
         assert_eq!(unhex("é1"), None);
         assert_eq!(unhex("+161"), None);

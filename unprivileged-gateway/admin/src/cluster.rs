@@ -1,6 +1,8 @@
-//! `/api/v0/web/peers` and `/api/v0/web/cluster`, the queries below `/api/v1/cluster`, and the endpoints of `transport: http`.
+//! `/api/v0/web/peers` and `/api/v0/web/cluster`, the queries below `/api/v1/cluster`, and the endpoints of `transport:
+//! http`.
 //!
-//! Messages of peers are authenticated by the cluster key alone; where the cluster has its own port, these two endpoints are disabled.
+//! Messages from peers are authenticated only by the cluster key. Their two endpoints are disabled if the cluster has
+//! its own port.
 
 use crate::api_error::{ApiError, json};
 use crate::authorization::Connection;
@@ -24,13 +26,13 @@ pub(super) async fn cluster(State(app): State<Arc<App>>) -> Result<Response, Api
     blocking(move || json(StatusCode::OK, &cluster.shown())).await
 }
 
-/// `labels`: as Prometheus prints them, `{job="node", instance="a:9100"}`.
+/// The `labels` parameter uses Prometheus' syntax, such as `{job="node", instance="a:9100"}`.
 pub(super) async fn owner(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query());
     let labels: Labels = query
         .text("labels")
         .parse()
-        .map_err(|e| ApiError::bad(format!("labels is a label set such as {{job=\"node\"}}: {e}")))?;
+        .map_err(|e| ApiError::bad(format!("labels must be a label set such as {{job=\"node\"}}: {e}")))?;
     let cluster = app.parts.cluster.clone();
     blocking(move || json(StatusCode::OK, &cluster.owners(&labels))).await
 }
@@ -58,10 +60,10 @@ pub(super) async fn exchange(
 }
 
 fn too_long() -> ApiError {
-    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "no member of a cluster sends so much")
+    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "the cluster message is too large")
 }
 
-/// The same response for an unauthenticated client and for a gateway without a cluster.
+/// An unauthenticated client gets the same response as from a gateway without a cluster, so it learns nothing.
 fn no_cluster() -> ApiError {
-    ApiError::missing("there is no cluster for you here")
+    ApiError::missing("the cluster endpoint is not available")
 }

@@ -1,6 +1,6 @@
-//! `/api/v1/events`: server-sent events with the status each second, and log lines that match a filter.
+//! `/api/v1/events`: server-sent events with the status once per second, and with log lines that match a filter.
 //!
-//! A slow client gets the number of lines it missed. At most [`STREAMS_MAX`] streams are open.
+//! A slow client receives the number of lines that it missed. At most [`STREAMS_MAX`] streams can be open.
 
 use crate::api_error::ApiError;
 use crate::query_string::Query;
@@ -20,14 +20,13 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 use view::{ShownLine, Tail, Tailed};
 
-/// Open streams.
 pub(super) const STREAMS_MAX: usize = 32;
-/// Lines of one event.
+/// The maximum number of lines in one event.
 const LINES_MAX: usize = 200;
-/// Lines are gathered this long before they are sent.
-const GATHER: Duration = Duration::from_millis(100);
+/// How long lines are batched before they are sent.
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// Answers with the stream, or 503 when too many are open.
+/// Responds with the event stream, or with 503 if too many are open.
 pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query());
     let tail = match query.text("logs") {
@@ -38,21 +37,21 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
         }
         _ => None,
     };
-    let place = app.streams.clone().try_acquire_owned();
-    let place = place.map_err(|_| ApiError::busy("too many pages are open on this gateway; close one"))?;
+    let permit = app.streams.clone().try_acquire_owned();
+    let permit = permit.map_err(|_| ApiError::busy("too many event streams are open; close a tab of the web UI"))?;
     let traces_seen = app.traces_seen();
     let status = app.latest_status.subscribe();
-    // The newest status immediately: a page must not wait a second for its first numbers.
+    // Send the latest status immediately, so that the web UI does not start empty.
     let newest = app.latest_status.borrow().clone();
     let first = (!newest.is_empty()).then(|| Event::default().event("status").data(escape_string(newest.to_string())));
     let ready = first.into_iter().collect();
     let ended = app.ended.subscribe();
     let listener =
-        EventStream { app, status, ended, tail, gathered: PendingLines::default(), traces_seen, ready, _place: place };
+        EventStream { app, status, ended, tail, pending: PendingLines::default(), traces_seen, ready, _permit: permit };
     let events = stream::unfold(listener, EventStream::next);
     let mut response = Sse::new(events).into_response();
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // A proxy must pass each event on as it comes.
+    // This stops proxies such as nginx from buffering the events.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(response)
 }
@@ -62,18 +61,18 @@ struct EventStream {
     status: watch::Receiver<Arc<str>>,
     ended: watch::Receiver<bool>,
     tail: Option<Tail>,
-    gathered: PendingLines,
+    pending: PendingLines,
     traces_seen: u64,
-    /// Events that are due.
+    /// Events that are ready to be sent.
     ready: VecDeque<Event>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 #[derive(Default)]
 struct PendingLines {
     lines: VecDeque<ShownLine>,
     skipped: u64,
-    /// When they are to be sent.
+    /// The time at which the batch is sent.
     due: Option<Instant>,
 }
 
@@ -84,7 +83,7 @@ struct LogsEvent<'a> {
 }
 
 impl PendingLines {
-    /// Keeps the newest [`LINES_MAX`]; the rest counts as skipped.
+    /// Keeps the newest [`LINES_MAX`] lines and counts the rest as skipped.
     fn add(&mut self, tailed: Tailed) {
         self.skipped += tailed.skipped;
         self.lines.extend(tailed.lines);
@@ -93,7 +92,7 @@ impl PendingLines {
             self.skipped += 1;
         }
         if self.due.is_none() && (self.skipped > 0 || !self.lines.is_empty()) {
-            self.due = Some(Instant::now() + GATHER);
+            self.due = Some(Instant::now() + BATCH_DELAY);
         }
     }
 
@@ -109,7 +108,7 @@ fn event(name: &str, value: &impl Serialize) -> Option<Event> {
 }
 
 impl EventStream {
-    /// The next event; `None` when the gateway ends.
+    /// Returns the next event, or `None` at shutdown.
     async fn next(mut self) -> Option<(Result<Event, Infallible>, EventStream)> {
         loop {
             if let Some(event) = self.ready.pop_front() {
@@ -120,7 +119,7 @@ impl EventStream {
     }
 
     async fn wait(&mut self) -> Option<()> {
-        let due = self.gathered.due;
+        let due = self.pending.due;
         tokio::select! {
             _ = self.ended.wait_for(|ended| *ended) => return None,
             changed = self.status.changed() => {
@@ -133,8 +132,8 @@ impl EventStream {
                     self.traces_seen = seen;
                 }
             }
-            tailed = next_of(&mut self.tail) => self.gathered.add(tailed?),
-            () = sleep_until(due) => self.ready.extend(self.gathered.take()),
+            tailed = next_of(&mut self.tail) => self.pending.add(tailed?),
+            () = sleep_until(due) => self.ready.extend(self.pending.take()),
         }
         Some(())
     }

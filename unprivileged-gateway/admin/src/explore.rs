@@ -1,4 +1,5 @@
-//! `/api/v1/logs`, `traces`, `series`, `query_range`, `processes`, `profile`, `patterns` and `services`: queries of the local view.
+//! `/api/v1/logs`, `traces`, `series`, `query_range`, `processes`, `profile`, `patterns` and `services`: queries of the
+//! local view.
 
 use crate::api_error::{ApiError, json, typed};
 use crate::query_string::Query;
@@ -14,34 +15,31 @@ use view::{
     TRACES_MAX, TraceOrder, TraceQuery, View,
 };
 
-const LINES: usize = 200;
-const TRACES: usize = 100;
-const NAMES: usize = 500;
-const POINTS: usize = 300;
-/// How long a query waits for others to finish.
+const DEFAULT_LINES: usize = 200;
+const DEFAULT_TRACES: usize = 100;
+const DEFAULT_NAMES: usize = 500;
+const DEFAULT_POINTS: usize = 300;
+/// How long a query waits for a search permit.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-type Answer = Result<Response, ApiError>;
+type ApiResult = Result<Response, ApiError>;
 
 fn view(app: &App) -> Result<View, ApiError> {
     app.parts.view.clone().ok_or_else(|| {
         ApiError::new(
             StatusCode::CONFLICT,
-            "the local view is off: add local_view: { max: 64MiB } to the configuration",
+            "the local view is disabled; add local_view: { max: 64MiB } to the configuration",
         )
     })
 }
 
-/// A permit for work that scans the whole view; there are few.
-async fn place(app: &App) -> Result<SemaphorePermit<'_>, ApiError> {
-    let place = tokio::time::timeout(TIMEOUT, app.searches.acquire()).await;
-    place
-        .ok()
-        .and_then(Result::ok)
-        .ok_or_else(|| ApiError::busy("too many searches are running; try again in a moment"))
+/// Waits for a permit to scan the whole view.
+async fn search_permit(app: &App) -> Result<SemaphorePermit<'_>, ApiError> {
+    let permit = tokio::time::timeout(TIMEOUT, app.searches.acquire()).await;
+    permit.ok().and_then(Result::ok).ok_or_else(|| ApiError::busy("too many searches are running; retry in a moment"))
 }
 
-/// The part of a query that a tail takes too. Errors: a time that is not a number.
+/// Parses the log filter, which searches and live tails share. Fails if a time is not a number.
 pub(super) fn filter(query: &Query) -> Result<LogFilter, ApiError> {
     Ok(LogFilter {
         q: query.text("q").to_owned(),
@@ -54,34 +52,35 @@ pub(super) fn filter(query: &Query) -> Result<LogFilter, ApiError> {
     })
 }
 
-pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let view = view(&app)?;
     let query = Query::parse(uri.query());
     let before = match query.text("before") {
         "" => None,
         id => Some(
-            LineId::parse(id).ok_or_else(|| ApiError::bad("before is not the id of a line; take it from an answer"))?,
+            LineId::parse(id)
+                .ok_or_else(|| ApiError::bad("before must be the ID of a line from an earlier response"))?,
         ),
     };
-    let limit = query.number("limit")?.unwrap_or(LINES).min(LINES_MAX);
-    let requested = LogQuery { filter: filter(&query)?, limit, before };
-    let _place = place(&app).await?;
-    let mut answer = blocking(move || view.search(&requested)).await?;
+    let limit = query.number("limit")?.unwrap_or(DEFAULT_LINES).min(LINES_MAX);
+    let search = LogQuery { filter: filter(&query)?, limit, before };
+    let _permit = search_permit(&app).await?;
+    let mut result = blocking(move || view.search(&search)).await?;
     if query.text("sort") == "time" {
-        answer.lines.sort_by_cached_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
+        result.lines.sort_by_cached_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
     }
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json(StatusCode::OK, &result))
 }
 
-pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let (view, filter) = (view(&app)?, filter(&Query::parse(uri.query()))?);
-    let _place = place(&app).await?;
+    let _permit = search_permit(&app).await?;
     blocking(move || json(StatusCode::OK, &view.patterns(&filter))).await
 }
 
-pub(super) async fn services(State(app): State<Arc<App>>) -> Answer {
+pub(super) async fn services(State(app): State<Arc<App>>) -> ApiResult {
     let view = view(&app)?;
-    let _place = place(&app).await?;
+    let _permit = search_permit(&app).await?;
     blocking(move || json(StatusCode::OK, &view.services(telemetry::unix_ms()))).await
 }
 
@@ -89,12 +88,12 @@ pub(super) fn trace_query(query: &Query) -> Result<TraceQuery, ApiError> {
     let order = match query.text("sort") {
         "" | "newest" => TraceOrder::Newest,
         "slowest" => TraceOrder::Slowest,
-        _ => return Err(ApiError::bad("sort is newest or slowest")),
+        _ => return Err(ApiError::bad("sort must be newest or slowest")),
     };
     let failed = match query.text("status") {
         "" => false,
         "error" => true,
-        _ => return Err(ApiError::bad("status is error, or left out")),
+        _ => return Err(ApiError::bad("status must be error, or be omitted")),
     };
     Ok(TraceQuery {
         service: query.text("service").to_owned(),
@@ -102,62 +101,62 @@ pub(super) fn trace_query(query: &Query) -> Result<TraceQuery, ApiError> {
         failed,
         min_ms: query.number::<f64>("min_ms")?.filter(|ms| ms.is_finite()).unwrap_or(0.0),
         order,
-        limit: query.number("limit")?.unwrap_or(TRACES).min(TRACES_MAX),
+        limit: query.number("limit")?.unwrap_or(DEFAULT_TRACES).min(TRACES_MAX),
         from_ms: query.number("from_ms")?,
         to_ms: query.number("to_ms")?,
         without_own: query.text("own") == "0",
     })
 }
 
-pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> Answer {
-    let (view, requested) = (view(&app)?, trace_query(&Query::parse(uri.query()))?);
-    let _place = place(&app).await?;
-    let answer = blocking(move || view.list_traces(&requested)).await?;
-    Ok(json(StatusCode::OK, &answer))
+pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let (view, search) = (view(&app)?, trace_query(&Query::parse(uri.query()))?);
+    let _permit = search_permit(&app).await?;
+    let result = blocking(move || view.list_traces(&search)).await?;
+    Ok(json(StatusCode::OK, &result))
 }
 
-pub(super) async fn trace(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn trace(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let view = view(&app)?;
     let id = uri.path().rsplit('/').next().unwrap_or_default().to_owned();
-    let _place = place(&app).await?;
+    let _permit = search_permit(&app).await?;
     let detail = blocking(move || view.trace(&id)).await?;
     let detail = detail.ok_or_else(|| {
-        ApiError::missing("no such trace is held: it is older than the view, or the id is not 32 hex digits")
+        ApiError::missing("trace not found; it is older than the local view, or its ID is not 32 hexadecimal digits")
     })?;
     Ok(json(StatusCode::OK, &detail))
 }
 
-pub(super) async fn series(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn series(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let view = view(&app)?;
     let query = Query::parse(uri.query());
-    let limit = query.number("limit")?.unwrap_or(NAMES).min(NAMES_MAX);
+    let limit = query.number("limit")?.unwrap_or(DEFAULT_NAMES).min(NAMES_MAX);
     let q = query.text("q").to_owned();
-    let _place = place(&app).await?;
-    let answer = blocking(move || view.series_names(&q, limit)).await?;
-    Ok(json(StatusCode::OK, &answer))
+    let _permit = search_permit(&app).await?;
+    let result = blocking(move || view.series_names(&q, limit)).await?;
+    Ok(json(StatusCode::OK, &result))
 }
 
-pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let view = view(&app)?;
     let query = Query::parse(uri.query());
     let rate = match query.text("rate") {
         "" | "0" => false,
         "1" => true,
-        _ => return Err(ApiError::bad("rate is 1 or 0")),
+        _ => return Err(ApiError::bad("rate must be 0 or 1")),
     };
-    let requested = RangeQuery {
+    let search = RangeQuery {
         selector: Selector::parse(query.text("query")).map_err(|e| ApiError::bad(e.to_string()))?,
         from_ms: query.number("from_ms")?,
         to_ms: query.number("to_ms")?,
-        max_points: query.number("max_points")?.unwrap_or(POINTS),
+        max_points: query.number("max_points")?.unwrap_or(DEFAULT_POINTS),
         rate,
     };
-    let _place = place(&app).await?;
-    let answer = blocking(move || view.range(&requested)).await?;
-    Ok(json(StatusCode::OK, &answer))
+    let _permit = search_permit(&app).await?;
+    let result = blocking(move || view.range(&search)).await?;
+    Ok(json(StatusCode::OK, &result))
 }
 
-/// Service, process and time. Errors: an invalid number.
+/// Parses the parameters that select profiles. Fails on an invalid number or `kind`.
 pub(super) fn profile_query(app: &App, query: &Query) -> Result<ProfileQuery, ApiError> {
     Ok(ProfileQuery {
         service: query.text("service").to_owned(),
@@ -166,7 +165,7 @@ pub(super) fn profile_query(app: &App, query: &Query) -> Result<ProfileQuery, Ap
         off_cpu: match query.text("kind") {
             "" | "cpu" => false,
             "off_cpu" => true,
-            _ => return Err(ApiError::bad("kind is cpu or off_cpu")),
+            _ => return Err(ApiError::bad("kind must be cpu or off_cpu")),
         },
         with_lines: query.text("lines") == "1" || query.text("format") == "pprof",
         instances: app.parts.view.as_ref().map(|view| view.instances_of(query.text("service"))).unwrap_or_default(),
@@ -175,28 +174,28 @@ pub(super) fn profile_query(app: &App, query: &Query) -> Result<ProfileQuery, Ap
     })
 }
 
-pub(super) async fn processes(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn processes(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let view = view(&app)?;
-    let requested = profile_query(&app, &Query::parse(uri.query()))?;
-    let _place = place(&app).await?;
-    let answer = blocking(move || view.processes(&requested)).await?;
-    Ok(json(StatusCode::OK, &answer))
+    let search = profile_query(&app, &Query::parse(uri.query()))?;
+    let _permit = search_permit(&app).await?;
+    let result = blocking(move || view.processes(&search)).await?;
+    Ok(json(StatusCode::OK, &result))
 }
 
-pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let view = view(&app)?;
     let query = Query::parse(uri.query());
-    let requested = profile_query(&app, &query)?;
-    let _place = place(&app).await?;
-    blocking(move || encode_profile(view.profile(&requested), query.text("format"))).await?
+    let search = profile_query(&app, &query)?;
+    let _permit = search_permit(&app).await?;
+    blocking(move || encode_profile(view.profile(&search), query.text("format"))).await?
 }
 
-pub(super) fn encode_profile(profile: MergedProfile, format: &str) -> Answer {
+pub(super) fn encode_profile(profile: MergedProfile, format: &str) -> ApiResult {
     let (content_type, body) = match format {
         "" | "json" => return Ok(json(StatusCode::OK, &profile.flame_graph())),
         "folded" => ("text/plain; charset=utf-8", profile.folded()),
         "pprof" => ("application/octet-stream", profile.pprof()),
-        _ => return Err(ApiError::bad("format is json, folded or pprof")),
+        _ => return Err(ApiError::bad("format must be json, folded or pprof")),
     };
     body.map(|body| typed(StatusCode::OK, content_type, body)).map_err(|error| match error {
         ExportError::Empty => ApiError::missing(error.to_string()),

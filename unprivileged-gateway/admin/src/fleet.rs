@@ -1,4 +1,4 @@
-//! `/api/v1/fleet`: takes and lists the reports of other nodes, and makes this node's own.
+//! `/api/v1/fleet`: receives and lists the reports of other nodes, and builds this node's report.
 
 use crate::api_error::{ApiError, json};
 use crate::query_string::Query;
@@ -33,10 +33,14 @@ pub(super) async fn record(
     body: Body,
 ) -> Result<StatusCode, ApiError> {
     if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(ApiError::bad("the path must end with a node id of 32 hexadecimal digits"));
+        return Err(ApiError::bad("the path must end with a node ID of 32 hexadecimal digits"));
     }
-    let too_long =
-        |_| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a node report has at most {REPORT_BYTES_MAX} bytes"));
+    let too_long = |_| {
+        ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the node report exceeds the maximum of {REPORT_BYTES_MAX} bytes"),
+        )
+    };
     let bytes = to_bytes(body, REPORT_BYTES_MAX).await.map_err(too_long)?;
     let report = serde_json::from_slice(&bytes)
         .map_err(|e| ApiError::bad(format!("the report of node {id} is invalid: {e}")))?;
@@ -59,7 +63,7 @@ pub(super) fn own_report(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms
     }
 }
 
-/// Its age and text. A condition that lasts comes before the newest error of a backend.
+/// Returns the age and text of the most relevant error. An ongoing condition takes precedence over a backend's error.
 fn last_error(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> Option<(u64, String)> {
     if let Some(why) = snapshot.ready.why.first() {
         return Some((0, format!("not ready: {why}")));
@@ -67,12 +71,12 @@ fn last_error(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> O
     if parts.probe.as_ref().is_some_and(|probe| !probe.is_connected()) {
         return Some((0, "the probe is not connected".to_owned()));
     }
-    let of = |backend: &DestinationStatus| {
+    let backend_error = |backend: &DestinationStatus| {
         let error = backend.last_error.as_ref()?;
         Some((now_ms.saturating_sub(error.at_ms), format!("{}: {}", backend.info.label(), error.text)))
     };
-    let newest = snapshot.backends().filter_map(of).min();
-    // It lasts until the node is changed, so it must not hide an error of delivery that occurs now.
+    let newest = snapshot.backends().filter_map(backend_error).min();
+    // A sampling error persists until the node is changed, so it must not hide a recent delivery error.
     let sampling = parts.telemetry.probe().sampling_error().map(|reason| (0, format!("no CPU profiles: {reason}")));
     newest.clone().filter(|(age_ms, _)| *age_ms < NOTABLE_MS).or(sampling).or(newest)
 }

@@ -1,7 +1,7 @@
 //! `/-/ready`, `/-/healthy`, `/-/live`, `/-/reload` and `/metrics`.
 //!
-//! Ready: traffic may come. Healthy: every component works. Live: the process responds; since a failure gets it killed, nothing else is
-//! checked. A full disk affects readiness and not health.
+//! Ready means that the gateway can accept traffic, and healthy that no WAL has failed. Live only means that the
+//! process responds, because a failed liveness check gets it killed. A full disk affects readiness but not health.
 
 use crate::api_error::{ApiError, text, typed};
 use crate::{App, snapshot};
@@ -30,14 +30,14 @@ pub(super) async fn healthy(State(app): State<Arc<App>>) -> Response {
         Ok(snapshot) => snapshot,
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, &format!("unhealthy: {error}")),
     };
-    let closed = snapshot.logs.iter().filter_map(|log| Some(format!("log {} ({})", log.name, log.closed.as_ref()?)));
+    let closed = snapshot.logs.iter().filter_map(|log| Some(format!("{} WAL ({})", log.name, log.closed.as_ref()?)));
     match closed.collect::<Vec<_>>() {
-        unhealthy if unhealthy.is_empty() => text(StatusCode::OK, "all parts are healthy"),
+        unhealthy if unhealthy.is_empty() => text(StatusCode::OK, "all components are healthy"),
         unhealthy => text(StatusCode::INTERNAL_SERVER_ERROR, &format!("unhealthy: {}", unhealthy.join(", "))),
     }
 }
 
-/// 500 only when the locks that everything needs do not come free in time.
+/// Returns 500 only if the store's locks cannot be acquired in time.
 pub(super) async fn live(State(app): State<Arc<App>>) -> Response {
     match snapshot(&app).await {
         Ok(_) => text(StatusCode::OK, "live"),
@@ -45,7 +45,7 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Response {
     }
 }
 
-/// Reads the configuration again; 400 with what `gateway check` prints if it is refused.
+/// Reloads the configuration. If it is invalid, returns 400 with the output of `gateway check`.
 pub(super) async fn reload(State(app): State<Arc<App>>) -> Response {
     match app.parts.reloads.reload().await {
         Ok(report) => text(StatusCode::OK, &report),
@@ -57,22 +57,22 @@ pub(super) async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> 
     let snapshot = snapshot(&app).await?;
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let format = negotiate(accept);
-    let failed = |_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written");
+    let failed = |_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to encode the metrics");
     let mut body = app.parts.telemetry.exposition(format, &snapshot).map_err(failed)?;
-    let zipped = takes_gzip(&headers);
-    if zipped {
+    let use_gzip = accepts_gzip(&headers);
+    if use_gzip {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         body = encoder.write_all(&body).and_then(|()| encoder.finish()).map_err(|_| failed(std::fmt::Error))?;
     }
     let mut response = typed(StatusCode::OK, format.content_type(), body);
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("accept, accept-encoding"));
-    if zipped {
+    if use_gzip {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
     Ok(response)
 }
 
-fn takes_gzip(headers: &HeaderMap) -> bool {
+fn accepts_gzip(headers: &HeaderMap) -> bool {
     let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
     accepted.split(',').any(|one| {
         let (name, weight) = one.split_once(';').unwrap_or((one, ""));

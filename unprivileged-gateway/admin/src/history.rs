@@ -1,4 +1,4 @@
-//! The last 15 minutes of the web UI's charts, one sample a second, in memory.
+//! Keeps the last 15 minutes of the web UI's charts in memory, with one sample per second.
 
 use crate::status::log_of;
 use model::signal::Signal;
@@ -7,14 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use telemetry::{StatusSnapshot, Telemetry};
 
-/// Samples kept: 15 minutes.
 pub(super) const SAMPLES_MAX: usize = 900;
-/// Curves of one sample; more destinations than that are not drawn.
+/// The maximum number of destinations that are charted.
 const SERIES_MAX: usize = 64;
-/// Significant enough for a curve, short enough for the wire.
+/// Values are rounded to three decimals to keep the response short.
 const DECIMALS: f64 = 1000.0;
 
-/// Totals at one moment, from which the next sample's rates are taken.
+/// The counter values at one moment, from which the next sample's rates are computed.
 #[derive(Clone, Debug, Default)]
 struct Totals {
     at_ms: u64,
@@ -22,7 +21,7 @@ struct Totals {
 }
 
 struct Sample {
-    /// Unix seconds.
+    /// The time in Unix seconds.
     at_s: u64,
     values: BTreeMap<Arc<str>, f64>,
 }
@@ -37,20 +36,20 @@ struct SampleBuffer {
 pub(super) struct History(Mutex<SampleBuffer>);
 
 #[derive(Debug, Serialize)]
-pub(super) struct HistoryAnswer {
+pub(super) struct HistoryResponse {
     step_s: u64,
-    /// Of the first value of each series.
+    /// The time of the first value of each series.
     t0_ms: u64,
-    /// `null`: no sample that second.
+    /// A value is `null` if there is no sample for that second.
     series: BTreeMap<Arc<str>, Vec<Option<f64>>>,
 }
 
 impl History {
-    /// Records one sample. Of two in one second the later one stays.
+    /// Records one sample. It replaces an earlier sample of the same second.
     pub(super) fn sample(&self, now_ms: u64, telemetry: &Telemetry, snapshot: &StatusSnapshot) {
         let totals = Totals { at_ms: now_ms, by_series: totals(telemetry, snapshot) };
         let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut values = levels(telemetry, snapshot);
+        let mut values = gauges(telemetry, snapshot);
         if let Some(last) = &buffer.last {
             values.extend(rates(last, &totals));
         }
@@ -65,11 +64,11 @@ impl History {
         buffer.samples.push_back(Sample { at_s, values });
     }
 
-    /// The last `window_s` seconds up to the newest sample, at most [`SAMPLES_MAX`].
-    pub(super) fn answer(&self, window_s: u64) -> HistoryAnswer {
+    /// Returns the last `window_s` seconds up to the newest sample, but at most [`SAMPLES_MAX`].
+    pub(super) fn window(&self, window_s: u64) -> HistoryResponse {
         let buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (Some(oldest), Some(newest)) = (buffer.samples.front(), buffer.samples.back()) else {
-            return HistoryAnswer { step_s: 1, t0_ms: 0, series: BTreeMap::new() };
+            return HistoryResponse { step_s: 1, t0_ms: 0, series: BTreeMap::new() };
         };
         let width = window_s.clamp(1, SAMPLES_MAX as u64).min(newest.at_s - oldest.at_s + 1);
         let first = newest.at_s + 1 - width;
@@ -77,16 +76,16 @@ impl History {
         for sample in buffer.samples.iter().filter(|sample| sample.at_s >= first) {
             for (name, value) in &sample.values {
                 let column = series.entry(name.clone()).or_insert_with(|| vec![None; width as usize]);
-                if let Some(place) = column.get_mut((sample.at_s - first) as usize) {
-                    *place = Some((value * DECIMALS).round() / DECIMALS);
+                if let Some(slot) = column.get_mut((sample.at_s - first) as usize) {
+                    *slot = Some((value * DECIMALS).round() / DECIMALS);
                 }
             }
         }
-        HistoryAnswer { step_s: 1, t0_ms: first * 1000, series }
+        HistoryResponse { step_s: 1, t0_ms: first * 1000, series }
     }
 }
 
-/// Counters: drawn as records a second.
+/// Returns the counters, which are charted as rates per second.
 fn totals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>, u64> {
     let mut totals: BTreeMap<Arc<str>, u64> = BTreeMap::new();
     let mut refused = 0;
@@ -107,8 +106,8 @@ fn totals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>
     totals
 }
 
-/// Gauges: drawn as they are.
-fn levels(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>, f64> {
+/// Returns the gauges, which are charted unchanged.
+fn gauges(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>, f64> {
     let wal: u64 = snapshot.logs.iter().map(|log| log.bytes).sum();
     BTreeMap::from([
         ("waiting_bytes".into(), waiting_bytes(snapshot) as f64),
@@ -117,8 +116,8 @@ fn levels(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>
     ])
 }
 
-/// Bytes that some backend has not got: two destinations that wait for the same records wait for the same bytes, so each log
-/// counts once, with its slowest destination. The local view is not waited for.
+/// Returns the size of the backlog. Destinations share the bytes of a WAL, so each WAL counts once, with its slowest
+/// destination. The local view is excluded.
 fn waiting_bytes(snapshot: &StatusSnapshot) -> u64 {
     let backends = || snapshot.destinations.iter().filter(|destination| destination.info.kind != "view");
     let slowest = |signal: Signal| {
@@ -131,7 +130,7 @@ fn waiting_bytes(snapshot: &StatusSnapshot) -> u64 {
 fn rates(last: &Totals, now: &Totals) -> BTreeMap<Arc<str>, f64> {
     let seconds = now.at_ms.saturating_sub(last.at_ms) as f64 / 1000.0;
     let rate = |(name, total): (&Arc<str>, &u64)| {
-        // A series that is new this second has no rate yet.
+        // A new series has no rate until its second sample.
         let before = last.by_series.get(name)?;
         (seconds > 0.0).then(|| (name.clone(), total.saturating_sub(*before) as f64 / seconds))
     };
@@ -150,19 +149,19 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_a_second_and_missing_seconds_are_null() {
+    fn rates_are_per_second_and_missing_seconds_are_null() {
         let (history, telemetry) = (History::default(), Telemetry::new());
         for (at_ms, add) in [(10_000, 0), (11_000, 50), (12_500, 30), (15_000, 100)] {
             telemetry.accepted(Source::OtlpGrpc, Signal::Logs, add, 0);
             history.sample(at_ms, &telemetry, &snapshot());
         }
-        let answer = history.answer(900);
-        assert_eq!(answer.t0_ms, 10_000);
-        let rates = &answer.series["in.logs"];
+        let response = history.window(900);
+        assert_eq!(response.t0_ms, 10_000);
+        let rates = &response.series["in.logs"];
         assert_eq!(rates, &[None, Some(50.0), Some(20.0), None, None, Some(40.0)]);
-        assert_eq!(answer.series["wal_bytes"][0], Some(7.0));
-        assert_eq!(history.answer(2).t0_ms, 14_000);
-        assert_eq!(history.answer(0).series["wal_bytes"], [Some(7.0)]);
+        assert_eq!(response.series["wal_bytes"][0], Some(7.0));
+        assert_eq!(history.window(2).t0_ms, 14_000);
+        assert_eq!(history.window(0).series["wal_bytes"], [Some(7.0)]);
     }
 
     #[test]
@@ -171,9 +170,9 @@ mod tests {
         for second in 0..2000 {
             history.sample(second * 1000, &telemetry, &snapshot());
         }
-        assert_eq!(history.answer(u64::MAX).series["wal_bytes"].len(), SAMPLES_MAX);
+        assert_eq!(history.window(u64::MAX).series["wal_bytes"].len(), SAMPLES_MAX);
         history.sample(1500 * 1000, &telemetry, &snapshot());
-        let answer = history.answer(u64::MAX);
-        assert_eq!(answer.t0_ms + answer.series["wal_bytes"].len() as u64 * 1000, 1501 * 1000);
+        let response = history.window(u64::MAX);
+        assert_eq!(response.t0_ms + response.series["wal_bytes"].len() as u64 * 1000, 1501 * 1000);
     }
 }

@@ -1,8 +1,8 @@
 //! Port 12345: the web UI, the API, health and metrics.
 //!
-//! [`Admin`] holds the routes. Every request passes [`authorization`] first, then the module of its route. Handlers that lock the store
-//! run on blocking threads, so a deadlock fails `/-/live` and does not hang it. Limitation: users and health checks share one
-//! connection limit.
+//! [`Admin`] holds the routes. Every request passes [`authorization`] before it reaches its handler. Handlers that lock
+//! the store run on blocking threads, so a deadlock makes `/-/live` fail instead of hang. Users and health checks share
+//! one connection limit.
 
 mod api_error;
 mod assets;
@@ -63,14 +63,15 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
-/// Searches of the view at one time; each may use a core for some tens of milliseconds.
+/// The maximum number of concurrent searches. Each may use a CPU core for tens of milliseconds.
 const SEARCHES_MAX: usize = 2;
-/// A store that does not answer within this time is dead-locked.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// One sample of the curves and one status for the streams.
+/// A store that does not respond within this time is considered deadlocked.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which the history is sampled and the status is sent to event streams.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Scripts, styles and requests from this origin only; pictures also from `data:`; no frames, no forms, no base.
+/// Allows scripts, styles and requests only from this origin, and images also from `data:`. Frames, forms and `<base>`
+/// are forbidden.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
      form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 
@@ -78,9 +79,9 @@ const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; conn
 #[derive(Clone, Debug, Default)]
 pub struct NodeInfo {
     pub name: String,
-    /// 32 hex digits.
+    /// The node ID as 32 hexadecimal digits.
     pub id: String,
-    /// `node` or `cluster`.
+    /// Either `node` or `cluster`.
     pub role: &'static str,
 }
 
@@ -93,7 +94,7 @@ pub struct Addresses {
     pub otlp_grpc: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub otlp_http: Option<String>,
-    /// It is the whole URL that a sender is given.
+    /// The full URL for senders, including the path.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote_write: Option<String>,
 }
@@ -107,7 +108,7 @@ impl Addresses {
     }
 }
 
-/// `/api/v1/config`: what is in force, secrets masked.
+/// The active configuration with secrets masked, as `/api/v1/config` shows it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ConfigPage {
     pub yaml: String,
@@ -122,14 +123,14 @@ impl ConfigPage {
     }
 }
 
-/// The same with the settings of the files that are not in force.
+/// The response of `/api/v1/config`: the active configuration, and the changes that have not been applied.
 #[derive(Serialize)]
-struct ConfigAnswer<'a> {
+struct ConfigResponse<'a> {
     #[serde(flatten)]
     page: &'a ConfigPage,
     refused: &'a Option<Refused>,
     needs_restart: &'a [&'static str],
-    /// Values of the files that are not in force before a restart.
+    /// Changed values that take effect only after a restart.
     waiting: Vec<preview::KeyChange>,
 }
 
@@ -137,39 +138,38 @@ struct ConfigAnswer<'a> {
 pub struct AdminContext {
     pub telemetry: Telemetry,
     pub status: Arc<dyn StatusSource>,
-    /// `None`: `local_view` is off.
+    /// This is `None` if `local_view` is off.
     pub view: Option<View>,
-    /// `None`: no probe is expected.
+    /// This is `None` if no probe is configured.
     pub probe: Option<ProbeState>,
-    /// What is scraped; empty where nothing is.
     pub targets: Targets,
     pub cluster: Cluster,
     pub wal: Arc<dyn WalAdmin>,
     pub node: NodeInfo,
-    /// The configuration in force, and the handle that requests a reload.
+    /// The status of the active configuration, and the handle for requesting a reload.
     pub reloads: ReloadHandle,
     pub http: Http,
-    /// Of [`token()`]; required while `http.auth` is unset.
+    /// The result of [`token()`]. Clients must present it while `http.auth` is unset.
     pub token: Secret,
-    /// For `gateway leave`.
+    /// The signal that `gateway leave` triggers.
     pub leave: LeaveSignal,
 }
 
 struct App {
     parts: AdminContext,
-    gate: ArcSwap<Authorizer>,
+    authorizer: ArcSwap<Authorizer>,
     history: History,
     searches: Semaphore,
-    /// The same for the WAL, so that a long query does not stop the web UI.
+    /// WAL searches have their own limit, so that a long query does not block the web UI.
     wal_searches: Arc<Semaphore>,
     streams: Arc<Semaphore>,
-    /// The newest status as JSON text; empty before the first.
+    /// The latest status as JSON. It is empty until the first tick.
     latest_status: watch::Sender<Arc<str>>,
-    /// True once the listener closes: event streams end, they would outlast any timeout.
+    /// Becomes true when the listener closes, which ends the event streams. They would otherwise never finish.
     ended: watch::Sender<bool>,
 }
 
-/// The server of the web UI and the admin API. Cheap to clone.
+/// The server of the web UI and the admin API. It is cheap to clone.
 #[derive(Clone)]
 pub struct Admin {
     app: Arc<App>,
@@ -179,7 +179,7 @@ pub struct Admin {
 impl Admin {
     pub fn new(parts: AdminContext) -> Admin {
         let app = Arc::new(App {
-            gate: ArcSwap::from_pointee(gate(&parts, &parts.http)),
+            authorizer: ArcSwap::from_pointee(authorizer(&parts, &parts.http)),
             history: History::default(),
             searches: Semaphore::new(SEARCHES_MAX),
             wal_searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
@@ -191,14 +191,14 @@ impl Admin {
         Admin { router: router(app.clone()), app }
     }
 
-    /// From now on names and credentials are those of `http`; its listener stays.
+    /// Applies the allowed hosts and the credentials of `http`. The listener is not changed.
     pub fn follow(&self, http: &Http) {
-        self.app.gate.store(Arc::new(gate(&self.app.parts, http)));
+        self.app.authorizer.store(Arc::new(authorizer(&self.app.parts, http)));
     }
 
-    /// Serves `listener` until `shutdown`, and samples the history meanwhile. Returns after open requests had a second to finish.
+    /// Serves `listener` and samples the history until `shutdown`. Open requests then get one second to finish.
     pub async fn serve(self, listener: TcpListener, tls: Option<Arc<tls::Server>>, shutdown: impl Future<Output = ()>) {
-        // Dropped at the end, which stops the ticks.
+        // Dropping the set on return aborts the tick task.
         let mut ticks = JoinSet::new();
         ticks.spawn(tick(self.app.clone()));
         serve::serve(self, listener, tls, shutdown).await;
@@ -206,13 +206,13 @@ impl Admin {
 }
 
 impl App {
-    /// Traces ever begun in the view.
+    /// Returns the number of traces that the view has seen since startup.
     fn traces_seen(&self) -> u64 {
         self.parts.view.as_ref().map_or(0, |view| view.stats().traces_seen)
     }
 }
 
-fn gate(parts: &AdminContext, http: &Http) -> Authorizer {
+fn authorizer(parts: &AdminContext, http: &Http) -> Authorizer {
     Authorizer::new(http.auth.clone(), parts.token.clone(), &http.hosts)
 }
 
@@ -239,7 +239,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/targets/response", post(targets::response))
         .route("/probe", get(probe))
         .route("/config", get(config))
-        .route("/log", get(own_log).post(log_level))
+        .route("/log", get(process_log).post(log_level))
         .route("/targets", get(targets::targets))
         .route("/cluster", get(cluster::cluster))
         .route("/cluster/owner", get(cluster::owner))
@@ -268,31 +268,31 @@ fn router(app: Arc<App>) -> Router {
         .route("/-/live", get(health::live))
         .route(RELOAD_PATH, post(health::reload))
         .route("/metrics", get(health::metrics))
-        .route("/", get(page))
+        .route("/", get(index))
         .fallback(not_found)
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(app.clone(), guard))
         .with_state(app)
 }
 
-/// Work that may wait for a lock or walk the view, on a thread that may wait.
+/// Runs work that may wait for a lock or scan the view on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|_| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "the answer was ended by a bug; the log has the details")
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "the request handler panicked; see the gateway's process log")
     })
 }
 
-/// One snapshot. Errors: 503 when it is not there in time.
+/// Takes a status snapshot. Fails with 503 on timeout.
 async fn snapshot(app: &App) -> Result<StatusSnapshot, ApiError> {
     let source = app.parts.status.clone();
-    match timeout(ANSWER_MAX, blocking(move || source.snapshot())).await {
-        Ok(taken) => taken,
-        Err(_) => Err(ApiError::busy(format!("the store did not answer within {} s", ANSWER_MAX.as_secs()))),
+    match timeout(SNAPSHOT_TIMEOUT, blocking(move || source.snapshot())).await {
+        Ok(result) => result,
+        Err(_) => Err(ApiError::busy(format!("the store did not respond within {} s", SNAPSHOT_TIMEOUT.as_secs()))),
     }
 }
 
-/// Once a second: samples the history, publishes the status to the streams, and evicts what is older than the view's window.
+/// Once per second, samples the history, publishes the status to the event streams, and expires old data in the view.
 async fn tick(app: Arc<App>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -315,10 +315,11 @@ async fn current_status(State(app): State<Arc<App>>) -> Result<Response, ApiErro
     Ok(json(StatusCode::OK, &status::status(&app.parts, &snapshot)))
 }
 
-/// Makes this gateway hand over and exit. Errors: 409 when no other member could take over.
+/// Makes this gateway hand over its backlog and exit. Fails with 409 if clustering is disabled.
 async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     if app.parts.cluster.is_alone() {
-        let why = "this gateway has no `cluster`, so no member could take what it holds: end the process instead; its log stays";
+        let why = "clustering is disabled, so no member can take over the backlog; stop the process instead, which \
+            keeps the WAL";
         return Err(ApiError::new(StatusCode::CONFLICT, why));
     }
     app.parts.leave.trigger();
@@ -327,22 +328,22 @@ async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
 
 async fn history(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let window_s = Query::parse(uri.query()).number("window_s")?.unwrap_or(SAMPLES_MAX as u64);
-    Ok(json(StatusCode::OK, &app.history.answer(window_s)))
+    Ok(json(StatusCode::OK, &app.history.window(window_s)))
 }
 
 async fn config(State(app): State<Arc<App>>) -> Response {
     let ConfigStatus { page, refused, needs_restart, at_start, .. } = &*app.parts.reloads.shown();
     let mut waiting = preview::changes(at_start, &page.explain, needs_restart);
     waiting.retain(|change| change.needs_restart);
-    json(StatusCode::OK, &ConfigAnswer { page, refused, needs_restart, waiting })
+    json(StatusCode::OK, &ConfigResponse { page, refused, needs_restart, waiting })
 }
 
-/// The recent lines of the process log, and its level.
-async fn own_log() -> Response {
+/// Returns the recent lines of the process log and its level.
+async fn process_log() -> Response {
     json(StatusCode::OK, &serde_json::json!({ "level": logging::filter(), "lines": logging::last_lines() }))
 }
 
-/// `level`: as `gateway log-level` takes it.
+/// Sets the log level. The `level` parameter has the syntax of `gateway log-level`.
 async fn log_level(uri: Uri) -> Result<Response, ApiError> {
     logging::set_filter(Query::parse(uri.query()).text("level")).map_err(ApiError::bad)?;
     Ok(json(StatusCode::OK, &serde_json::json!({ "level": logging::filter() })))
@@ -353,20 +354,20 @@ async fn probe(State(app): State<Arc<App>>) -> Response {
     json(StatusCode::OK, &shown)
 }
 
-async fn page(uri: Uri, headers: HeaderMap) -> Response {
+async fn index(uri: Uri, headers: HeaderMap) -> Response {
     assets::file(&uri, &headers)
 }
 
 async fn not_found(method: Method, uri: Uri, headers: HeaderMap) -> Response {
     match uri.path() {
-        path if is_api(path) => ApiError::missing("there is no such path in this API").into_response(),
+        path if is_api(path) => ApiError::missing("unknown API path").into_response(),
         _ if method == Method::GET || method == Method::HEAD => assets::file(&uri, &headers),
-        _ => text(StatusCode::NOT_FOUND, "there is nothing here"),
+        _ => text(StatusCode::NOT_FOUND, "not found"),
     }
 }
 
 async fn wrong_method(uri: Uri) -> Response {
-    let error = ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "this path does not take that method");
+    let error = ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed for this path");
     if is_api(uri.path()) { error.into_response() } else { text(error.status, &error.message) }
 }
 
@@ -377,18 +378,21 @@ fn is_api(path: &str) -> bool {
 /// Authorises the request, and adds the security headers to the response.
 async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let Some(connection) = request.extensions().get::<Connection>().copied() else {
-        return with_headers(text(StatusCode::INTERNAL_SERVER_ERROR, "a request without a connection"));
+        return with_headers(text(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal error: the request has no connection information",
+        ));
     };
-    let verdict = app.gate.load().authorize(request.method(), request.uri(), request.headers(), connection);
-    with_headers(match verdict {
+    let decision = app.authorizer.load().authorize(request.method(), request.uri(), request.headers(), connection);
+    with_headers(match decision {
         Decision::Pass => next.run(request).await,
-        Decision::SetCookie { cookie, to } => welcome(&cookie, &to),
+        Decision::SetCookie { cookie, to } => redirect_with_cookie(&cookie, &to),
         Decision::Refuse { status, message, challenge } => refuse(&request, status, message, challenge),
     })
 }
 
-fn welcome(cookie: &str, to: &str) -> Response {
-    let mut response = text(StatusCode::SEE_OTHER, "welcome");
+fn redirect_with_cookie(cookie: &str, to: &str) -> Response {
+    let mut response = text(StatusCode::SEE_OTHER, "redirecting");
     for (name, value) in [(header::SET_COOKIE, cookie), (header::LOCATION, to)] {
         if let Ok(value) = HeaderValue::from_str(value) {
             response.headers_mut().insert(name, value);
@@ -402,11 +406,12 @@ fn refuse(request: &Request, status: StatusCode, message: String, challenge: Opt
     let mut response = if is_api(request.uri().path()) {
         ApiError::new(status, message).into_response()
     } else if status == StatusCode::UNAUTHORIZED && header("accept").contains("text/html") {
-        // A link on a foreign page brings no strict cookie; loading again from here does.
-        let again =
+        // Browsers omit a SameSite=Strict cookie when they follow a link from another site, but send it on a refresh.
+        let refresh =
             if header("sec-fetch-site") == "cross-site" { "<meta http-equiv=\"refresh\" content=\"0\">" } else { "" };
         let page = format!(
-            "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">{again}<title>Bulkhead</title><h1>Bulkhead</h1><p>{}</p></html>",
+            "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">{refresh}\
+             <title>Bulkhead</title><h1>Bulkhead</h1><p>{}</p></html>",
             message.replace('&', "&amp;").replace('<', "&lt;")
         );
         api_error::typed(status, "text/html; charset=utf-8", page)

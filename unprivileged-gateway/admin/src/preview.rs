@@ -1,7 +1,9 @@
-//! `POST /api/v1/config/diff`: what another configuration would change. Nothing is applied and no host is contacted.
+//! `POST /api/v1/config/diff`: previews what another configuration would change. Nothing is applied and no host is
+//! contacted.
 //!
-//! Variables come with the request; this process's own could otherwise be read through any key. Limitation: targets are predicted from those that
-//! are discovered now, and rules are tried on recent records, which the rules in force have let through.
+//! Environment variables come with the request, because a client could otherwise read this process's variables through
+//! any key. The preview is an estimate: targets are predicted from those that are discovered now, and rules are tried
+//! on recent records, which have already passed the active rules.
 
 use crate::api_error::{ApiError, json};
 use crate::{AdminContext, App, blocking};
@@ -18,17 +20,17 @@ use store::intake::IncomingFrame;
 use store::{Store, frame_codec};
 use telemetry::source::Source;
 
-/// The newest bytes of each WAL that `process` is tried on.
+/// How many of the newest bytes of each WAL the `process` stages are tried on.
 const SAMPLE_BYTES: usize = 4 << 20;
 /// The maximum of [`preview_bytes`].
 const PREVIEW_BYTES_MAX: usize = 64 << 20;
-/// They decide defaults.
+/// The variables that are read from this process, because defaults depend on them.
 const PUBLIC_VARIABLES: [&str; 7] =
     ["HOSTNAME", "K8S_NODE_NAME", "HOME", "PATH", "STATE_DIRECTORY", "XDG_STATE_HOME", "BULKHEAD_PROBE_SOCKET"];
 
 #[derive(Deserialize)]
 struct Candidate {
-    /// Name and text.
+    /// The name and contents of each file.
     files: Vec<(String, String)>,
     #[serde(default)]
     variables: BTreeMap<String, String>,
@@ -66,7 +68,7 @@ pub(super) struct KeyChange {
 
 #[derive(Serialize)]
 struct DroppedShare {
-    /// Which rules, and what they were tried on.
+    /// Describes the rules and the data that they were tried on.
     by: String,
     dropped: u64,
     of: u64,
@@ -75,7 +77,7 @@ struct DroppedShare {
 #[derive(Serialize)]
 struct Preview {
     changes: Vec<KeyChange>,
-    /// Nothing changes, not even a secret.
+    /// Whether the configurations are identical, including their secrets.
     is_same: bool,
     needs_restart: Vec<&'static str>,
     targets_won: Vec<String>,
@@ -86,31 +88,31 @@ struct Preview {
 
 pub(super) async fn diff(State(app): State<Arc<App>>, body: axum::body::Bytes) -> Result<Response, ApiError> {
     let candidate = serde_json::from_slice(&body)
-        .map_err(|e| ApiError::bad(format!(r#"send {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
+        .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
     let _permit = app.wal_searches.clone().acquire_owned().await;
     blocking(move || Ok(json(StatusCode::OK, &preview(&app.parts, &candidate)?))).await?
 }
 
-fn refused(why: impl ToString) -> ApiError {
+fn invalid_config(why: impl ToString) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, why.to_string())
 }
 
 fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<Preview, ApiError> {
     let ((store, old), status) = (parts.wal.store()?, parts.reloads.shown());
     let request = Request { overrides: status.overrides.clone(), ..Request::default() };
-    let loaded = config::load_with_texts(&request, &candidate.files, candidate).map_err(refused)?;
+    let loaded = config::load_with_texts(&request, &candidate.files, candidate).map_err(invalid_config)?;
     let new = &loaded.config;
     if preview_bytes(new) > PREVIEW_BYTES_MAX {
         let mib = PREVIEW_BYTES_MAX >> 20;
-        return Err(refused(format!(
-            "the configuration is valid, but a preview of its jobs and targets would take more than {mib} MiB; \
+        return Err(invalid_config(format!(
+            "the configuration is valid, but a preview of its jobs and targets would need more than {mib} MiB; \
              compare the output of `gateway config print` instead"
         )));
     }
     let (_, needs_restart) = config::restart_only::retain_fixed(&old, new.clone());
     let found = discovered(&parts.targets.registry.jobs());
     let [before, after] = [&*old, new].map(|config| {
-        dry_run::jobs(&config.scrape.clone().unwrap_or_default(), &found, &Default::default()).map_err(refused)
+        dry_run::jobs(&config.scrape.clone().unwrap_or_default(), &found, &Default::default()).map_err(invalid_config)
     });
     let (before, after) = (urls(&before?), after?);
     let changes = changes(&status.page.explain, &loaded.explain(), &needs_restart);
@@ -160,7 +162,7 @@ fn preview_bytes(config: &Config) -> usize {
     jobs.sum::<usize>() + ENTRY_BYTES * config.send.all().count()
 }
 
-/// Values are as shown, with secrets masked. The defaults of a new section are left out.
+/// Lists the changed keys, with secrets masked. The defaults of a new section are omitted.
 pub(super) fn changes(old: &[Explained], new: &[Explained], needs_restart: &[&str]) -> Vec<KeyChange> {
     let mut values: BTreeMap<&str, [Option<&Explained>; 2]> = BTreeMap::new();
     for (side, list) in [old, new].into_iter().enumerate() {
@@ -184,7 +186,7 @@ fn discovered(jobs: &Jobs) -> Vec<Labels> {
     let all = jobs.values().flat_map(|job| {
         job.targets.iter().map(|target| &target.discovered).chain(job.dropped.iter().map(|dropped| &dropped.discovered))
     });
-    // Without the job's defaults, which would win over the new ones.
+    // Omit the job's current defaults, which would override the new ones.
     all.map(|target| {
         let mut labels = Default::default();
         target.source.describe(&mut labels);
@@ -211,9 +213,9 @@ fn dropped_series(parts: &AdminContext, jobs: &Jobs) -> Vec<DroppedShare> {
     let mut counts = BTreeMap::<_, (u64, u64)>::new();
     parts.view.iter().filter(|_| !by_target.is_empty()).for_each(|view| {
         view.each_series(|labels| {
-            // A scrape's own series are not relabelled.
-            let is_own = labels.get("__name__") == "up" || labels.get("__name__").starts_with("scrape_");
-            if let Some(job) = by_target.get(&identity(&labels)).filter(|_| !is_own) {
+            // The synthetic series of a scrape are not relabelled.
+            let is_synthetic = labels.get("__name__") == "up" || labels.get("__name__").starts_with("scrape_");
+            if let Some(job) = by_target.get(&identity(&labels)).filter(|_| !is_synthetic) {
                 let (dropped, of) = counts.entry(&job.id).or_default();
                 (*dropped, *of) =
                     (*dropped + u64::from(!job.settings.metric_relabel.apply(&mut labels.edit())), *of + 1);
@@ -222,12 +224,16 @@ fn dropped_series(parts: &AdminContext, jobs: &Jobs) -> Vec<DroppedShare> {
     });
     counts
         .into_iter()
-        .map(|(job, (dropped, of))| DroppedShare { by: format!("metric_relabel of {job}, on its series"), dropped, of })
+        .map(|(job, (dropped, of))| DroppedShare {
+            by: format!("metric_relabel of {job}, applied to its series"),
+            dropped,
+            of,
+        })
         .collect()
 }
 
 fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, ApiError> {
-    let Some(stages) = store::process::Stages::new(config, &Default::default()).map_err(refused)? else {
+    let Some(stages) = store::process::Stages::new(config, &Default::default()).map_err(invalid_config)? else {
         return Ok(Vec::new());
     };
     let mut shares = Vec::new();
@@ -238,7 +244,7 @@ fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, 
             let from = shard.log.newest(bytes as u64).map_err(|e| ApiError::busy(e.to_string()))?;
             frames.extend(shard.log.reader(from).read(bytes).map_err(|e| ApiError::busy(e.to_string()))?.frames);
         }
-        let mut share = DroppedShare { by: format!("process, on the newest {signal}"), dropped: 0, of: 0 };
+        let mut share = DroppedShare { by: format!("process, applied to recent {signal}"), dropped: 0, of: 0 };
         for frame in frames {
             let Ok(frame_codec::DecodedFrame { kind, intake_meta, raw }) = frame_codec::open(&frame) else { continue };
             let stored = IncomingFrame {

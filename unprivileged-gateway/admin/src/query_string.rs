@@ -1,12 +1,12 @@
 //! Parses query strings leniently.
 //!
-//! Invalid escapes stay, invalid UTF-8 is replaced, and of equal keys the first counts. Only an invalid number is an error. At most
-//! [`PAIRS_MAX`] pairs are read.
+//! Invalid escapes are kept, invalid UTF-8 is replaced, and the first of several equal keys wins. Only an invalid
+//! number is an error. At most [`PAIRS_MAX`] pairs are read.
 
 use crate::api_error::ApiError;
 use std::str::FromStr;
 
-/// Pairs that are read; the header limit bounds their bytes.
+/// The maximum number of pairs. The header limit bounds their size.
 const PAIRS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -25,37 +25,35 @@ impl Query {
         )
     }
 
-    /// Empty if it is not there.
+    /// Returns the value of `key`, or an empty string if it is missing.
     pub(super) fn text(&self, key: &str) -> &str {
         self.0.iter().find(|(name, _)| name == key).map_or("", |(_, value)| value)
     }
 
-    /// A comma-separated list.
+    /// Returns the items of a comma-separated value.
     pub(super) fn list(&self, key: &str) -> Vec<String> {
         self.text(key).split(',').filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Absent or empty is `None`. Errors: a value that is no such number.
+    /// Returns `None` if the value is missing or empty, and an error if it is not a valid `T`.
     pub(super) fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, ApiError> {
         match self.text(key) {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|_| {
                 let shown: String = text.chars().take(40).collect();
-                ApiError::bad(format!(
-                    "{key} is \"{shown}\", which is not a number it can be; leave it out or correct it"
-                ))
+                ApiError::bad(format!("{key} is \"{shown}\", which is not a valid number for this parameter"))
             }),
         }
     }
 
-    /// All pairs whose key starts with `prefix`, without it.
+    /// Returns all pairs whose key starts with `prefix`, with the prefix removed.
     pub(super) fn prefixed(&self, prefix: &str) -> Vec<(String, String)> {
-        let of = |(key, value): &(String, String)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()));
-        self.0.iter().filter_map(of).collect()
+        let strip = |(key, value): &(String, String)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()));
+        self.0.iter().filter_map(strip).collect()
     }
 }
 
-/// Percent-decoding; a plus is a space.
+/// Decodes percent escapes, and `+` as a space.
 pub(super) fn decode(text: &str) -> String {
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
     let bytes = text.as_bytes();
@@ -77,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_are_read_and_half_escapes_stay() {
+    fn escapes_are_decoded_and_invalid_ones_are_kept() {
         let query = Query::parse(Some("q=a%20b+c%C3%A9&x=%&y=%4&z=%zz&bad=%ff&empty&=v&q=second"));
         let text = |key| query.text(key).to_owned();
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The status of the configuration in force, and the channel that requests a reload and waits for its result.
+//! The status of the active configuration, and the channel for requesting a reload.
 
 use crate::{Addresses, ConfigPage};
 use arc_swap::ArcSwap;
@@ -6,19 +6,19 @@ use serde::Serialize;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Reloads that may be requested while one is under way.
-const WAITING: usize = 16;
+/// The maximum number of requests that can queue while a reload is running.
+const QUEUE_LEN: usize = 16;
 
-/// The text for the client. `Err`: nothing was changed.
-pub type Answer = Result<String, String>;
-/// The admin API's handle for requesting reloads.
-pub type ReloadRequests = mpsc::Receiver<oneshot::Sender<Answer>>;
+/// The message for the client. After an error, nothing has changed.
+pub type ReloadResult = Result<String, String>;
+/// The receiving end of the reload requests.
+pub type ReloadRequests = mpsc::Receiver<oneshot::Sender<ReloadResult>>;
 
-/// A configuration that was not taken.
+/// A reload that failed.
 #[derive(Clone, Debug, Serialize)]
 pub struct Refused {
     pub at_ms: u64,
-    /// What `gateway check` prints.
+    /// The error, as `gateway check` prints it.
     pub text: String,
 }
 
@@ -26,40 +26,40 @@ pub struct Refused {
 pub struct ConfigStatus {
     pub page: ConfigPage,
     pub at_start: Vec<config::Explained>,
-    /// Flags and variables of the start; they apply to any later file too.
+    /// The flags and environment variables from startup, which also apply to every reload.
     pub overrides: Vec<config::Override>,
     pub addresses: Addresses,
-    /// Since when it is in force.
+    /// The time at which the active configuration was loaded.
     pub loaded_ms: u64,
-    /// The newest attempt, if it failed.
+    /// The latest reload, if it failed.
     pub refused: Option<Refused>,
-    /// Keys whose new value waits for a restart.
+    /// The keys whose new value takes effect only after a restart.
     pub needs_restart: Vec<&'static str>,
 }
 
-/// The status and the request channel. Cheap to clone.
+/// The configuration status and the sender of reload requests. It is cheap to clone.
 #[derive(Clone)]
 pub struct ReloadHandle {
     shown: Arc<ArcSwap<ConfigStatus>>,
-    requests: mpsc::Sender<oneshot::Sender<Answer>>,
+    requests: mpsc::Sender<oneshot::Sender<ReloadResult>>,
 }
 
 impl ReloadHandle {
     pub fn new(shown: ConfigStatus) -> (ReloadHandle, ReloadRequests) {
-        let (requests, requested) = mpsc::channel(WAITING);
-        (ReloadHandle { shown: Arc::new(ArcSwap::from_pointee(shown)), requests }, requested)
+        let (requests, receiver) = mpsc::channel(QUEUE_LEN);
+        (ReloadHandle { shown: Arc::new(ArcSwap::from_pointee(shown)), requests }, receiver)
     }
 
     pub fn shown(&self) -> Arc<ConfigStatus> {
         self.shown.load_full()
     }
 
-    /// Reads the files again, and waits for what comes of it.
-    pub async fn reload(&self) -> Answer {
-        let (reply, answer) = oneshot::channel();
-        let gone = || "this gateway is about to end and reads no configuration".to_owned();
-        self.requests.send(reply).await.map_err(|_| gone())?;
-        answer.await.map_err(|_| gone())?
+    /// Requests a reload and waits for its result.
+    pub async fn reload(&self) -> ReloadResult {
+        let (reply, result) = oneshot::channel();
+        let shutting_down = || "cannot reload because the gateway is shutting down".to_owned();
+        self.requests.send(reply).await.map_err(|_| shutting_down())?;
+        result.await.map_err(|_| shutting_down())?
     }
 
     pub fn change(&self, change: impl FnOnce(&mut ConfigStatus)) {

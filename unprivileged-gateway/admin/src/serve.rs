@@ -1,4 +1,4 @@
-//! The listener of port 12345: HTTP/1.1, with timeouts for clients that do not send or read.
+//! The HTTP/1.1 listener of port 12345, with timeouts for clients that stop sending or reading.
 //!
 //! Connections beyond [`CONNECTIONS_MAX`] are refused.
 
@@ -22,27 +22,27 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Sleep, sleep, timeout};
 
-/// Open connections, event streams included.
+/// The maximum number of open connections, including event streams.
 pub const CONNECTIONS_MAX: usize = 256;
-/// Request line and headers, in bytes.
+/// The maximum size of the request line and headers.
 pub const HEADER_BYTES_MAX: usize = 16 << 10;
-/// Time for a TLS handshake, and for a request's headers, silence between two requests included.
+/// The timeout for a TLS handshake and for a request's headers. It includes the idle time between requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for a client to take the next bytes of an answer.
-const TAKE: Duration = Duration::from_secs(30);
-/// Time for open requests at the end.
-const DRAIN: Duration = Duration::from_secs(1);
-/// Pause after a failed accept: an immediate retry does not help when descriptors are exhausted.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long a write may stall before the connection is closed.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long open requests may take at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay after a failed `accept`. An immediate retry does not help when file descriptors are exhausted.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves until `shutdown`, then gives open requests [`DRAIN`]; event streams end immediately.
+/// Serves until `shutdown`, then waits up to [`DRAIN_TIMEOUT`] for open requests. Event streams end immediately.
 pub(super) async fn serve(
     admin: Admin,
     listener: TcpListener,
     tls: Option<Arc<tls::Server>>,
     shutdown: impl Future<Output = ()>,
 ) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let (closing, closed) = watch::channel(false);
     let mut connections = JoinSet::new();
     let mut shutdown = std::pin::pin!(shutdown);
@@ -52,24 +52,24 @@ pub(super) async fn serve(
             accepted = listener.accept() => accepted,
         };
         while connections.try_join_next().is_some() {}
-        match (accepted, places.clone().try_acquire_owned()) {
-            (Ok((socket, peer)), Ok(place)) => {
-                connections.spawn(connection(admin.router.clone(), socket, tls.clone(), closed.clone(), place));
-                tracing::trace!(%peer, "page connection");
+        match (accepted, permits.clone().try_acquire_owned()) {
+            (Ok((socket, peer)), Ok(permit)) => {
+                connections.spawn(connection(admin.router.clone(), socket, tls.clone(), closed.clone(), permit));
+                tracing::trace!(%peer, "accepted an admin connection");
             }
             (Ok((_, peer)), Err(_)) => {
-                tracing::debug!(%peer, "rejected: {CONNECTIONS_MAX} connections to the page are open")
+                tracing::debug!(%peer, "refused an admin connection; {CONNECTIONS_MAX} are already open")
             }
             (Err(error), _) => {
-                tracing::warn!(%error, "http.listen: a connection could not be accepted");
-                sleep(PAUSE).await;
+                tracing::warn!(%error, "http.listen: failed to accept a connection");
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
     drop(listener);
     admin.app.ended.send_replace(true);
     let _ = closing.send(true);
-    let _ = timeout(DRAIN, async { while connections.join_next().await.is_some() {} }).await;
+    let _ = timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
 }
 
 async fn connection(
@@ -77,10 +77,10 @@ async fn connection(
     socket: TcpStream,
     tls: Option<Arc<tls::Server>>,
     closed: watch::Receiver<bool>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 ) {
     let (Ok(local), Ok(peer)) = (socket.local_addr(), socket.peer_addr()) else { return };
-    // Small answers must not wait for more.
+    // Send small responses without delay.
     let _ = socket.set_nodelay(true);
     let Some(tls) = tls else {
         return serve_connection(router, socket, Connection { local, peer, tls: false, certified: false }, closed)
@@ -106,25 +106,24 @@ async fn serve_connection(
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
     let mut connection = std::pin::pin!(http.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service));
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
         () = wait_for_shutdown(&mut closed) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
     };
-    if let Err(error) = ended {
-        tracing::trace!(%error, "page connection ended");
+    if let Err(error) = result {
+        tracing::trace!(%error, "admin connection failed");
     }
 }
 
-/// Waits for the signal that the listener closes.
 async fn wait_for_shutdown(closed: &mut watch::Receiver<bool>) {
-    // A sender that is gone means the same.
+    // A dropped sender also means shutdown.
     let _ = closed.wait_for(|closed| *closed).await;
 }
 
-/// A stream whose writes fail once the other side has taken nothing for [`TAKE`].
+/// A stream whose writes fail once the peer has read nothing for [`WRITE_TIMEOUT`].
 struct WriteTimeoutStream<S> {
     stream: S,
     stalled: Option<Pin<Box<Sleep>>>,
@@ -135,15 +134,15 @@ impl<S> WriteTimeoutStream<S> {
         WriteTimeoutStream { stream, stalled: None }
     }
 
-    /// A write that is pending starts the clock, one that went through stops it.
+    /// Starts the timer when a write is pending, and clears it when a write completes.
     fn evaluate<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
             return written;
         }
-        let clock = self.stalled.get_or_insert_with(|| Box::pin(sleep(TAKE)));
-        ready!(clock.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client takes nothing")))
+        let timer = self.stalled.get_or_insert_with(|| Box::pin(sleep(WRITE_TIMEOUT)));
+        ready!(timer.as_mut().poll(context));
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading")))
     }
 }
 

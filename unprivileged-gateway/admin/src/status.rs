@@ -14,7 +14,7 @@ use telemetry::{
 };
 use view::View;
 
-/// The whole status. Times in ms since the epoch.
+/// Builds the whole status. Times are Unix milliseconds.
 pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> Value {
     let telemetry = &parts.telemetry;
     let node = &parts.node;
@@ -73,7 +73,7 @@ pub(super) fn log_of(snapshot: &StatusSnapshot, signal: Signal) -> Option<&LogSt
 }
 
 fn signals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Map<String, Value> {
-    let of = |signal: Signal| match log_of(snapshot, signal) {
+    let signal_status = |signal: Signal| match log_of(snapshot, signal) {
         None => json!({ "served": false }),
         Some(log) => json!({
             "served": true,
@@ -88,14 +88,15 @@ fn signals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Map<String, Valu
             "closed": log.closed,
         }),
     };
-    Signal::ALL.into_iter().map(|signal| (signal.name().to_owned(), of(signal))).collect()
+    Signal::ALL.into_iter().map(|signal| (signal.name().to_owned(), signal_status(signal))).collect()
 }
 
-/// The listeners of served signals, used or not, and whatever else has counted.
+/// Lists the configured sources of the served signals, and any other source that has received records.
 fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
     let rows = parts.telemetry.sources().into_iter().filter(|row| {
-        // A row of zeros suggests that data is expected, so a source without data is listed only if it can deliver some.
-        let here = match row.source {
+        // A row of zeros suggests that data is expected, so a source without data is listed only if it can deliver
+        // some.
+        let is_configured = match row.source {
             Source::Probe => parts.probe.is_some(),
             Source::SelfMetrics | Source::HandOver => false,
             Source::Edge => !parts.telemetry.edges().peers().is_empty(),
@@ -103,7 +104,7 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
             Source::RemoteWrite => parts.reloads.shown().addresses.remote_write.is_some(),
             Source::OtlpGrpc | Source::OtlpHttp | Source::Journal | Source::Host => true,
         };
-        let listener = here && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();
+        let listener = is_configured && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();
         listener || row.accepted + row.refused > 0
     });
     rows.map(|row| {
@@ -119,7 +120,7 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
     .collect()
 }
 
-/// An element of `destinations`; `DestinationStatus` in `ui/src/api/types.ts`.
+/// An element of `destinations`. It must match `DestinationStatus` in `ui/src/api/types.ts`.
 #[derive(Serialize)]
 struct DestinationRow<'a> {
     kind: &'a str,

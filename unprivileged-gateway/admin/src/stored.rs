@@ -1,4 +1,4 @@
-//! `/api/v1/stored/logs`, `spans` and `profile`: the queries of [`crate::explore`] over everything on the disk.
+//! `/api/v1/stored/logs`, `spans` and `profile`: runs the queries of [`crate::explore`] on all records in the WAL.
 
 use crate::api_error::{ApiError, json};
 use crate::explore::{encode_profile, filter, profile_query, trace_query};
@@ -13,18 +13,22 @@ use std::sync::Arc;
 use view::stored::{self, ReadError};
 use wal::Log;
 
-type Answer = Result<Response, ApiError>;
+type ApiResult = Result<Response, ApiError>;
 
-async fn read(app: &App, signal: Signal, query: impl FnOnce(&[Log], &Config) -> Answer + Send + 'static) -> Answer {
+async fn read(
+    app: &App,
+    signal: Signal,
+    query: impl FnOnce(&[Log], &Config) -> ApiResult + Send + 'static,
+) -> ApiResult {
     let (store, config) = app.parts.wal.store()?;
     let shards: Vec<Log> = store.shards(signal).iter().map(|shard| shard.log.clone()).collect();
     if shards.is_empty() {
-        let text = format!("this gateway stores no {signal}: configure a destination or the local view");
+        let text = format!("this gateway stores no {signal}; configure a destination or the local view");
         return Err(ApiError::missing(text));
     }
     let permit = app.wal_searches.clone().acquire_owned().await;
     blocking(move || {
-        // Held by the work, which outlives a client that hangs up.
+        // The task holds the permit, because it keeps running if the client disconnects.
         let _permit = permit;
         query(&shards, &config)
     })
@@ -32,13 +36,10 @@ async fn read(app: &App, signal: Signal, query: impl FnOnce(&[Log], &Config) -> 
 }
 
 fn unreadable(error: ReadError) -> ApiError {
-    ApiError::new(
-        StatusCode::INTERNAL_SERVER_ERROR,
-        format!("the WAL cannot be read: {error}; see `gateway wal verify`"),
-    )
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot read the WAL: {error}; run `gateway wal verify`"))
 }
 
-pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
     read(&app, Signal::Logs, move |shards, config| {
         let page = stored::lines(shards, config, &filter(&query)?, query.number("cursor")?);
@@ -47,7 +48,7 @@ pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     .await
 }
 
-pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
     read(&app, Signal::Traces, move |shards, _| {
         let page = stored::spans(shards, &trace_query(&query)?, query.text("trace_id"), query.number("cursor")?);
@@ -56,11 +57,11 @@ pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     .await
 }
 
-pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
-    let requested = profile_query(&app, &query)?;
+    let search = profile_query(&app, &query)?;
     read(&app, Signal::Profiles, move |shards, _| {
-        encode_profile(stored::profile(shards, &requested).map_err(unreadable)?, query.text("format"))
+        encode_profile(stored::profile(shards, &search).map_err(unreadable)?, query.text("format"))
     })
     .await
 }

@@ -1,31 +1,30 @@
-//! What a destination is doing, in one line of words: the bottleneck first.
+//! Describes the state of a destination in one line, with the bottleneck first.
 //!
-//! Pure: made of the same [`DestinationStatus`] that the numbers of `/api/v1/status` come from, so that the web UI, `gateway top` and scripts read
-//! the same sentence. A backend's error text is cut; escaping it is left to the client.
+//! The line is computed from the same [`DestinationStatus`] as the numbers of `/api/v1/status`, so the web UI, `gateway
+//! top` and scripts all show the same text. A backend's error text is truncated, and the client must escape it.
 
 use model::signal::Signal;
 use store::{AT_MOST, MAX_AGE, QUARANTINE_FULL, VIEW};
 use telemetry::{Condition, DestinationState, DestinationStatus, Refusal, Rejection, Suspects, is_recent};
 
-/// A shorter wait is normal. Unit: seconds.
+/// A backlog that is younger than this is normal and is not mentioned.
 const BEHIND_S: f64 = 10.0;
 /// How long the line names the source of rejected records.
 const REJECTION_SHOWN_MS: u64 = 60_000;
-/// Longest part of a backend's answer, which begins with the status and the requested URL.
+/// The maximum length of a backend's error text, which begins with the status and the request URL.
 const TEXT_BYTES_MAX: usize = 320;
 
-/// `now_ms`: Unix milliseconds.
 pub(super) fn summary(status: &DestinationStatus, now_ms: u64) -> String {
     let mut parts = vec![state(status, now_ms)];
     parts.extend(rejection(status, now_ms));
-    let gone = given_up(status);
-    if gone > 0 {
-        parts.push(format!("{} dropped permanently", counted(gone, "record")));
+    let dropped = given_up(status);
+    if dropped > 0 {
+        parts.push(format!("{} dropped permanently", counted(dropped, "record")));
     }
     parts.join("; ")
 }
 
-/// Records that the destination should have got and that one of its settings has deleted.
+/// Counts the records that were dropped by `at_most`, `max_age` or a full quarantine instead of being delivered.
 pub(super) fn given_up(status: &DestinationStatus) -> u64 {
     let rules = status.ledgers.iter().flat_map(|ledger| &ledger.dropped);
     let is_given_up = |rule: &str| [AT_MOST, MAX_AGE, QUARANTINE_FULL].contains(&rule);
@@ -42,24 +41,24 @@ fn rejection(status: &DestinationStatus, now_ms: u64) -> Option<String> {
     let Rejection { at_ms, text, from, .. } = newest_rejection(&status.condition)?;
     let is_explained = refusal.is_some() || suspects.as_ref().is_some_and(|suspects| suspects.others_accepted);
     let is_shown = *is_quarantine_full || !is_explained && now_ms.saturating_sub(*at_ms) < REJECTION_SHOWN_MS;
-    is_shown.then(|| format!("rejected records{}: {}", whose(from), cut(text)))
+    is_shown.then(|| format!("rejected records{}: {}", from_source(from), truncate(text)))
 }
 
-fn whose(from: &str) -> String {
-    if from.is_empty() { String::new() } else { format!(" of {}", cut(from)) }
+fn from_source(from: &str) -> String {
+    if from.is_empty() { String::new() } else { format!(" from {}", truncate(from)) }
 }
 
 fn state(status: &DestinationStatus, now_ms: u64) -> String {
     let totals = status.totals();
     let (waiting, oldest_s) = (totals.waiting.records, totals.waiting.oldest_age_s);
     let Condition { suspects, limited, failing_since_ms, accepted_at_ms, refusal, .. } = &status.condition;
-    let last_error = status.last_error.as_ref().map_or("no answer", |error| &error.text);
+    let last_error = status.last_error.as_ref().map_or("no response", |error| &error.text);
     let time_since = |since_ms: u64| age(now_ms.saturating_sub(since_ms) as f64 / 1000.0);
     if status.state == DestinationState::Removed {
         return match waiting {
-            0 => "not configured any more, nothing waits".to_owned(),
+            0 => "no longer configured; no backlog".to_owned(),
             _ => format!(
-                "not configured any more; {} held until it is configured again or forgotten",
+                "no longer configured; {} kept until it is configured again or removed with `gateway wal forget`",
                 counted(waiting, "record")
             ),
         };
@@ -67,42 +66,47 @@ fn state(status: &DestinationStatus, now_ms: u64) -> String {
     if waiting == 0 {
         let has_finished_any = totals.sent + totals.quarantined + totals.dropped + totals.damaged > 0;
         let is_new = !has_finished_any && status.condition.rejections.is_empty() && status.info.kind != VIEW.0;
-        return if is_new { "nothing to send yet" } else { "nothing waits" }.to_owned();
+        return if is_new { "nothing to send yet" } else { "no backlog" }.to_owned();
     }
     if status.condition.is_quarantine_full {
         return "stopped because the quarantine is full".to_owned();
     }
     if let Some(Refusal { signals, since_ms, text, .. }) = refusal {
-        // A signal without a backlog sends no requests, so only its past shows that it is accepted.
+        // A signal without a backlog sends no requests, so only earlier deliveries show that it is accepted.
         let accepts_others = status.ledgers.iter().any(|ledger| !signals.contains(&ledger.signal) && ledger.sent > 0);
         let names: Vec<&str> = signals.iter().map(|signal| signal.name()).collect();
-        let what = if accepts_others { format!("all {}", names.join(" and ")) } else { "everything".to_owned() };
-        return format!("refuses {what} for {}: {}", time_since(*since_ms), cut(text));
+        let what = if accepts_others { format!("all {}", names.join(" and ")) } else { "all requests".to_owned() };
+        return format!("has refused {what} for {}: {}", time_since(*since_ms), truncate(text));
     }
     if let Some(Suspects { records, from, text, others_accepted: true, .. }) = suspects {
-        return format!("waits for {}{}: {}, others get through", counted(*records, "record"), whose(from), cut(text));
+        return format!(
+            "retrying {}{} while others are accepted: {}",
+            counted(*records, "record"),
+            from_source(from),
+            truncate(text)
+        );
     }
-    let pace = pace(status);
+    let throughput = throughput(status);
     if let Some(since) = failing_since_ms.filter(|_| status.state == DestinationState::Retrying && limited.is_empty()) {
-        // Records are rejected only by a backend that works.
-        let worked_at_ms = (*accepted_at_ms).max(newest_rejection(&status.condition).map(|newest| newest.at_ms));
-        if worked_at_ms.is_some_and(|at_ms| is_recent(at_ms, now_ms)) {
-            return format!("{pace}; tries again: {}", cut(last_error));
+        // A rejection also shows that the backend is up.
+        let responded_at_ms = (*accepted_at_ms).max(newest_rejection(&status.condition).map(|newest| newest.at_ms));
+        if responded_at_ms.is_some_and(|at_ms| is_recent(at_ms, now_ms)) {
+            return format!("{throughput}; retrying: {}", truncate(last_error));
         }
-        return format!("down for {}: {}", time_since(since), cut(last_error));
+        return format!("down for {}: {}", time_since(since), truncate(last_error));
     }
     let limited = match &limited[..] {
         [] => String::new(),
-        [stream] => format!("; stream {} is limited", cut(stream)),
-        [stream, others @ ..] => format!("; stream {} and {} more are limited", cut(stream), others.len()),
+        [stream] => format!("; stream {} is rate-limited", truncate(stream)),
+        [stream, others @ ..] => format!("; stream {} and {} more are rate-limited", truncate(stream), others.len()),
     };
     let behind =
         if oldest_s > BEHIND_S && limited.is_empty() { format!("; {} behind", age(oldest_s)) } else { String::new() };
-    format!("{pace}{behind}{limited}")
+    format!("{throughput}{behind}{limited}")
 }
 
-/// "takes 106,000 lines/s, p99 435 ms"
-fn pace(status: &DestinationStatus) -> String {
+/// Formats the throughput and latency, such as "accepts 106,000 lines/s, p99 435 ms".
+fn throughput(status: &DestinationStatus) -> String {
     let unit = match status.info.signals[..] {
         [Signal::Logs] => "lines",
         [Signal::Traces] => "spans",
@@ -111,22 +115,22 @@ fn pace(status: &DestinationStatus) -> String {
         _ => "records",
     };
     match status.condition.pace {
-        Some(pace) => format!("takes {} {unit}/s, p99 {} ms", rounded(pace.records_per_s), rounded(pace.p99_ms)),
-        None => "was sent nothing lately".to_owned(),
+        Some(pace) => format!("accepts {} {unit}/s, p99 {} ms", rounded(pace.records_per_s), rounded(pace.p99_ms)),
+        None => "no recent requests".to_owned(),
     }
 }
 
-/// Three significant digits, with a thousands separator.
+/// Rounds to three significant digits and adds thousands separators.
 fn rounded(number: f64) -> String {
     if number < 10.0 {
         let text = format!("{number:.1}");
         return text.strip_suffix(".0").unwrap_or(&text).to_owned();
     }
     let unit = 10f64.powi((number.log10().floor() as i32 - 2).max(0));
-    apart(((number / unit).round() * unit) as u64)
+    with_separators(((number / unit).round() * unit) as u64)
 }
 
-fn apart(number: u64) -> String {
+fn with_separators(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
     for (i, digit) in digits.chars().enumerate() {
@@ -139,10 +143,10 @@ fn apart(number: u64) -> String {
 }
 
 fn counted(number: u64, what: &str) -> String {
-    format!("{} {what}{}", apart(number), if number == 1 { "" } else { "s" })
+    format!("{} {what}{}", with_separators(number), if number == 1 { "" } else { "s" })
 }
 
-/// In the largest unit that gives at least 1.
+/// Formats a duration in the largest unit that gives a value of at least 1.
 fn age(seconds: f64) -> String {
     let seconds = seconds as u64;
     match seconds {
@@ -153,7 +157,7 @@ fn age(seconds: f64) -> String {
     }
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default();
     match line.floor_char_boundary(TEXT_BYTES_MAX) {
         end if end < line.len() => format!("{}…", &line[..end]),
@@ -194,14 +198,14 @@ mod tests {
         }
     }
 
-    fn of(change: impl Fn(&mut DestinationStatus)) -> String {
+    fn summary_with(change: impl Fn(&mut DestinationStatus)) -> String {
         let mut status = status();
         change(&mut status);
         summary(&status, NOW_MS)
     }
 
     #[test]
-    fn the_backlog_leaves_out_backends_that_are_down_or_limiting() {
+    fn the_backlog_excludes_backends_that_are_down_or_limiting() {
         let backlog = |change: fn(&mut DestinationStatus)| {
             let mut backend = status();
             backend.ledgers[0].waiting.oldest_age_s = 42.0;
@@ -216,21 +220,21 @@ mod tests {
 
     #[test]
     fn the_bottleneck_is_named() {
-        assert_eq!(of(|_| {}), "takes 106,000 lines/s, p99 435 ms");
+        assert_eq!(summary_with(|_| {}), "accepts 106,000 lines/s, p99 435 ms");
         assert_eq!(
-            of(|s| s.condition.limited = vec!["{app=\"x\"}".to_owned()]),
-            "takes 106,000 lines/s, p99 435 ms; stream {app=\"x\"} is limited"
+            summary_with(|s| s.condition.limited = vec!["{app=\"x\"}".to_owned()]),
+            "accepts 106,000 lines/s, p99 435 ms; stream {app=\"x\"} is rate-limited"
         );
         assert_eq!(
-            of(|s| s.ledgers[0].waiting.oldest_age_s = 200.0),
-            "takes 106,000 lines/s, p99 435 ms; 3 min behind"
+            summary_with(|s| s.ledgers[0].waiting.oldest_age_s = 200.0),
+            "accepts 106,000 lines/s, p99 435 ms; 3 min behind"
         );
         let down = |s: &mut DestinationStatus| {
             s.state = DestinationState::Retrying;
             s.condition.failing_since_ms = Some(NOW_MS - 200_000);
             s.condition.pace = None;
         };
-        assert_eq!(of(down), "down for 3 min: connection refused");
+        assert_eq!(summary_with(down), "down for 3 min: connection refused");
         let suspects = Suspects {
             records: 1,
             from: "shop/cart".to_owned(),
@@ -239,14 +243,14 @@ mod tests {
             others_accepted: true,
         };
         assert_eq!(
-            of(|s| {
+            summary_with(|s| {
                 down(s);
                 s.condition.suspects = Some(suspects.clone());
             }),
-            "waits for 1 record of shop/cart: HTTP 500 invalid name, others get through"
+            "retrying 1 record from shop/cart while others are accepted: HTTP 500 invalid name"
         );
         assert_eq!(
-            of(|s| {
+            summary_with(|s| {
                 down(s);
                 s.condition.suspects = Some(Suspects { others_accepted: false, ..suspects.clone() });
             }),
@@ -262,13 +266,13 @@ mod tests {
             s.state = DestinationState::Refused;
             s.condition.refusal = Some(Refusal::new(Signal::Logs, NOW_MS - 200_000, text.clone()));
         };
-        assert_eq!(of(refused), format!("refuses everything for 3 min: {text}"));
+        assert_eq!(summary_with(refused), format!("has refused all requests for 3 min: {text}"));
         assert_eq!(
-            of(|s| {
+            summary_with(|s| {
                 refused(s);
                 s.ledgers.push(LedgerSnapshot { sent: 1, ..LedgerSnapshot::new(Signal::Traces) });
             }),
-            format!("refuses all logs for 3 min: {text}")
+            format!("has refused all logs for 3 min: {text}")
         );
     }
 
@@ -284,48 +288,48 @@ mod tests {
             s.condition.pace = Some(Pace { records_per_s: 0.0, p99_ms: 2.0 });
         };
         assert_eq!(
-            of(|s| rejected(s, 1_000)),
-            "takes 0 lines/s, p99 2 ms; tries again: connection refused; rejected records of shop/cart: HTTP 500"
+            summary_with(|s| rejected(s, 1_000)),
+            "accepts 0 lines/s, p99 2 ms; retrying: connection refused; rejected records from shop/cart: HTTP 500"
         );
-        assert_eq!(of(|s| rejected(s, 90_000)), "down for 30 s: connection refused");
+        assert_eq!(summary_with(|s| rejected(s, 90_000)), "down for 30 s: connection refused");
         assert_eq!(
-            of(|s| {
+            summary_with(|s| {
                 rejected(s, 1_000);
                 s.ledgers[0].waiting = Waiting::default();
             }),
-            "nothing waits; rejected records of shop/cart: HTTP 500"
+            "no backlog; rejected records from shop/cart: HTTP 500"
         );
         assert_eq!(
-            of(|s| {
+            summary_with(|s| {
                 rejected(s, 90_000);
                 (s.state, s.condition.is_quarantine_full) = (DestinationState::Stopped, true);
             }),
-            "stopped because the quarantine is full; rejected records of shop/cart: HTTP 500"
+            "stopped because the quarantine is full; rejected records from shop/cart: HTTP 500"
         );
     }
 
     #[test]
-    fn nothing_waits_is_reported_whatever_failed_before_and_lost_records_are_not_hidden() {
+    fn an_empty_backlog_is_reported_despite_earlier_failures_and_dropped_records_are_shown() {
         let idle = |s: &mut DestinationStatus| {
             s.ledgers[0].waiting = Waiting::default();
             s.state = DestinationState::Retrying;
         };
-        assert_eq!(of(idle), "nothing waits");
+        assert_eq!(summary_with(idle), "no backlog");
         assert_eq!(
-            of(|s| {
+            summary_with(|s| {
                 idle(s);
                 s.ledgers[0].dropped = [(MAX_AGE, 1_000), (QUARANTINE_FULL, 200), ("intake_off", 5)]
                     .map(|(rule, records)| (rule.to_owned(), records))
                     .into();
             }),
-            "nothing waits; 1,200 records dropped permanently"
+            "no backlog; 1,200 records dropped permanently"
         );
         assert_eq!(
-            of(|s| {
+            summary_with(|s| {
                 idle(s);
                 s.ledgers[0].dropped = [(AT_MOST.to_owned(), 1)].into();
             }),
-            "nothing waits; 1 record dropped permanently"
+            "no backlog; 1 record dropped permanently"
         );
     }
 }

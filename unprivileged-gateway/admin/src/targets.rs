@@ -1,7 +1,8 @@
 //! `/api/v1/targets`: scrape targets, their last results, and dropped targets with the reason.
 //!
-//! The shape is Prometheus', so that its readers work here; `jobs`, `total` and `owner` are ours. With `limit` a page of ten thousand targets is
-//! answered in milliseconds: the list is filtered unchanged, and only what is shown is written out.
+//! The response has Prometheus' format, so that its clients work unchanged; `jobs`, `total` and `owner` are additions.
+//! With `limit`, a query over ten thousand targets takes milliseconds, because the list is filtered in place and only
+//! the returned rows are serialised.
 
 use crate::api_error::{ApiError, json};
 use crate::query_string::Query;
@@ -19,50 +20,50 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of rows without `limit`.
+/// The default and maximum of `limit`.
 const ROWS_MAX: usize = 100_000;
 
 #[derive(serde::Serialize)]
-struct Answer {
+struct TargetsResponse {
     status: &'static str,
-    data: Data,
+    data: TargetsData,
 }
 
 #[derive(serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Data {
-    active_targets: Vec<Active>,
+struct TargetsData {
+    active_targets: Vec<TargetRow>,
     dropped_targets: Vec<DroppedTarget>,
-    /// By job; more may have been dropped than are kept to be shown.
+    /// The number of dropped targets per job, which may exceed the number that is listed.
     dropped_target_counts: BTreeMap<Arc<str>, usize>,
-    /// Active targets that match, shown or not.
+    /// The number of active targets that match, before `offset` and `limit` apply.
     total: usize,
-    jobs: Vec<Summary>,
+    jobs: Vec<JobSummary>,
 }
 
 #[derive(serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Active {
+struct TargetRow {
     discovered_labels: LabelsJson,
     labels: LabelsJson,
     scrape_pool: Arc<str>,
     scrape_url: String,
     global_url: String,
     last_error: Arc<str>,
-    /// Why this gateway has skipped scrapes of it since then; empty if it has not.
+    /// Why scrapes were skipped since the last one. It is empty if none were.
     last_skipped: Arc<str>,
-    /// Which samples of the last scrape were left out; empty if none were.
+    /// Describes the samples that the last scrape discarded. It is empty if there were none.
     last_warning: Arc<str>,
     last_scrape: String,
     down_since_ms: Option<i64>,
-    /// Names it within its job.
+    /// Identifies the target within its job.
     key: String,
-    /// Unit: seconds.
+    /// The duration in seconds.
     last_scrape_duration: f64,
     health: &'static str,
     scrape_interval: String,
     scrape_timeout: String,
-    /// The node that scrapes it.
+    /// The node that scrapes the target.
     owner: Arc<str>,
 }
 
@@ -73,22 +74,22 @@ struct DroppedTarget {
     scrape_pool: Arc<str>,
 }
 
-/// One job, whatever the filter.
+/// The totals of one job. Filters do not affect them.
 #[derive(Default, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Summary {
+struct JobSummary {
     id: Arc<str>,
-    /// Why it, or a part of it, is not served.
+    /// Why the job, or a part of it, cannot be scraped.
     problem: Option<String>,
-    /// What is served, but not as it was written.
+    /// Describes settings that are not applied as written.
     notice: Option<String>,
-    /// Where the search ended, if the job has no target and no problem.
+    /// The discovery step that found nothing, if the job has no targets and no problem.
     empty_reason: Option<String>,
     scrape_interval: String,
     up: usize,
     down: usize,
     unknown: usize,
-    /// Of those found, targets that another node scrapes.
+    /// The number of discovered targets that another node scrapes.
     elsewhere: usize,
     dropped: usize,
 }
@@ -115,12 +116,12 @@ fn shown_value<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     }
 }
 
-/// What is requested; everything is optional.
+/// The query parameters. An empty string means no filter.
 struct TargetsQuery {
-    /// `active`, `dropped` or `any`.
+    /// One of `active`, `dropped` and `any`.
     state: String,
     pool: String,
-    /// `up`, `down` or `unknown`.
+    /// One of `up`, `down` and `unknown`.
     health: String,
     /// Every word must occur in the labels, the URL or the error.
     words: Vec<String>,
@@ -132,9 +133,9 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
     let query = Query::parse(uri.query());
     let one_of = |key: &str, words: &[&str]| match query.text(key) {
         text if text.is_empty() || words.contains(&text) => Ok(text.to_owned()),
-        _ => Err(ApiError::bad(format!("{key} is one of {}, or left out", words.join(", ")))),
+        _ => Err(ApiError::bad(format!("{key} must be one of {}, or be omitted", words.join(", ")))),
     };
-    let question = TargetsQuery {
+    let filter = TargetsQuery {
         state: one_of("state", &["active", "dropped", "any"])?,
         pool: query.text("scrapePool").to_owned(),
         health: one_of("health", &["up", "down", "unknown"])?,
@@ -143,23 +144,25 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
         offset: query.number("offset")?.unwrap_or(0),
     };
     let (targets, node) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
-    blocking(move || json(StatusCode::OK, &Answer { status: "success", data: answer(&targets, &question, &node) }))
-        .await
+    blocking(move || {
+        json(StatusCode::OK, &TargetsResponse { status: "success", data: list_targets(&targets, &filter, &node) })
+    })
+    .await
 }
 
-/// The active target with this `scrapePool` and `key`.
-fn chosen(app: &App, uri: &Uri) -> Result<Arc<ActiveTarget>, ApiError> {
+/// Returns the active target that the `scrapePool` and `key` parameters identify.
+fn find_target(app: &App, uri: &Uri) -> Result<Arc<ActiveTarget>, ApiError> {
     let (query, all) = (Query::parse(uri.query()), app.parts.targets.loop_status.watched());
     let key = query.number("key")?;
     let found = all.iter().find(|active| *active.job == *query.text("scrapePool") && Some(active.target.key) == key);
     found.cloned().ok_or_else(|| {
-        ApiError::missing("no such target is scraped here; take scrapePool and key from /api/v1/targets")
+        ApiError::missing("this gateway does not scrape that target; use a scrapePool and key from /api/v1/targets")
     })
 }
 
-/// A target's labels after each rule.
+/// Returns a target's labels after each relabelling rule.
 pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let target = &chosen(&app, &uri)?.target;
+    let target = &find_target(&app, &uri)?.target;
     let steps = target.rules.actions().zip(target.rules.steps(&target.discovered.labels()));
     let steps: Vec<_> = steps
         .map(|(action, labels)| serde_json::json!({ "action": action.name(), "labels": labels.map(LabelsJson) }))
@@ -167,16 +170,21 @@ pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<
     Ok(json(StatusCode::OK, &serde_json::json!({ "steps": steps })))
 }
 
-/// The beginning of what a target answers now.
+/// Fetches a target and returns the start of its response.
 pub(super) async fn response(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     const SHOWN_BYTES: usize = 256 << 10;
-    let fetched = app.parts.targets.fetch_text(&*chosen(&app, &uri)?).await;
+    let fetched = app.parts.targets.fetch_text(&*find_target(&app, &uri)?).await;
     let (response, secrets) = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why))?;
     let bytes = response.body.len();
     let text = secrets.apply(&String::from_utf8_lossy(&response.body[..bytes.min(SHOWN_BYTES)]));
     Ok(json(
         StatusCode::OK,
-        &serde_json::json!({ "content_type": response.content_type, "bytes": bytes, "is_cut": bytes > SHOWN_BYTES, "text": text }),
+        &serde_json::json!({
+            "content_type": response.content_type,
+            "bytes": bytes,
+            "is_cut": bytes > SHOWN_BYTES,
+            "text": text,
+        }),
     ))
 }
 
@@ -188,9 +196,10 @@ fn health(last: &LastScrape) -> &'static str {
     }
 }
 
-fn answer(targets: &Targets, question: &TargetsQuery, node: &Arc<str>) -> Data {
+fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> TargetsData {
     let jobs = targets.registry.jobs();
-    let mut summaries: BTreeMap<Arc<str>, Summary> = jobs.values().map(|job| (job.id.clone(), summary(job))).collect();
+    let mut summaries: BTreeMap<Arc<str>, JobSummary> =
+        jobs.values().map(|job| (job.id.clone(), summary(job))).collect();
     let (mut active, mut total) = (Vec::new(), 0);
     for watched in targets.loop_status.watched().iter() {
         let last = watched.last();
@@ -202,13 +211,13 @@ fn answer(targets: &Targets, question: &TargetsQuery, node: &Arc<str>) -> Data {
                 _ => &mut summary.unknown,
             } += 1;
         }
-        let wanted = question.state != "dropped"
-            && (question.pool.is_empty() || *question.pool == *watched.job)
-            && (question.health.is_empty() || question.health == health)
-            && matches(watched, &last, &question.words);
-        if wanted {
+        let is_match = filter.state != "dropped"
+            && (filter.pool.is_empty() || *filter.pool == *watched.job)
+            && (filter.health.is_empty() || filter.health == health)
+            && matches(watched, &last, &filter.words);
+        if is_match {
             total += 1;
-            if total > question.offset && active.len() < question.limit {
+            if total > filter.offset && active.len() < filter.limit {
                 active.push(row(watched, last, health, node));
             }
         }
@@ -217,17 +226,17 @@ fn answer(targets: &Targets, question: &TargetsQuery, node: &Arc<str>) -> Data {
         let listed = jobs.get(id).map_or(0, |job| job.targets.len());
         summary.elsewhere = listed.saturating_sub(summary.up + summary.down + summary.unknown);
     }
-    let requested = |job: &&Arc<Job>| question.pool.is_empty() || *question.pool == *job.id;
-    let lost = |job: &Arc<Job>| {
+    let is_selected = |job: &&Arc<Job>| filter.pool.is_empty() || *filter.pool == *job.id;
+    let dropped_rows = |job: &Arc<Job>| {
         let job = job.clone();
-        (0..job.dropped.len()).map(move |at| lost(&job.id, &job.dropped[at]))
+        (0..job.dropped.len()).map(move |at| dropped_row(&job.id, &job.dropped[at]))
     };
-    let dropped_targets = match question.state.as_str() {
+    let dropped_targets = match filter.state.as_str() {
         "active" => Vec::new(),
-        _ => jobs.values().filter(requested).flat_map(lost).take(question.limit).collect(),
+        _ => jobs.values().filter(is_selected).flat_map(dropped_rows).take(filter.limit).collect(),
     };
     let counts = jobs.values().filter(|job| job.dropped_total > 0).map(|job| (job.id.clone(), job.dropped_total));
-    Data {
+    TargetsData {
         active_targets: active,
         dropped_targets,
         dropped_target_counts: counts.collect(),
@@ -236,30 +245,30 @@ fn answer(targets: &Targets, question: &TargetsQuery, node: &Arc<str>) -> Data {
     }
 }
 
-fn summary(job: &Arc<Job>) -> Summary {
-    Summary {
+fn summary(job: &Arc<Job>) -> JobSummary {
+    JobSummary {
         id: job.id.clone(),
         problem: job.problem.clone(),
         notice: job.notice.clone(),
         empty_reason: job.empty_reason.clone(),
         scrape_interval: print(job.settings.interval),
         dropped: job.dropped_total,
-        ..Summary::default()
+        ..JobSummary::default()
     }
 }
 
-fn lost(job: &Arc<str>, dropped: &Dropped) -> DroppedTarget {
+fn dropped_row(job: &Arc<str>, dropped: &Dropped) -> DroppedTarget {
     DroppedTarget { discovered_labels: LabelsJson(dropped.discovered.labels()), scrape_pool: job.clone() }
 }
 
 fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool {
     let target = &watched.target;
     let contains = |text: &str, word: &str| match text.is_ascii() {
-        // Most texts are ASCII: no lower-case copy of ten thousand label sets for each character that is typed.
+        // For ASCII text, avoid making a lower-case copy of ten thousand label sets on every keystroke.
         true => text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes())),
         false => text.to_lowercase().contains(word),
     };
-    // A search in masked text would reveal it letter by letter.
+    // Searching the masked query string would reveal it letter by letter.
     let path = target.path.split('?').next().unwrap_or_default();
     words.iter().all(|word| {
         contains(&target.address, word)
@@ -270,10 +279,10 @@ fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool 
     })
 }
 
-fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &Arc<str>) -> Active {
+fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &Arc<str>) -> TargetRow {
     let target = &watched.target;
     let at = last.begun_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    Active {
+    TargetRow {
         discovered_labels: LabelsJson(target.discovered.labels()),
         labels: LabelsJson(target.labels.clone()),
         scrape_pool: watched.job.clone(),

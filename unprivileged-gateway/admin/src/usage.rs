@@ -13,7 +13,7 @@ const MONTH_S: f64 = 30.0 * 86_400.0;
 
 #[derive(serde::Serialize)]
 struct PricedRow {
-    /// Of the current rate.
+    /// The cost of 30 days at the current rate.
     cost_per_month: Option<f64>,
     #[serde(flatten)]
     row: UsageRow,
@@ -25,7 +25,7 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
         by => DIMENSIONS
             .iter()
             .position(|name| *name == by)
-            .ok_or_else(|| ApiError::bad("by is service, namespace or app"))?,
+            .ok_or_else(|| ApiError::bad("by must be service, namespace or app"))?,
     };
     let price = app.parts.wal.store()?.1.usage.as_ref().map(|usage| usage.price_per_gb);
     let since_ms = app.parts.telemetry.started_ms();

@@ -1,6 +1,6 @@
-//! The routes `/api/v1/wal/*`, which `gateway wal` uses while a gateway holds the folder.
+//! The `/api/v1/wal/*` routes, which `gateway wal` uses while a gateway has locked the storage directory.
 //!
-//! [`WalAdmin`] does the work, on a blocking thread since it reads the disk.
+//! [`WalAdmin`] does the work, on a blocking thread because it reads from disk.
 
 use crate::api_error::{ApiError, json};
 use crate::query_string::{Query, decode};
@@ -16,169 +16,178 @@ use store::quarantine::Selection;
 use telemetry::now_ns;
 use wal::DestinationId;
 
-/// Rows of one page of the quarantine list, by default, and at most.
-const ROWS: usize = 100;
+/// The default page size of the quarantine list.
+const DEFAULT_ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
 
-/// The operator's commands on the WALs. Called on a thread that may wait for the disk.
+/// The operator's commands on the WALs. The methods are called on a blocking thread.
 pub trait WalAdmin: Send + Sync + 'static {
-    /// Bytes, segments and cursors of every log.
+    /// Returns the size, segments and cursors of every WAL.
     fn stats(&self) -> Result<Value, ApiError>;
-    /// At most `limit` quarantined records, newest first, older than `before` if it is given.
+    /// Returns at most `limit` quarantined items, newest first, and only those older than `before` if it is given.
     fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<Value, ApiError>;
-    /// One quarantined record, payload included. Errors: 404 when it is not held.
+    /// Returns one quarantined item with its payload. Fails with 404 if it does not exist.
     fn quarantined(&self, id: u64) -> Result<Value, ApiError>;
-    /// Gives up what waits for a destination that is no longer configured. Errors: 404 unknown, 409 still configured.
+    /// Deletes the backlog of a destination. Fails with 404 if it is unknown, and with 409 if it is still configured.
     fn forget(&self, kind: &str, name: &str) -> Result<Value, ApiError>;
-    /// Puts the records that a destination fails on into quarantine. Errors: 404 unknown, 409 when it fails on none.
+    /// Quarantines the records that a destination keeps failing on. Fails with 404 if the destination is unknown, and
+    /// with 409 if there are no such records.
     fn set_aside(&self, destination: &DestinationId) -> Result<Value, ApiError> {
         let _ = destination;
-        Err(closed())
+        Err(no_wal())
     }
-    /// Sends held records to a destination again. Slow. Errors: 404 unknown, 409 while something else is sent again.
-    fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: TimeRange) -> Result<Value, ApiError> {
-        let _ = (destination, wanted, span);
-        Err(closed())
+    /// Sends retained records to a destination again, which can be slow. Fails with 404 if the destination is unknown,
+    /// and with 409 during another replay or a purge.
+    fn replay(
+        &self,
+        destination: &DestinationId,
+        only_signal: Option<Signal>,
+        range: TimeRange,
+    ) -> Result<Value, ApiError> {
+        let _ = (destination, only_signal, range);
+        Err(no_wal())
     }
-    /// Sends quarantined records to their destinations again. Slow. Errors: 409 while something else is sent again.
+    /// Sends quarantined items again, which can be slow. Fails with 409 during another replay or a purge.
     fn replay_quarantine(&self, selection: &Selection) -> Result<Value, ApiError> {
         let _ = selection;
-        Err(closed())
+        Err(no_wal())
     }
-    /// Describes quarantined records, and deletes them if confirmed. Slow. Errors: 409 during a replay or a purge.
+    /// Lists quarantined items and deletes them if `is_confirmed`. Fails with 409 during a replay or another purge.
     fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<Value, ApiError> {
         let _ = (selection, is_confirmed);
-        Err(closed())
+        Err(no_wal())
     }
-    /// Reads every record of every log. Slow.
+    /// Reads every record of every WAL, which can be slow.
     fn verify(&self) -> Result<Value, ApiError>;
-    /// One page of a log's frames from number `from` on, as stored. Errors: 404 when there is no such log.
+    /// Returns one page of a WAL's frames, starting at sequence number `from`. Fails with 404 if the WAL is unknown.
     fn export(&self, log: &str, from: u64) -> Result<Value, ApiError> {
         let _ = (log, from);
-        Err(closed())
+        Err(no_wal())
     }
 
-    /// The WALs, and the configuration in force.
+    /// Returns the store and the active configuration.
     fn store(&self) -> Result<(store::Store, Arc<config::Config>), ApiError> {
-        Err(closed())
+        Err(no_wal())
     }
 }
 
-type Answer = Result<Response, ApiError>;
+type ApiResult = Result<Response, ApiError>;
 
-async fn send_request(
+async fn run_blocking(
     app: &App,
     work: impl FnOnce(&dyn WalAdmin) -> Result<Value, ApiError> + Send + 'static,
-) -> Answer {
+) -> ApiResult {
     let service = app.parts.wal.clone();
     let value = blocking(move || work(&*service)).await??;
     Ok(json(StatusCode::OK, &value))
 }
 
-pub(super) async fn stats(State(app): State<Arc<App>>) -> Answer {
-    send_request(&app, |service| service.stats()).await
+pub(super) async fn stats(State(app): State<Arc<App>>) -> ApiResult {
+    run_blocking(&app, |service| service.stats()).await
 }
 
-pub(super) async fn quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn quarantine(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
-    let limit = query.number("limit")?.unwrap_or(ROWS).clamp(1, ROWS_MAX);
+    let limit = query.number("limit")?.unwrap_or(DEFAULT_ROWS).clamp(1, ROWS_MAX);
     let before = query.number("before")?;
-    send_request(&app, move |service| service.quarantine(limit, before)).await
+    run_blocking(&app, move |service| service.quarantine(limit, before)).await
 }
 
-pub(super) async fn quarantined(State(app): State<Arc<App>>, uri: Uri) -> Answer {
-    let id = last(&uri).parse().map_err(|_| ApiError::missing("a quarantined record is named by its number"))?;
-    send_request(&app, move |service| service.quarantined(id)).await
+pub(super) async fn quarantined(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let id =
+        last_segment(&uri).parse().map_err(|_| ApiError::missing("the ID of a quarantined item must be a number"))?;
+    run_blocking(&app, move |service| service.quarantined(id)).await
 }
 
-pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> Answer {
-    let (kind, name) = (part(&uri, 1), last(&uri));
-    send_request(&app, move |service| service.forget(&kind, &name)).await
+pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let (kind, name) = (path_segment(&uri, 1), last_segment(&uri));
+    run_blocking(&app, move |service| service.forget(&kind, &name)).await
 }
 
-pub(super) async fn set_aside(State(app): State<Arc<App>>, uri: Uri) -> Answer {
-    let id = DestinationId::new(&part(&uri, 1), &last(&uri));
-    send_request(&app, move |service| service.set_aside(&id)).await
+pub(super) async fn set_aside(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let id = DestinationId::new(&path_segment(&uri, 1), &last_segment(&uri));
+    run_blocking(&app, move |service| service.set_aside(&id)).await
 }
 
-pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
-    let id = DestinationId::new(&part(&uri, 1), &last(&uri));
-    let wanted = match query.text("signal") {
+    let id = DestinationId::new(&path_segment(&uri, 1), &last_segment(&uri));
+    let only_signal = match query.text("signal") {
         "" => None,
         name => Some(Signal::ALL.into_iter().find(|signal| signal.name() == name).ok_or_else(|| {
-            ApiError::bad("signal is none of logs, traces, metrics, profiles: leave it out or correct it".to_owned())
+            ApiError::bad("signal must be logs, traces, metrics or profiles, or be omitted".to_owned())
         })?),
     };
     let at =
         |key, absent| Ok::<u64, ApiError>(query.number(key)?.map_or(absent, |ms: u64| ms.saturating_mul(1_000_000)));
-    let span = TimeRange { from: at("from", 0)?, to: at("to", now_ns())? };
-    send_request(&app, move |service| service.replay(&id, wanted, span)).await
+    let range = TimeRange { from: at("from", 0)?, to: at("to", now_ns())? };
+    run_blocking(&app, move |service| service.replay(&id, only_signal, range)).await
 }
 
-pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let selection = selection(&Query::parse(uri.query()))?;
-    send_request(&app, move |service| service.replay_quarantine(&selection)).await
+    run_blocking(&app, move |service| service.replay_quarantine(&selection)).await
 }
 
-pub(super) async fn purge_quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn purge_quarantine(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
     let (selection, is_confirmed) = (selection(&query)?, query.text("confirm") == "true");
-    send_request(&app, move |service| service.purge_quarantine(&selection, is_confirmed)).await
+    run_blocking(&app, move |service| service.purge_quarantine(&selection, is_confirmed)).await
 }
 
 fn selection(query: &Query) -> Result<Selection, ApiError> {
     let destination = match query.text("destination") {
         "" => None,
         text => {
-            let (kind, name) =
-                text.split_once('/').ok_or_else(|| ApiError::bad("destination: write KIND/NAME".to_owned()))?;
+            let (kind, name) = text
+                .split_once('/')
+                .ok_or_else(|| ApiError::bad("destination must have the form KIND/NAME".to_owned()))?;
             Some(DestinationId::new(kind, name))
         }
     };
     Ok(Selection { destination, id: query.number("id")? })
 }
 
-/// A segment of the path, counted from its end.
-fn part(uri: &Uri, from_end: usize) -> String {
+/// Returns a segment of the path, counted from the end.
+fn path_segment(uri: &Uri, from_end: usize) -> String {
     decode(uri.path().rsplit('/').nth(from_end).unwrap_or_default())
 }
 
-fn last(uri: &Uri) -> String {
-    part(uri, 0)
+fn last_segment(uri: &Uri) -> String {
+    path_segment(uri, 0)
 }
 
-pub(super) async fn export(State(app): State<Arc<App>>, uri: Uri) -> Answer {
-    let log = last(&uri);
+pub(super) async fn export(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let log = last_segment(&uri);
     let from = Query::parse(uri.query()).number("from")?.unwrap_or(0);
-    send_request(&app, move |service| service.export(&log, from)).await
+    run_blocking(&app, move |service| service.export(&log, from)).await
 }
 
-pub(super) async fn verify(State(app): State<Arc<App>>) -> Answer {
-    send_request(&app, |service| service.verify()).await
+pub(super) async fn verify(State(app): State<Arc<App>>) -> ApiResult {
+    run_blocking(&app, |service| service.verify()).await
 }
 
-/// For a gateway without logs, and for tests.
+/// A [`WalAdmin`] without any WAL, for tests.
 pub struct NoWalAdmin;
 
 impl WalAdmin for NoWalAdmin {
     fn stats(&self) -> Result<Value, ApiError> {
-        Err(closed())
+        Err(no_wal())
     }
     fn quarantine(&self, _: usize, _: Option<u64>) -> Result<Value, ApiError> {
-        Err(closed())
+        Err(no_wal())
     }
     fn quarantined(&self, _: u64) -> Result<Value, ApiError> {
-        Err(closed())
+        Err(no_wal())
     }
     fn forget(&self, _: &str, _: &str) -> Result<Value, ApiError> {
-        Err(closed())
+        Err(no_wal())
     }
     fn verify(&self) -> Result<Value, ApiError> {
-        Err(closed())
+        Err(no_wal())
     }
 }
 
-fn closed() -> ApiError {
-    ApiError::missing("this gateway holds no log")
+fn no_wal() -> ApiError {
+    ApiError::missing("this gateway has no WAL")
 }

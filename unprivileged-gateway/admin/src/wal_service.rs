@@ -16,8 +16,8 @@ use telemetry::{Suspects, Telemetry};
 use wal::DestinationId;
 use wal::inspect::LogView;
 
-/// One round of `replay` at a time: two would send every piece twice.
-type OneRound = Mutex<()>;
+/// Allows one replay or purge at a time, because two concurrent replays would send every item twice.
+type ReplayLock = Mutex<()>;
 
 fn failed(e: LookError) -> ApiError {
     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string())
@@ -25,25 +25,25 @@ fn failed(e: LookError) -> ApiError {
 
 pub struct StoreAdmin {
     store: Store,
-    /// In force.
     config: Arc<ArcSwap<Config>>,
     telemetry: Telemetry,
-    replaying: OneRound,
+    replaying: ReplayLock,
 }
 
 impl StoreAdmin {
     pub fn new(store: Store, config: Arc<ArcSwap<Config>>, telemetry: Telemetry) -> StoreAdmin {
-        StoreAdmin { store, config, telemetry, replaying: OneRound::default() }
+        StoreAdmin { store, config, telemetry, replaying: ReplayLock::default() }
     }
 
-    /// A request just after the start may come before the store has applied `was` to the quarantine.
+    /// Applies pending renames first, because a request may arrive before the store has applied `was` to the
+    /// quarantine.
     fn renamed_quarantine(&self, config: &Config) -> Result<LogView, ApiError> {
         self.store.quarantine().follow_renames(config);
         self.store.quarantine_view().map_err(failed)
     }
 
     fn lock_replay(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
-        let busy = "a replay or a purge is in progress: wait for its end";
+        let busy = "a replay or a purge is in progress; wait until it has finished";
         self.replaying.try_lock().map_err(|_| ApiError::new(StatusCode::CONFLICT, busy))
     }
 }
@@ -62,13 +62,13 @@ impl WalAdmin for StoreAdmin {
     }
 
     fn quarantined(&self, id: u64) -> Result<Value, ApiError> {
-        let held = self.store.quarantine_show(id).map_err(failed)?;
-        held.ok_or_else(|| ApiError::missing(format!("no quarantined record has the number {id}")))
+        let item = self.store.quarantine_show(id).map_err(failed)?;
+        item.ok_or_else(|| ApiError::missing(format!("no quarantined item has the ID {id}")))
     }
 
     fn forget(&self, kind: &str, name: &str) -> Result<Value, ApiError> {
         let id = DestinationId::new(kind, name);
-        let gone = self.store.forget(&id, &self.config.load()).map_err(|e| {
+        let dropped = self.store.forget(&id, &self.config.load()).map_err(|e| {
             let status = match e {
                 ForgetError::Unknown { .. } => StatusCode::NOT_FOUND,
                 ForgetError::Configured { .. } | ForgetError::NotOpen { .. } => StatusCode::CONFLICT,
@@ -76,16 +76,16 @@ impl WalAdmin for StoreAdmin {
             };
             ApiError::new(status, e.to_string())
         })?;
-        for given in &gone {
+        for backlog in &dropped {
             tracing::warn!(
-                destination = %id, log = given.log, records = given.records,
+                destination = %id, log = backlog.log, records = backlog.records,
                 "destination removed by `wal forget`; its backlog was deleted"
             );
-            if let Some(signal) = signal_of(&given.log) {
-                self.telemetry.dropped(signal, FORGET_RULE, given.records);
+            if let Some(signal) = signal_of(&backlog.log) {
+                self.telemetry.dropped(signal, FORGET_RULE, backlog.records);
             }
         }
-        Ok(given(id.as_str(), &gone))
+        Ok(given(id.as_str(), &dropped))
     }
 
     fn set_aside(&self, destination: &DestinationId) -> Result<Value, ApiError> {
@@ -96,58 +96,69 @@ impl WalAdmin for StoreAdmin {
                 .logs()
                 .flat_map(|log| log.ledgers().keys().map(DestinationId::to_string).collect::<Vec<_>>());
             let known = listed(&known.collect());
-            return Err(ApiError::missing(format!("there is no destination {destination}; registered are {known}")));
+            return Err(ApiError::missing(format!("unknown destination {destination}; known destinations: {known}")));
         }
         let mut rows = Vec::new();
         for ledger in ledgers {
             let Some(suspects) = ledger.health().suspects else { continue };
             ledger.set_aside();
             let (signal, Suspects { records, from, text, .. }) = (ledger.signal, &suspects);
-            tracing::warn!(%destination, %signal, records, from, error = text, "an operator sets records aside; they go to quarantine");
+            tracing::warn!(
+                %destination,
+                %signal,
+                records,
+                from,
+                error = text,
+                "records set aside by `wal set-aside`; they will be quarantined"
+            );
             rows.push(json!({ "signal": signal.name(), "records": records, "from": from, "text": text }));
         }
         if rows.is_empty() {
-            let text =
-                format!("{destination} does not stand still because of single records: there is nothing to set aside");
+            let text = format!("{destination} is not blocked by individual records, so there is nothing to set aside");
             return Err(ApiError::new(StatusCode::CONFLICT, text));
         }
         Ok(json!({ "destination": destination.as_str(), "set_aside": rows }))
     }
 
-    fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: TimeRange) -> Result<Value, ApiError> {
-        let _alone = self.lock_replay()?;
+    fn replay(
+        &self,
+        destination: &DestinationId,
+        only_signal: Option<Signal>,
+        range: TimeRange,
+    ) -> Result<Value, ApiError> {
+        let _guard = self.lock_replay()?;
         let config = self.config.load_full();
         let mut rows = Vec::new();
         for signal in retained::signals(&config, destination).map_err(ApiError::missing)? {
-            if wanted.is_some_and(|wanted| wanted != signal) || self.store.log(signal).is_none() {
+            if only_signal.is_some_and(|only_signal| only_signal != signal) || self.store.log(signal).is_none() {
                 continue;
             }
-            let round = retained::replay((&self.store, &config), destination, signal, span);
-            let row = tokio::runtime::Handle::current().block_on(round);
+            let task = retained::replay((&self.store, &config), destination, signal, range);
+            let row = tokio::runtime::Handle::current().block_on(task);
             let row = row.map_err(|text| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text))?;
-            tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "held records sent again");
+            tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "replayed retained records");
             rows.push(row);
         }
         Ok(json!({ "destination": destination.as_str(), "signals": rows }))
     }
 
     fn replay_quarantine(&self, selection: &Selection) -> Result<Value, ApiError> {
-        let _alone = self.lock_replay()?;
+        let _guard = self.lock_replay()?;
         let config = self.config.load_full();
         let view = self.renamed_quarantine(&config)?;
-        let round = replay(&self.store, &config, &view, selection);
-        let rows = tokio::runtime::Handle::current().block_on(round).map_err(|e| {
-            let text = format!("{e}; what was sent since the last note will be sent again");
+        let task = replay(&self.store, &config, &view, selection);
+        let rows = tokio::runtime::Handle::current().block_on(task).map_err(|e| {
+            let text = format!("{e}; items that were sent but not yet marked as delivered will be sent again");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
         })?;
         for Row { destination, sent, records, refused, left, .. } in &rows {
-            tracing::info!(destination, sent, records, refused, left, "pieces of quarantine sent again");
+            tracing::info!(destination, sent, records, refused, left, "replayed quarantined items");
         }
         Ok(json!({ "destinations": rows }))
     }
 
     fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<Value, ApiError> {
-        let _alone = self.lock_replay()?;
+        let _guard = self.lock_replay()?;
         let view = self.renamed_quarantine(&self.config.load_full())?;
         if !is_confirmed {
             return Ok(preview_purge(&view, selection));
@@ -162,6 +173,6 @@ impl WalAdmin for StoreAdmin {
 
     fn export(&self, log: &str, from: u64) -> Result<Value, ApiError> {
         let page = self.store.wal_export(log, from).map_err(failed)?;
-        page.ok_or_else(|| ApiError::missing(format!("there is no {log} log in this folder")))
+        page.ok_or_else(|| ApiError::missing(format!("the storage directory has no WAL named {log}")))
     }
 }

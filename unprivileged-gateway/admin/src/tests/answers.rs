@@ -1,4 +1,4 @@
-//! Responses of the admin server: status, metrics, health, web UI, errors, queries.
+//! Tests of the admin server's responses: status, metrics, health, web UI, errors and queries.
 
 use super::*;
 use model::envelope::IntakeMetadata;
@@ -24,7 +24,7 @@ pub(super) fn intake_meta() -> IntakeMetadata {
     IntakeMetadata { received_at: unix_ms() * 1_000_000, ..IntakeMetadata::default() }
 }
 
-/// Value of the one series that starts with `series`.
+/// Returns the value of the series whose line starts with `series`.
 fn metric(text: &str, series: &str) -> f64 {
     let line = text.lines().find(|line| line.starts_with(series)).unwrap_or_else(|| panic!("no {series}"));
     line.rsplit(' ').next().unwrap().parse().unwrap()
@@ -100,12 +100,12 @@ async fn ready_and_healthy_give_the_reason_of_a_failure() {
     assert_eq!(send_request("/-/ready").await, (503, "not ready: draining\n".to_owned()));
     *fixture.fake.closed.lock().unwrap() = Some("the disk failed twice".to_owned());
     let (status, text) = send_request("/-/healthy").await;
-    assert_eq!((status, text.as_str()), (500, "unhealthy: log logs (the disk failed twice)\n"));
-    assert_eq!(send_request("/-/live").await.0, 200, "a closed log is no reason to be killed");
+    assert_eq!((status, text.as_str()), (500, "unhealthy: logs WAL (the disk failed twice)\n"));
+    assert_eq!(send_request("/-/live").await.0, 200, "a closed WAL must not fail the liveness check");
 }
 
 #[tokio::test]
-async fn every_answer_carries_the_policy_and_no_page_is_cached_by_others() {
+async fn every_response_has_the_security_and_cache_headers() {
     let fixture = fixture().await;
     for path in ["/", "/api/v1/status", "/metrics", "/nothing", "/api/nothing"] {
         let reply = fixture.get(path).await;
@@ -118,7 +118,7 @@ async fn every_answer_carries_the_policy_and_no_page_is_cached_by_others() {
 }
 
 #[tokio::test]
-async fn the_page_names_only_files_that_are_here_and_hashed_ones_are_kept() {
+async fn the_assets_of_the_web_ui_exist_and_are_cached() {
     let fixture = fixture().await;
     let index = fixture.get("/").await;
     assert_eq!((index.status, index.header("cache-control")), (200, Some("no-cache")));
@@ -169,9 +169,9 @@ async fn logs_and_traces_are_searched_over_http() {
     let empty = fixture.get("/api/v1/logs").await.json();
     assert_eq!((empty["total"].as_u64(), empty["lines"].as_array().map(Vec::len)), (Some(0), Some(0)));
     fixture.view.logs(1, &intake_meta(), &request(&[9, 17, 13])).unwrap();
-    let answer = fixture.get("/api/v1/logs?level=error,warn&q=LINE&limit=1").await.json();
-    assert_eq!((answer["matched"].as_u64(), answer["lines"][0]["line"].as_str()), (Some(2), Some("line 2")));
-    let before = answer["lines"][0]["id"].as_str().unwrap();
+    let response = fixture.get("/api/v1/logs?level=error,warn&q=LINE&limit=1").await.json();
+    assert_eq!((response["matched"].as_u64(), response["lines"][0]["line"].as_str()), (Some(2), Some("line 2")));
+    let before = response["lines"][0]["id"].as_str().unwrap();
     let older = fixture.get(&format!("/api/v1/logs?level=error,warn&before={before}")).await.json();
     assert_eq!(older["lines"][0]["line"], "line 1");
     assert_eq!(fixture.get("/api/v1/logs?label.exporter=OTLP").await.json()["matched"], 3);
@@ -196,9 +196,9 @@ async fn no_query_string_panics_or_hangs() {
     let fixture = fixture().await;
     fixture.view.logs(1, &intake_meta(), &request(&[9, 17])).unwrap();
     let mut random = fastrand::Rng::with_seed(5);
-    let words =
+    let keys =
         ["q", "level", "limit", "from_ms", "to_ms", "before", "label.x", "trace_id", "min_ms", "sort", "window_s"];
-    let bits = [
+    let fragments = [
         "=",
         "&",
         "%",
@@ -218,7 +218,12 @@ async fn no_query_string_panics_or_hangs() {
         for _ in 0..60 {
             let query: String = (0..random.usize(..8))
                 .map(|_| {
-                    format!("{}={}{}", words[random.usize(..11)], bits[random.usize(..14)], bits[random.usize(..14)])
+                    format!(
+                        "{}={}{}",
+                        keys[random.usize(..11)],
+                        fragments[random.usize(..14)],
+                        fragments[random.usize(..14)]
+                    )
                 })
                 .collect::<Vec<_>>()
                 .join("&");
@@ -228,7 +233,7 @@ async fn no_query_string_panics_or_hangs() {
     }
 }
 
-/// Holds one quarantined record; counts requests to forget.
+/// Holds one quarantined item, and records the calls of `forget`.
 struct FakeWalAdmin(Mutex<Vec<String>>);
 
 impl WalAdmin for FakeWalAdmin {
@@ -251,7 +256,7 @@ impl WalAdmin for FakeWalAdmin {
 }
 
 #[tokio::test]
-async fn the_service_is_called_and_its_bugs_end_one_answer_only() {
+async fn wal_routes_call_the_service_and_a_panic_fails_only_one_request() {
     let service = Arc::new(FakeWalAdmin(Mutex::default()));
     let fixture = fixture_with(Http::default(), service.clone()).await;
     assert_eq!(fixture.get("/api/v1/wal/stats").await.status, 200);
@@ -277,7 +282,7 @@ async fn the_configuration_is_shown() {
 }
 
 #[tokio::test]
-async fn series_and_their_points_come_in_the_shape_the_page_expects() {
+async fn series_and_their_points_have_the_format_that_the_web_ui_expects() {
     let fixture = fixture().await;
     let now = unix_ms() as i64;
     for (seq, (at_ms, value)) in [(now - 2000, 10.0), (now - 1000, 14.0), (now, 3.0)].into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Access control: host, origin, token, the other kinds of auth, limits.
+//! Tests of access control: Host and Origin checks, the token, other kinds of authentication, and limits.
 
 use super::*;
 use config::{Basic, SecretSource, ServerTls};
@@ -6,14 +6,18 @@ use config::{Basic, SecretSource, ServerTls};
 const COOKIE_HEX: &str = "3031323334353637383961626364656630313233343536373839616263646566";
 
 #[tokio::test]
-async fn without_a_key_only_health_and_metrics_are_open() {
+async fn without_a_token_only_health_and_metrics_are_open() {
     let fixture = fixture().await;
     for path in ["/-/ready", "/-/healthy", "/-/live", "/metrics"] {
         assert_eq!(fixture.send_request(&format!("GET {path}"), &[]).await.status, 200, "{path}");
     }
     let peers = fixture.send_request("GET /api/v0/web/peers", &[]).await;
-    assert_eq!((peers.status, &peers.json()[0]["name"]), (200, &"n1".into()), "as Alloy's, open on loopback");
-    // For members whose cluster uses HTTP; this gateway has none.
+    assert_eq!(
+        (peers.status, &peers.json()[0]["name"]),
+        (200, &"n1".into()),
+        "the peer list is open on loopback, as in Alloy"
+    );
+    // These paths serve clusters with `transport: http`, and this gateway has no cluster.
     for path in ["packet", "exchange"] {
         assert_eq!(fixture.send_request(&format!("POST /api/v1/cluster/{path}"), &[]).await.status, 404, "{path}");
     }
@@ -29,14 +33,14 @@ async fn without_a_key_only_health_and_metrics_are_open() {
 }
 
 #[tokio::test]
-async fn the_token_opens_as_header_cookie_or_in_the_url() {
+async fn the_token_is_accepted_in_a_header_a_cookie_or_the_url() {
     let fixture = fixture().await;
     let port = fixture.address.port();
     assert_eq!(fixture.get("/api/v1/status").await.status, 200);
     assert_eq!(fixture.send_request(&format!("GET /api/v1/status?token={TOKEN}"), &[]).await.status, 200);
-    let welcome = fixture.send_request(&format!("GET /?token={TOKEN}&x=1"), &[]).await;
-    assert_eq!((welcome.status, welcome.header("location")), (303, Some("/?x=1")));
-    let cookie = welcome.header("set-cookie").unwrap();
+    let redirect = fixture.send_request(&format!("GET /?token={TOKEN}&x=1"), &[]).await;
+    assert_eq!((redirect.status, redirect.header("location")), (303, Some("/?x=1")));
+    let cookie = redirect.header("set-cookie").unwrap();
     assert!(cookie.starts_with(&format!("bulkhead_{port}={COOKIE_HEX}; ")), "{cookie}");
     assert!(
         cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict") && !cookie.contains("Secure"),
@@ -48,7 +52,7 @@ async fn the_token_opens_as_header_cookie_or_in_the_url() {
 }
 
 #[tokio::test]
-async fn a_wrong_token_opens_nothing() {
+async fn a_wrong_token_is_rejected() {
     let fixture = fixture().await;
     let port = fixture.address.port();
     let nearly = TOKEN.replace("cdef", "cdee");
@@ -67,28 +71,28 @@ async fn a_wrong_token_opens_nothing() {
 }
 
 #[tokio::test]
-async fn a_browser_without_the_key_learns_where_to_find_it() {
+async fn a_browser_without_the_token_is_shown_where_to_find_it() {
     let fixture = fixture().await;
     let html = "Accept: text/html";
     let reply = fixture.send_request("GET /", &[html]).await;
     assert_eq!((reply.status, reply.header("content-type")), (401, Some("text/html; charset=utf-8")));
-    assert!(reply.text().contains("printed at its start") && !reply.text().contains("refresh"));
+    assert!(reply.text().contains("printed at startup") && !reply.text().contains("refresh"));
     let linked = fixture.send_request("GET /", &[html, "Sec-Fetch-Site: cross-site"]).await;
-    assert!(linked.text().contains("http-equiv=\"refresh\""), "a link from elsewhere carries no strict cookie");
+    assert!(linked.text().contains("http-equiv=\"refresh\""), "a cross-site link needs a refresh to send the cookie");
 }
 
 #[tokio::test]
-async fn a_name_that_is_not_ours_is_refused_even_for_open_paths() {
+async fn an_unknown_host_is_rejected_even_for_open_paths() {
     let http = Http { hosts: vec!["bulkhead.Example".to_owned()], ..Http::default() };
     let fixture = fixture_with(http, Arc::new(NoWalAdmin)).await;
     let port = fixture.address.port();
-    let ours =
+    let allowed =
         ["localhost", "LOCALHOST:1", "127.0.0.1", "[::1]:80", "127.0.0.2", "bulkhead.example:9", "BULKHEAD.example"];
-    for host in ours {
+    for host in allowed {
         assert_eq!(fixture.send_request("GET /metrics", &[&format!("Host: {host}")]).await.status, 200, "{host}");
     }
     let port_name = format!("evil.example:{port}");
-    let strange = [
+    let disallowed = [
         "evil.example",
         &port_name,
         "localhost.evil.example",
@@ -97,7 +101,7 @@ async fn a_name_that_is_not_ours_is_refused_even_for_open_paths() {
         "a@localhost",
         "[::2]",
     ];
-    for host in strange {
+    for host in disallowed {
         let reply = fixture
             .send_request("GET /metrics", &[&format!("Host: {host}"), &format!("Authorization: Bearer {TOKEN}")])
             .await;
@@ -110,7 +114,7 @@ async fn a_name_that_is_not_ours_is_refused_even_for_open_paths() {
 }
 
 #[tokio::test]
-async fn a_state_change_must_come_from_our_own_origin_or_no_browser() {
+async fn a_state_change_must_come_from_the_same_origin_or_have_none() {
     let fixture = fixture().await;
     let port = fixture.address.port();
     let key = format!("Authorization: Bearer {TOKEN}");
@@ -119,7 +123,7 @@ async fn a_state_change_must_come_from_our_own_origin_or_no_browser() {
         let headers = if origin.is_empty() { &headers[..2] } else { &headers[..] };
         fixture.send_request("POST /api/v1/wal/forget/loki/logs", headers).await.status
     };
-    // 404: authorised, and the service holds nothing.
+    // 404 shows that the request was authorised and reached `NoWalAdmin`.
     assert_eq!(post("").await, 404);
     assert_eq!(post(&format!("Origin: http://127.0.0.1:{port}")).await, 404);
     for origin in ["http://evil.example", "null", "http://127.0.0.1:1", "http://localhost", "file://", "http://"] {
@@ -132,16 +136,20 @@ async fn a_state_change_must_come_from_our_own_origin_or_no_browser() {
 }
 
 #[tokio::test]
-async fn auth_none_opens_and_bearer_and_basic_require_their_own() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("secret");
+async fn auth_none_is_open_and_bearer_and_basic_require_their_credentials() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("secret");
     std::fs::write(&path, "open sesame\n").unwrap();
     let file = SecretSource::File(path.clone());
     let with = async |auth: Auth| fixture_with(Http { auth, ..Http::default() }, Arc::new(NoWalAdmin)).await;
 
     let open = with(Auth::Open).await;
     assert_eq!(open.send_request("GET /api/v1/status", &[]).await.status, 200);
-    assert_eq!(open.send_request("GET /api/v1/status", &["Host: evil.example"]).await.status, 403, "names still count");
+    assert_eq!(
+        open.send_request("GET /api/v1/status", &["Host: evil.example"]).await.status,
+        403,
+        "the Host header is still checked"
+    );
 
     let bearer = with(Auth::Bearer(file.clone())).await;
     assert_eq!(bearer.get("/api/v1/status").await.status, 401, "the loopback token is not accepted");
@@ -158,10 +166,10 @@ async fn auth_none_opens_and_bearer_and_basic_require_their_own() {
     assert_eq!(basic.send_request("GET /", &["Authorization: Basic QWxhZGRpbjpvcGVu"]).await.status, 401);
 
     std::fs::remove_file(&path).unwrap();
-    let gone = with(Auth::Bearer(SecretSource::File(path))).await;
-    let reply = gone.send_request("GET /api/v1/status", &["Authorization: Bearer open sesame"]).await;
+    let unreadable = with(Auth::Bearer(SecretSource::File(path))).await;
+    let reply = unreadable.send_request("GET /api/v1/status", &["Authorization: Bearer open sesame"]).await;
     assert_eq!(reply.status, 503);
-    assert!(!reply.text().contains("secret"), "the path is for the log: {}", reply.text());
+    assert!(!reply.text().contains("secret"), "the response must not reveal the path: {}", reply.text());
 }
 
 #[tokio::test]
@@ -173,17 +181,17 @@ async fn mtls_without_a_certificate_is_refused() {
 
 #[tokio::test]
 async fn https_serves_the_same_and_its_cookie_is_secure() {
-    let folder = tempfile::tempdir().unwrap();
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
-    std::fs::write(&cert, made.cert.pem()).unwrap();
-    std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+    std::fs::write(&cert, generated.cert.pem()).unwrap();
+    std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
     let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: None };
     let server = tls::Server::load(&files, &[tls::ALPN_HTTP1]).unwrap();
     let fixture = fixture_on("127.0.0.1:0", Http::default(), Arc::new(NoWalAdmin), Some(server)).await;
 
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(made.cert.der().clone()).unwrap();
+    roots.add(generated.cert.der().clone()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
@@ -192,15 +200,15 @@ async fn https_serves_the_same_and_its_cookie_is_secure() {
     let mut stream = connector.connect("localhost".try_into().unwrap(), socket).await.unwrap();
     let request = format!("GET /?token={TOKEN} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    let reply = Reply::of(&answer);
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    let reply = Reply::of(&response);
     assert_eq!(reply.status, 303);
     assert!(reply.header("set-cookie").unwrap().ends_with("; Secure"));
 }
 
 #[tokio::test]
-async fn headers_beyond_the_limit_and_bytes_that_are_no_http_end_cleanly() {
+async fn oversized_headers_and_random_bytes_are_rejected_cleanly() {
     let fixture = fixture().await;
     let long = format!("X-Long: {}", "x".repeat(HEADER_BYTES_MAX));
     assert_eq!(fixture.send_request("GET /-/live", &[&long]).await.status, 431);
@@ -231,9 +239,9 @@ async fn connections_beyond_the_limit_are_rejected_until_one_closes() {
     held.clear();
     // The server notices the closed sockets asynchronously; poll until it has.
     loop {
-        let answer = fixture.raw(b"GET /-/live HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
-        if !answer.is_empty() {
-            assert_eq!(Reply::of(&answer).status, 200);
+        let response = fixture.raw(b"GET /-/live HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
+        if !response.is_empty() {
+            assert_eq!(Reply::of(&response).status, 200);
             break;
         }
         tokio::task::yield_now().await;

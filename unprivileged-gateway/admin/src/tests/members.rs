@@ -1,4 +1,4 @@
-//! Scenario: members of a cluster gossip over this port, behind HTTPS. Guarantee: they see each other join and leave.
+//! Tests that cluster members which gossip over the admin port with HTTPS see each other join and leave.
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
@@ -8,8 +8,8 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Waits until a member sees so many, itself included.
-async fn sees(cluster: &Cluster, members: usize) {
+/// Waits until `cluster` has this many members, including itself.
+async fn wait_for_members(cluster: &Cluster, members: usize) {
     let mut changes = cluster.changes();
     let seen = async {
         while cluster.peers().len() != members {
@@ -20,16 +20,16 @@ async fn sees(cluster: &Cluster, members: usize) {
 }
 
 #[tokio::test]
-async fn members_meet_over_https_and_show_a_certificate_where_the_port_requests_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let authority = Authority::new(&folder.path().join("tls")).unwrap();
-    let key = folder.path().join("key");
+async fn members_join_over_https_with_client_certificates() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = Authority::new(&dir.path().join("tls")).unwrap();
+    let key = dir.path().join("key");
     std::fs::write(&key, "a key that all of them know").unwrap();
     let mut first = None;
     let mut members = Vec::new();
     for name in ["n1", "n2"] {
-        // This name is never resolved: members know each other by addresses.
-        let pair: Pair = authority.issue(name, &[&format!("{name}.example")]).unwrap();
+        // This name is never resolved, because members connect by IP address.
+        let pair: Pair = ca.issue(name, &[&format!("{name}.example")]).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let join = *first.get_or_insert(address);
@@ -39,10 +39,10 @@ async fn members_meet_over_https_and_show_a_certificate_where_the_port_requests_
              cluster: {{ transport: http, join: [ '{join}' ], key_file: '{}' }}\n",
             pair.cert.display(),
             pair.key.display(),
-            authority.ca().display(),
+            ca.ca().display(),
             key.display(),
         );
-        let file = folder.path().join(format!("{name}.yaml"));
+        let file = dir.path().join(format!("{name}.yaml"));
         std::fs::write(&file, text).unwrap();
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
@@ -55,11 +55,11 @@ async fn members_meet_over_https_and_show_a_certificate_where_the_port_requests_
         members.push((cluster, fixture, stop, engine));
     }
     for (cluster, ..) in &members {
-        sees(cluster, 2).await;
+        wait_for_members(cluster, 2).await;
     }
-    // Leave messages are packets, which take the same path.
+    // Leave messages are packets, so this also tests the packet endpoint.
     let (_, _fixture, stop, engine) = members.pop().unwrap();
     stop.send_replace(true);
     engine.await.unwrap();
-    sees(&members[0].0, 1).await;
+    wait_for_members(&members[0].0, 1).await;
 }

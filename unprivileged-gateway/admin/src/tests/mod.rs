@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
-/// A store with one log and one destination that has sent seven of ten records.
+/// A store with one WAL and one destination that has sent seven of ten records.
 struct FakeStatus {
     destination: Arc<Destination>,
     why: Mutex<Vec<String>>,
@@ -60,12 +60,12 @@ struct TestAdmin {
     telemetry: Telemetry,
     view: View,
     fake: Arc<FakeStatus>,
-    /// Dropped: the server stops.
+    /// The server stops when this is dropped.
     _open: oneshot::Sender<()>,
     closed: tokio::task::JoinHandle<()>,
 }
 
-fn shown() -> crate::reloads::ConfigStatus {
+fn config_status() -> crate::reloads::ConfigStatus {
     let page = ConfigPage { yaml: "node: {}\n".to_owned(), ..ConfigPage::default() };
     crate::reloads::ConfigStatus { page, ..Default::default() }
 }
@@ -116,7 +116,7 @@ fn fixture_of(
         cluster,
         wal,
         node: NodeInfo { name: "n1".to_owned(), id: "ab".repeat(16), role: "node" },
-        reloads: ReloadHandle::new(shown()).0,
+        reloads: ReloadHandle::new(config_status()).0,
         http,
         token: Secret::new(TOKEN),
         leave: LeaveSignal::default(),
@@ -138,7 +138,7 @@ struct Reply {
 
 impl Reply {
     fn of(bytes: &[u8]) -> Reply {
-        let end = bytes.windows(4).position(|window| window == b"\r\n\r\n").expect("a whole head");
+        let end = bytes.windows(4).position(|window| window == b"\r\n\r\n").expect("complete response headers");
         let head = String::from_utf8_lossy(&bytes[..end]).into_owned();
         let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status");
         Reply { status, head, body: bytes[end + 4..].to_vec() }
@@ -158,19 +158,19 @@ impl Reply {
     }
 
     fn json(&self) -> serde_json::Value {
-        serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {}", self.text()))
+        serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("invalid JSON: {}", self.text()))
     }
 }
 
 impl TestAdmin {
-    /// Sends the bytes as they are and reads until the other side closes.
+    /// Sends raw bytes and reads until the server closes the connection.
     async fn raw(&self, request: &[u8]) -> Vec<u8> {
         let mut socket = TcpStream::connect(self.address).await.unwrap();
         socket.write_all(request).await.unwrap();
-        let mut answer = Vec::new();
-        // A refused request may be reset once it is answered; what came before counts.
-        let _ = socket.read_to_end(&mut answer).await;
-        answer
+        let mut response = Vec::new();
+        // The server may reset the connection after it rejects a request, so keep what was read.
+        let _ = socket.read_to_end(&mut response).await;
+        response
     }
 
     async fn send_request(&self, line: &str, headers: &[&str]) -> Reply {
@@ -184,7 +184,7 @@ impl TestAdmin {
         Reply::of(&self.raw(format!("{request}\r\n").as_bytes()).await)
     }
 
-    /// With the token.
+    /// Sends a GET request with the token.
     async fn get(&self, path: &str) -> Reply {
         self.send_request(&format!("GET {path}"), &[&format!("Authorization: Bearer {TOKEN}")]).await
     }

@@ -1,4 +1,4 @@
-//! Processes, profiles and the probe's status, in the shapes that the web UI expects.
+//! Tests that processes, profiles and the probe's status have the format that the web UI expects.
 
 use super::*;
 use model::envelope::IntakeMetadata;
@@ -6,8 +6,8 @@ use model::pprof::{Kind, Limits, Location, ProfileHeader, Stack, Tables, build, 
 use serde_json::json;
 use std::io::Write as _;
 
-fn show(view: &View, at_ms: u64) {
-    let shape = ProfileHeader {
+fn add_profile(view: &View, at_ms: u64) {
+    let header = ProfileHeader {
         off_cpu: false,
         time_ns: at_ms * 1_000_000,
         duration_ns: 15_000_000_000,
@@ -18,30 +18,31 @@ fn show(view: &View, at_ms: u64) {
         [1, 2].map(|function| Location { address: 1, mapping: 0, function, file: 0, line: 0, kind: Kind::User });
     let tables = Tables { strings: &["", "main", "work"], mappings: &[], locations: &locations };
     let stacks = [Stack { pid: 1, count: 5, end: 0, locations: &[1, 0] }];
-    let piece = build(&shape, tables, stacks, Limits::default()).unwrap().remove(0);
+    let profile = build(&header, tables, stacks, Limits::default()).unwrap().remove(0);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    gzip.write_all(&piece.pprof).unwrap();
+    gzip.write_all(&profile.pprof).unwrap();
     let enrichment = vec![("service_name".to_owned(), "ebpf/init".to_owned())];
     let intake_meta = IntakeMetadata { received_at: unix_ms() * 1_000_000, enrichment, ..IntakeMetadata::default() };
     view.profiles(1, &intake_meta, &gzip.finish().unwrap()).unwrap();
 }
 
 #[tokio::test]
-async fn processes_and_flame_graphs_come_in_the_shape_the_page_expects() {
+async fn processes_and_flame_graphs_have_the_format_that_the_web_ui_expects() {
     let fixture = fixture().await;
     let at_ms = unix_ms() - 20_000;
-    show(&fixture.view, at_ms);
+    add_profile(&fixture.view, at_ms);
     let covers = json!({ "from_ms": at_ms, "to_ms": at_ms + 15_000, "evicted": 0 });
-    let answer = fixture.get("/api/v1/processes").await.json();
+    let response = fixture.get("/api/v1/processes").await.json();
     let expected = json!({
         "covers": covers, "total_samples": 5, "period_ns": 10_309_278, "cut": 0,
         "groups": [{
             "service": "ebpf/init", "comm": "init", "container": "", "namespace": "", "pod": "", "samples": 5,
-            "cpu_ms": 51.54639, "processes": [{ "pid": 1, "comm": "init", "script": "", "service": "", "samples": 5 }], "cut": 0,
+            "cpu_ms": 51.54639, "cut": 0,
+            "processes": [{ "pid": 1, "comm": "init", "script": "", "service": "", "samples": 5 }],
         }],
         "timeline": { "t0_ms": at_ms, "step_ms": 15_000, "cores": [0.003] },
     });
-    assert_eq!(answer, expected);
+    assert_eq!(response, expected);
     let graph = fixture.get("/api/v1/profile?service=ebpf/init&pid=1").await.json();
     let expected = json!({
         "covers": covers, "samples": 5, "period_ns": 10_309_278, "ends": { "complete": 5 }, "cut": 0,

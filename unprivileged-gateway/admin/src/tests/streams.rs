@@ -1,4 +1,4 @@
-//! The event stream and the history.
+//! Tests of the event stream and the history.
 
 use super::answers::{intake_meta, request};
 use super::*;
@@ -22,7 +22,7 @@ impl Stream {
         stream
     }
 
-    /// False at the end.
+    /// Reads more bytes. Returns false at the end of the stream.
     async fn more(&mut self) -> bool {
         let mut bytes = [0; 65536];
         let count = self.socket.read(&mut bytes).await.unwrap_or(0);
@@ -30,7 +30,7 @@ impl Stream {
         count > 0
     }
 
-    /// Data of the next event of that name; others are passed over.
+    /// Returns the data of the next event with this name, and skips other events.
     async fn next(&mut self, name: &str) -> serde_json::Value {
         let start = format!("event: {name}\ndata: ");
         loop {
@@ -110,7 +110,7 @@ async fn streams_beyond_the_limit_are_refused_and_end_with_the_server() {
     drop(_open);
     for stream in &mut streams {
         while stream.more().await {}
-        // The last chunk of the encoding: ended, not cut off.
+        // The final chunk shows that the stream ended cleanly.
         assert!(stream.text.ends_with("\r\n0\r\n\r\n"), "{}", stream.text);
     }
     closed.await.unwrap();

@@ -1,4 +1,4 @@
-//! `/api/v1/targets` as Prometheus' readers and our web UI request it.
+//! Tests of `/api/v1/targets` as Prometheus clients and the web UI use it.
 
 use super::*;
 use discovery::relabel::{self, TargetDefaults};
@@ -8,7 +8,7 @@ use model::relabel::{Action, Rule, Rules};
 use scrape::scrape_loop::LoopStatus;
 use scrape::{ActiveTarget, LastScrape};
 
-/// Two jobs: one with a target that responds, one that does not and a dropped one; one that cannot be served.
+/// Returns a job with one healthy, one failing and one dropped target, and a job with a problem.
 pub(super) fn fake() -> Targets {
     let drop = Rule {
         source_labels: vec!["__address__".to_owned()],
@@ -40,11 +40,11 @@ pub(super) fn fake() -> Targets {
 }
 
 #[tokio::test]
-async fn the_shape_is_prometheus_and_ours_is_beside_it() {
+async fn the_response_has_prometheus_fields_and_additional_ones() {
     let fixture = fixture().await;
-    let answer = fixture.get("/api/v1/targets").await.json();
-    assert_eq!(answer["status"], "success");
-    let first = &answer["data"]["activeTargets"][0];
+    let response = fixture.get("/api/v1/targets").await.json();
+    assert_eq!(response["status"], "success");
+    let first = &response["data"]["activeTargets"][0];
     assert_eq!(
         (&first["scrapeUrl"], &first["health"], &first["lastScrape"], &first["lastScrapeDuration"], &first["owner"]),
         (&"http://a:1/metrics".into(), &"up".into(), &"2023-11-14T22:13:20.5Z".into(), &0.02.into(), &"n1".into())
@@ -52,10 +52,10 @@ async fn the_shape_is_prometheus_and_ours_is_beside_it() {
     assert_eq!(first["labels"], serde_json::json!({ "instance": "a:1", "job": "node" }));
     assert_eq!(first["discoveredLabels"]["__address__"], "a:1");
     assert_eq!((&first["scrapeInterval"], &first["scrapeTimeout"]), (&"30s".into(), &"10s".into()));
-    assert_eq!(answer["data"]["activeTargets"][1]["lastError"], "Connection refused");
-    assert_eq!(answer["data"]["droppedTargets"][0]["discoveredLabels"]["__address__"], "c:1");
-    assert_eq!(answer["data"]["droppedTargetCounts"], serde_json::json!({ "static/node": 1 }));
-    let jobs = &answer["data"]["jobs"];
+    assert_eq!(response["data"]["activeTargets"][1]["lastError"], "Connection refused");
+    assert_eq!(response["data"]["droppedTargets"][0]["discoveredLabels"]["__address__"], "c:1");
+    assert_eq!(response["data"]["droppedTargetCounts"], serde_json::json!({ "static/node": 1 }));
+    let jobs = &response["data"]["jobs"];
     assert_eq!((&jobs[0]["id"], &jobs[0]["problem"]), (&"serviceMonitor/x/y/0".into(), &"no such Secret".into()));
     assert_eq!((&jobs[1]["up"], &jobs[1]["down"], &jobs[1]["dropped"]), (&1.into(), &1.into(), &1.into()));
 }
