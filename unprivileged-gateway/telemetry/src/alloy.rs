@@ -1,7 +1,7 @@
-//! The same counters under the names that Alloy's dashboards and alerts use.
+//! Exports the gateway's counters under the names that Alloy's dashboards and alerts use.
 //!
-//! Where Alloy counts something that cannot happen here (a queue that refuses), the series exists and stays at zero. Queue size and
-//! capacity are the WAL's bytes, so their ratio is right.
+//! If Alloy counts something that cannot happen here, such as a full queue, the series exists and stays at zero. Queue
+//! size and capacity are both given in bytes of the WAL, so their ratio is correct.
 
 use crate::destination::{Destination, ExportProtocol, NOT_OTLP, lock};
 use crate::exposition::{Family, Labels};
@@ -12,7 +12,7 @@ use model::signal::Signal;
 const RECEIVER_ID: &str = "otelcol.receiver.otlp.default";
 const BATCH_ID: &str = "otelcol.processor.batch.default";
 
-/// Alloy's reasons for a lost entry; each exists at zero from the start.
+/// Alloy's reasons for a dropped entry. Each series is initialised to zero.
 const LOKI_REASONS: [&str; 5] = ["ingester_error", "rate_limited", "stream_limited", "line_too_long", "queue_is_full"];
 
 pub(super) fn parity(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
@@ -46,24 +46,25 @@ fn controller(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     let config = lock(&telemetry.0.config).clone();
     let served: Vec<_> = snapshot.logs.iter().filter(|log| log.served).collect();
     let closed = served.iter().filter(|log| log.closed.is_some()).count();
-    // The two receivers, each log and each destination are the units that a dashboard may count.
-    let units = 2 + served.len() + snapshot.destinations.iter().filter(|d| d.configured).count();
+    // The two OTLP receivers, each WAL and each destination count as components.
+    let components = 2 + served.len() + snapshot.destinations.iter().filter(|d| d.configured).count();
     let mut running = Family::gauge(
         "alloy_component_controller_running_components",
-        "Receivers, logs and destinations, by health; a log whose intake is closed is unhealthy.",
+        "Number of receivers, WALs and destinations, by health. A closed WAL is unhealthy.",
     );
-    let counts = [("healthy", units - closed), ("unhealthy", closed), ("unknown", 0), ("exited", 0)];
+    let counts = [("healthy", components - closed), ("unhealthy", closed), ("unknown", 0), ("exited", 0)];
     for (health, count) in counts {
         let labels = [("controller_id", ""), ("controller_path", "/"), ("health_type", health)];
         running.count(with(Vec::new(), &labels), count as u64);
     }
-    // An alert takes its rate: without the metric it could never show that all is well.
+    // One of Alloy's alerts computes its rate, so the metric must exist.
     let mut slow = Family::gauge(
         "alloy_component_evaluation_slow_seconds",
-        "Seconds by which evaluations took longer than a minute; 0, because nothing is evaluated after the start.",
+        "Always 0, because the gateway does not evaluate components at run time.",
     );
     slow.count(component("bulkhead"), 0);
-    let mut build = Family::gauge("alloy_build_info", "What is running; always 1.");
+    let mut build =
+        Family::gauge("alloy_build_info", "Build information of the running gateway. The value is always 1.");
     let labels = [
         ("branch", ""),
         ("goarch", std::env::consts::ARCH),
@@ -74,31 +75,33 @@ fn controller(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
         ("version", env!("CARGO_PKG_VERSION")),
     ];
     build.count(with(Vec::new(), &labels), 1);
-    let cluster = snapshot.cluster.as_ref().map(|look| look.name.as_str()).unwrap_or_default();
-    let mut hash = Family::gauge("alloy_config_hash", "Hash of the configuration that is running; always 1.");
+    let cluster = snapshot.cluster.as_ref().map(|member| member.name.as_str()).unwrap_or_default();
+    let mut hash = Family::gauge("alloy_config_hash", "Hash of the active configuration. The value is always 1.");
     hash.count(with(Vec::new(), &[("cluster_name", cluster), ("sha256", &config.sha256)]), 1);
-    let mut ok = Family::gauge("alloy_config_last_load_successful", "1 if the last load of the configuration worked.");
+    let mut ok =
+        Family::gauge("alloy_config_last_load_successful", "1 if the last configuration load succeeded, otherwise 0.");
     ok.count(Vec::new(), config.ok.into());
     let mut ok_at = Family::gauge(
         "alloy_config_last_load_success_timestamp_seconds",
-        "Unix time of the last load of the configuration that worked.",
+        "Unix time of the last successful configuration load.",
     );
     ok_at.real(Vec::new(), config.ok_at_s);
-    let mut failures = Family::counter("alloy_config_load_failures", "Loads of the configuration that were refused.");
+    let mut failures = Family::counter("alloy_config_load_failures", "Configuration loads that failed.");
     failures.count(Vec::new(), config.failures);
     vec![running, slow, build, hash, ok, ok_at, failures]
 }
 
 fn process(telemetry: &Telemetry) -> Vec<Family> {
-    let mut start = Family::gauge("alloy_resources_process_start_time_seconds", "Unix time of the process's start.");
+    let mut start =
+        Family::gauge("alloy_resources_process_start_time_seconds", "Start time of the process in Unix seconds.");
     start.real(Vec::new(), telemetry.started_ms() as f64 / 1000.0);
-    let mut cpu = Family::counter("alloy_resources_process_cpu_seconds", "User and system time of the process.");
+    let mut cpu = Family::counter("alloy_resources_process_cpu_seconds", "User and system CPU time of the process.");
     cpu.real(Vec::new(), cpu_seconds());
     let (resident_bytes, virtual_bytes) = memory_bytes();
     let mut resident =
-        Family::gauge("alloy_resources_process_resident_memory_bytes", "Memory of the process in the machine.");
+        Family::gauge("alloy_resources_process_resident_memory_bytes", "Resident memory of the process.");
     resident.count(Vec::new(), resident_bytes);
-    let mut all = Family::gauge("alloy_resources_process_virtual_memory_bytes", "Address space of the process.");
+    let mut all = Family::gauge("alloy_resources_process_virtual_memory_bytes", "Virtual memory of the process.");
     all.count(Vec::new(), virtual_bytes);
     vec![start, cpu, resident, all]
 }
@@ -109,7 +112,8 @@ fn cpu_seconds() -> f64 {
     seconds(usage.user_time()) + seconds(usage.system_time())
 }
 
-/// (resident, virtual) from `/proc/self/status`, whose unit is KiB whatever the page size; zero where there is no `/proc`.
+/// Returns the resident and virtual memory in bytes, or zeros without `/proc`. `/proc/self/status` is used because its
+/// unit does not depend on the page size.
 pub fn memory_bytes() -> (u64, u64) {
     status_bytes(["VmRSS:", "VmSize:"]).into()
 }
@@ -123,7 +127,7 @@ pub(crate) fn status_bytes(keys: [&str; 2]) -> [u64; 2] {
     keys.map(|key| kib(key).unwrap_or(0) * 1024)
 }
 
-/// The collector's name for a signal's records, with the family names that contain it; profiles have none.
+/// The OpenTelemetry Collector's metric names for one signal. It has none for profiles.
 struct SignalNames {
     signal: Signal,
     data_type: &'static str,
@@ -135,7 +139,7 @@ struct SignalNames {
     enqueue_failed: &'static str,
 }
 
-const WORDS: [SignalNames; 3] = [
+const SIGNAL_NAMES: [SignalNames; 3] = [
     SignalNames {
         signal: Signal::Logs,
         data_type: "logs",
@@ -168,7 +172,7 @@ const WORDS: [SignalNames; 3] = [
     },
 ];
 
-/// Alloy's `transport` of a source; what does not come as OTLP comes through no such receiver.
+/// Returns Alloy's `transport` label, or `None` for a source that is not an OTLP receiver.
 fn transport(source: Source) -> Option<&'static str> {
     match source {
         Source::OtlpGrpc => Some("grpc"),
@@ -180,11 +184,11 @@ fn transport(source: Source) -> Option<&'static str> {
 fn receivers(telemetry: &Telemetry) -> Vec<Family> {
     let totals = telemetry.sources();
     let mut families = Vec::new();
-    for word in &WORDS {
-        let mut accepted = Family::counter(word.accepted, "Records taken by the OTLP receiver.");
-        let mut refused = Family::counter(word.refused, "Records the OTLP receiver did not take.");
-        let mut failed = Family::counter(word.failed, "Always 0: what fails inside is refused to the sender.");
-        for row in totals.iter().filter(|row| row.signal == word.signal) {
+    for names in &SIGNAL_NAMES {
+        let mut accepted = Family::counter(names.accepted, "Records accepted by the OTLP receiver.");
+        let mut refused = Family::counter(names.refused, "Records refused by the OTLP receiver.");
+        let mut failed = Family::counter(names.failed, "Always 0, because internal failures are counted as refused.");
+        for row in totals.iter().filter(|row| row.signal == names.signal) {
             let Some(transport) = transport(row.source) else { continue };
             let receiver = format!("otlp/{RECEIVER_ID}");
             let labels = || with(component(RECEIVER_ID), &[("receiver", &receiver), ("transport", transport)]);
@@ -198,8 +202,8 @@ fn receivers(telemetry: &Telemetry) -> Vec<Family> {
 }
 
 fn calls(telemetry: &Telemetry) -> Vec<Family> {
-    let mut rpc = Family::histogram("rpc_server_duration_milliseconds", "Duration of one OTLP call over gRPC.");
-    let mut http = Family::histogram("http_server_duration_milliseconds", "Duration of one OTLP call over HTTP.");
+    let mut rpc = Family::histogram("rpc_server_duration_milliseconds", "Duration of incoming OTLP/gRPC requests.");
+    let mut http = Family::histogram("http_server_duration_milliseconds", "Duration of incoming OTLP/HTTP requests.");
     for ((source, signal, status), histogram) in lock(&telemetry.0.calls).iter() {
         let (family, labels) = match source {
             Source::OtlpGrpc => (&mut rpc, grpc_labels(*signal, status)),
@@ -212,8 +216,8 @@ fn calls(telemetry: &Telemetry) -> Vec<Family> {
 }
 
 fn client_calls(destinations: &[Arc<Destination>]) -> Vec<Family> {
-    let mut rpc = Family::histogram("rpc_client_duration_milliseconds", "Duration of one request over OTLP gRPC.");
-    let mut http = Family::histogram("http_client_duration_milliseconds", "Duration of one request over OTLP HTTP.");
+    let mut rpc = Family::histogram("rpc_client_duration_milliseconds", "Duration of outgoing OTLP/gRPC requests.");
+    let mut http = Family::histogram("http_client_duration_milliseconds", "Duration of outgoing OTLP/HTTP requests.");
     for destination in destinations {
         let Some(id) = destination.info().component_id() else { continue };
         for ((signal, status), histogram) in lock(&destination.durations).iter() {
@@ -249,7 +253,7 @@ fn http_labels(signal: Signal, status: &str) -> Labels {
     with(Vec::new(), &[("http_method", "POST"), ("http_route", &route), ("http_status_code", status)])
 }
 
-/// (component id, `exporter` label) of a forwarder; nothing for the local view and for destinations that are gone.
+/// Returns the component ID and the `exporter` label of a Loki or OTLP destination.
 fn exporter(info: &crate::DestinationInfo) -> Option<(String, String)> {
     let id = info.component_id()?;
     let kind = match info.wire {
@@ -266,27 +270,28 @@ fn exporter(info: &crate::DestinationInfo) -> Option<(String, String)> {
 
 fn exporters(snapshot: &StatusSnapshot) -> Vec<Family> {
     let mut families = Vec::new();
-    let mut size = Family::gauge(
-        "otelcol_exporter_queue_size",
-        "Bytes of the log that wait for this exporter (the log is the queue).",
-    );
+    let mut size =
+        Family::gauge("otelcol_exporter_queue_size", "Size of this exporter's backlog in the WAL, in bytes.");
     let mut capacity =
-        Family::gauge("otelcol_exporter_queue_capacity", "Bytes that this exporter's log may take on the disk.");
-    for word in &WORDS {
-        let mut sent = Family::counter(word.sent, "Records that the destination has confirmed.");
-        let mut failed = Family::counter(word.send_failed, "Records that ended in quarantine or were dropped.");
-        let mut enqueue = Family::counter(word.enqueue_failed, "Always 0: a full log refuses at the receiver.");
-        for (destination, ledger) in ledgers(snapshot, word.signal) {
+        Family::gauge("otelcol_exporter_queue_capacity", "Maximum size of this exporter's WAL, in bytes.");
+    for names in &SIGNAL_NAMES {
+        let mut sent = Family::counter(names.sent, "Records acknowledged by the destination.");
+        let mut failed = Family::counter(names.send_failed, "Records that were quarantined, dropped or damaged.");
+        let mut enqueue = Family::counter(
+            names.enqueue_failed,
+            "Always 0, because the receiver refuses records when the WAL is full.",
+        );
+        for (destination, ledger) in ledgers(snapshot, names.signal) {
             let Some((id, exporter)) = exporter(&destination.info) else { continue };
             let labels = || with(component(&id), &[("exporter", &exporter)]);
             sent.count(labels(), ledger.sent);
-            // Scraped series have no OTLP form: leaving them out is not a failure of the exporter.
+            // Scraped series are skipped because they are not OTLP, which is not a failure of the exporter.
             let dropped = ledger.dropped_records() - ledger.dropped.get(NOT_OTLP).copied().unwrap_or_default();
             failed.count(labels(), ledger.quarantined_records() + dropped + ledger.damaged);
             enqueue.count(labels(), 0);
-            let labels = || with(component(&id), &[("data_type", word.data_type), ("exporter", &exporter)]);
+            let labels = || with(component(&id), &[("data_type", names.data_type), ("exporter", &exporter)]);
             size.count(labels(), ledger.waiting.bytes);
-            capacity.count(labels(), queue_capacity(snapshot, word.signal));
+            capacity.count(labels(), queue_capacity(snapshot, names.signal));
         }
         families.extend([sent, failed, enqueue]);
     }
@@ -299,30 +304,30 @@ fn ledgers(snapshot: &StatusSnapshot, signal: Signal) -> impl Iterator<Item = (&
     all.filter(move |(_, ledger)| ledger.signal == signal)
 }
 
-/// Never 0: dashboards divide by it.
+/// Returns at least 1, because dashboards divide by the capacity.
 fn queue_capacity(snapshot: &StatusSnapshot, signal: Signal) -> u64 {
     let log = snapshot.logs.iter().find(|log| log.name == signal.name());
     log.map_or(0, |log| log.capacity_bytes).max(1)
 }
 
 fn processors(telemetry: &Telemetry) -> Vec<Family> {
-    let mut incoming = Family::counter("otelcol_processor_incoming_items", "Records that entered the log.");
+    let mut incoming = Family::counter("otelcol_processor_incoming_items", "Records that entered processing.");
     let mut outgoing = Family::counter(
         "otelcol_processor_outgoing_items",
-        "Records that entered the log and were not dropped by a rule.",
+        "Records that no rule dropped and that were written to the WAL.",
     );
     let processor = format!("batch/{BATCH_ID}");
-    for word in &WORDS {
-        let labels = || with(component(BATCH_ID), &[("otel_signal", word.data_type), ("processor", &processor)]);
-        let accepted = telemetry.accepted_items(word.signal);
+    for names in &SIGNAL_NAMES {
+        let labels = || with(component(BATCH_ID), &[("otel_signal", names.data_type), ("processor", &processor)]);
+        let accepted = telemetry.accepted_items(names.signal);
         let before: u64 = lock(&telemetry.0.dropped)
             .iter()
-            .filter(|((signal, _), _)| *signal == word.signal)
+            .filter(|((signal, _), _)| *signal == names.signal)
             .map(|(_, count)| *count)
             .sum();
-        let processed = telemetry.processed_so_far().remove(&word.signal).unwrap_or_default();
+        let processed = telemetry.processed_so_far().remove(&names.signal).unwrap_or_default();
         incoming.count(labels(), accepted + before);
-        // What has been dropped is counted before the rest is accepted.
+        // The subtraction saturates because drops are counted before the request is counted as accepted.
         outgoing.count(labels(), accepted.saturating_sub(processed.values().sum()));
     }
     vec![incoming, outgoing]
@@ -330,14 +335,16 @@ fn processors(telemetry: &Telemetry) -> Vec<Family> {
 
 fn request_sizes(destinations: &[Arc<Destination>]) -> Vec<Family> {
     let mut queue =
-        Family::histogram("otelcol_exporter_queue_batch_send_size", "Records of one request to a destination.");
-    let mut items = Family::histogram("otelcol_processor_batch_batch_send_size", "Records of one request.");
-    let mut bytes = Family::histogram("otelcol_processor_batch_batch_send_size_bytes", "Bytes of one request as sent.");
+        Family::histogram("otelcol_exporter_queue_batch_send_size", "Records per request to a destination.");
+    let mut items =
+        Family::histogram("otelcol_processor_batch_batch_send_size", "Records per request to a destination.");
+    let mut bytes =
+        Family::histogram("otelcol_processor_batch_batch_send_size_bytes", "Size of each request as sent, in bytes.");
     for destination in destinations {
         let Some((id, exporter)) = exporter(destination.info()) else { continue };
         let sizes = &destination.sizes;
         queue.observe(with(component(&id), &[("exporter", &exporter)]), sizes.items.clone());
-        // Alloy has one batch processor in front of each exporter; here the batch is made by the destination itself.
+        // Alloy has a batch processor in front of each exporter, whereas here each destination builds its own batches.
         let batch = format!("otelcol.processor.batch.{}", destination.info().name);
         let labels = || with(component(&batch), &[("exporter", &exporter), ("processor", &format!("batch/{batch}"))]);
         items.observe(labels(), sizes.items.clone());
@@ -346,25 +353,25 @@ fn request_sizes(destinations: &[Arc<Destination>]) -> Vec<Family> {
     vec![queue, items, bytes]
 }
 
-fn is_loki(info: &crate::DestinationInfo) -> Option<Labels> {
+fn loki_labels(info: &crate::DestinationInfo) -> Option<Labels> {
     (info.wire == ExportProtocol::LokiPush).then(|| {
         let id = format!("loki.write.{}", info.name);
         with(component(&id), &[("host", &info.host), ("tenant", &info.tenant)])
     })
 }
 
-fn loki_reason(ours: &str) -> &'static str {
-    LOKI_REASONS.into_iter().find(|theirs| *theirs == ours).unwrap_or("ingester_error")
+fn loki_reason(reason: &str) -> &'static str {
+    LOKI_REASONS.into_iter().find(|known| *known == reason).unwrap_or("ingester_error")
 }
 
 fn loki_totals(snapshot: &StatusSnapshot) -> Vec<Family> {
-    let mut sent_bytes = Family::counter("loki_write_sent_bytes", "Compressed bytes of confirmed pushes.");
-    let mut sent = Family::counter("loki_write_sent_entries", "Lines of confirmed pushes.");
-    let mut lost_bytes = Family::counter("loki_write_dropped_bytes", "Bytes of lines that ended in quarantine.");
-    let mut lost = Family::counter("loki_write_dropped_entries", "Lines that ended in quarantine or were dropped.");
-    let mut retries = Family::counter("loki_write_batch_retries", "Pushes that were sent again.");
+    let mut sent_bytes = Family::counter("loki_write_sent_bytes", "Compressed bytes of pushes that Loki accepted.");
+    let mut sent = Family::counter("loki_write_sent_entries", "Log lines that Loki accepted.");
+    let mut lost_bytes = Family::counter("loki_write_dropped_bytes", "Bytes of log lines that were quarantined.");
+    let mut lost = Family::counter("loki_write_dropped_entries", "Log lines that were quarantined or dropped.");
+    let mut retries = Family::counter("loki_write_batch_retries", "Pushes that were retried.");
     for (destination, ledger) in ledgers(snapshot, Signal::Logs) {
-        let Some(labels) = is_loki(&destination.info) else { continue };
+        let Some(labels) = loki_labels(&destination.info) else { continue };
         sent_bytes.count(labels.clone(), ledger.sent_bytes);
         sent.count(labels.clone(), ledger.sent);
         retries.count(labels.clone(), ledger.retries);
@@ -384,13 +391,11 @@ fn loki_totals(snapshot: &StatusSnapshot) -> Vec<Family> {
 }
 
 fn pyroscope_totals(snapshot: &StatusSnapshot) -> Vec<Family> {
-    let mut sent_bytes = Family::counter("pyroscope_write_sent_bytes", "Bytes of confirmed pushes.");
-    let mut sent = Family::counter("pyroscope_write_sent_profiles", "Profiles of confirmed pushes.");
-    let mut lost_bytes =
-        Family::counter("pyroscope_write_dropped_bytes", "Bytes of profiles that ended in quarantine.");
-    let mut lost =
-        Family::counter("pyroscope_write_dropped_profiles", "Profiles that ended in quarantine or were dropped.");
-    let mut retries = Family::counter("pyroscope_write_retries", "Pushes that were sent again.");
+    let mut sent_bytes = Family::counter("pyroscope_write_sent_bytes", "Bytes of pushes that Pyroscope accepted.");
+    let mut sent = Family::counter("pyroscope_write_sent_profiles", "Profiles that Pyroscope accepted.");
+    let mut lost_bytes = Family::counter("pyroscope_write_dropped_bytes", "Bytes of profiles that were quarantined.");
+    let mut lost = Family::counter("pyroscope_write_dropped_profiles", "Profiles that were quarantined or dropped.");
+    let mut retries = Family::counter("pyroscope_write_retries", "Pushes that were retried.");
     for (destination, ledger) in ledgers(snapshot, Signal::Profiles) {
         let info = &destination.info;
         let Some(id) = info.component_id().filter(|_| info.wire == ExportProtocol::PyroscopePush) else { continue };
@@ -405,14 +410,15 @@ fn pyroscope_totals(snapshot: &StatusSnapshot) -> Vec<Family> {
 }
 
 fn loki_requests(destinations: &[Arc<Destination>]) -> Vec<Family> {
-    let mut duration = Family::histogram("loki_write_request_duration_seconds", "Duration of one push, by answer.");
-    let mut size = Family::histogram("loki_write_request_size_bytes", "Compressed size of one push.");
+    let mut duration =
+        Family::histogram("loki_write_request_duration_seconds", "Duration of pushes to Loki, by status code.");
+    let mut size = Family::histogram("loki_write_request_size_bytes", "Compressed size of each push.");
     let mut age = Family::histogram(
         "loki_write_entry_propagation_latency_seconds",
-        "Age of the oldest line of a push when it was sent.",
+        "Age of the oldest log line in each push when it was sent.",
     );
     for destination in destinations {
-        let Some(labels) = is_loki(destination.info()) else { continue };
+        let Some(labels) = loki_labels(destination.info()) else { continue };
         for ((_, status), histogram) in lock(&destination.durations).iter() {
             duration.observe(with(labels.clone(), &[("status_code", &status.to_string())]), histogram.clone());
         }

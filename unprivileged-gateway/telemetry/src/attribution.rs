@@ -1,10 +1,10 @@
-//! Counts how the pods of OTLP resources were found, and the requests that waited for the watch of pods.
+//! Counts how the pods of OTLP resources were identified, and how many requests waited for the pod watch.
 
 use crate::exposition::Family;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How a resource's pod was found, or why it has none. `docs/pod-metadata.md` explains each to operators.
+/// How a resource's pod was identified, or why it was not. `docs/pod-metadata.md` explains each result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attribution {
     ByAttributes,
@@ -49,19 +49,17 @@ impl Attribution {
     }
 }
 
-/// How a wait for the watch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PodWait {
     Found,
     NotFound,
-    /// The request did not wait, because those that were waiting held too much memory.
+    /// The request did not wait, because the waiting requests already held too much memory.
     NoMemory,
 }
 
 const WAITS: [(PodWait, &str); 3] =
     [(PodWait::Found, "found"), (PodWait::NotFound, "not_found"), (PodWait::NoMemory, "no_memory")];
 
-/// The counts of one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestAttribution {
     resources: [u32; Attribution::ALL.len()],
@@ -73,13 +71,12 @@ impl RequestAttribution {
         self.resources[result as usize] += 1;
     }
 
-    /// The number of resources with this result.
+    /// Returns the number of resources with this result.
     pub fn count(&self, result: Attribution) -> u32 {
         self.resources[result as usize]
     }
 }
 
-/// The counts of all requests.
 #[derive(Default)]
 pub struct Attributions {
     resources: [AtomicU64; Attribution::ALL.len()],
@@ -99,14 +96,15 @@ impl Attributions {
     pub(super) fn families(&self) -> [Family; 2] {
         let mut resources = Family::counter(
             "bulkhead_receiver_pod_attributions",
-            "Resources of OTLP requests by how their pod was found (by_...) or why they got no pod metadata.",
+            "OTLP resources, by how their pod was identified (by_...) or why they got no pod metadata.",
         );
         for result in Attribution::ALL {
             resources.count(vec![("result", result.name().to_owned())], self.resources[result as usize].load(Relaxed));
         }
         let mut waits = Family::counter(
             "bulkhead_receiver_pod_waits",
-            "Requests that waited for a starting pod to be reported, or would have waited but for the memory limit.",
+            "Requests that waited for a starting pod to appear in the Kubernetes API, or that the memory limit kept \
+             from waiting.",
         );
         for (result, name) in WAITS {
             waits.count(vec![("result", name.to_owned())], self.waits[result as usize].load(Relaxed));

@@ -1,7 +1,7 @@
 //! The counters of one destination.
 //!
-//! The cursor is moved and the counters are read under one lock, so a record is counted exactly once. The closure that moves the cursor
-//! must not do I/O.
+//! The cursor is moved and the counters are read under one lock, so a record is counted exactly once. The closure that
+//! moves the cursor must not do I/O.
 
 use crate::remote_storage::RemoteStorage;
 use crate::snapshot::{BacklogTotals, LedgerSnapshot, RecordsAndBytes};
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How the records travel; decides which of Alloy's metric names a destination also appears under.
+/// A destination's protocol, which determines the Alloy metric names that it is also exported under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ExportProtocol {
     LokiPush,
@@ -21,27 +21,27 @@ pub enum ExportProtocol {
     RemoteWrite,
     /// QUIC to another gateway.
     Edge,
-    /// Stays in this process (the local view) or is not known any more.
+    /// The destination is the local view, or is no longer configured.
     None,
 }
 
-/// A destination's identity. Fixed from registration on.
+/// A destination's identity, which does not change after registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DestinationInfo {
-    /// The configuration key: `loki`, `otlp`, `pyroscope`, `remote_write`, `edge`, `view`.
+    /// One of `loki`, `otlp`, `pyroscope`, `remote_write`, `edge` and `view`.
     pub kind: String,
     pub name: String,
     pub wire: ExportProtocol,
     pub signals: Vec<Signal>,
-    /// With secrets masked; empty if there is none.
+    /// The URL with secrets masked. It is empty if the destination has none.
     pub url: String,
-    /// `host:port` of the URL.
+    /// The `host:port` of the URL.
     pub host: String,
     pub tenant: String,
 }
 
 impl DestinationInfo {
-    /// One that is registered in a log but no longer configured.
+    /// Describes a destination that is registered in a WAL but no longer configured.
     pub fn orphan(kind: &str, name: &str, signals: Vec<Signal>) -> DestinationInfo {
         DestinationInfo {
             kind: kind.to_owned(),
@@ -54,12 +54,12 @@ impl DestinationInfo {
         }
     }
 
-    /// `kind/name`, the label `destination`.
+    /// Returns `kind/name`, the value of the `destination` label.
     pub fn label(&self) -> String {
         format!("{}/{}", self.kind, self.name)
     }
 
-    /// Alloy's component id for the same job, if there is one.
+    /// Returns the ID of the equivalent Alloy component, if there is one.
     pub fn component_id(&self) -> Option<String> {
         match self.wire {
             ExportProtocol::LokiPush => Some(format!("loki.write.{}", self.name)),
@@ -72,35 +72,35 @@ impl DestinationInfo {
     }
 }
 
-/// Records that have left the waiting state, in one step.
+/// Records that leave the backlog together.
 #[derive(Clone, Debug, Default)]
 pub struct FinishedRecords<'a> {
     pub sent: u64,
     pub sent_bytes: u64,
-    /// (reason, what).
+    /// Quarantined records, by reason.
     pub quarantined: &'a [(&'a str, RecordsAndBytes)],
-    /// (rule, records).
+    /// Dropped records, by rule.
     pub dropped: &'a [(&'a str, u64)],
     pub damaged: u64,
-    /// Lines whose end was cut off to fit the backend's limit.
+    /// Lines that were truncated to the backend's limit.
     pub cut: u64,
 }
 
-/// One finished request to a backend, whatever the outcome.
+/// A finished request to a backend, whether or not it succeeded.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
     pub signal: Signal,
-    /// HTTP or gRPC status; -1 when there was no answer.
+    /// The HTTP or gRPC status, or -1 if there was no response.
     pub status: i32,
     pub seconds: f64,
-    /// Body as sent.
+    /// The size of the body as sent.
     pub bytes: u64,
     pub items: u64,
-    /// Seconds from receipt to this request, of the oldest record in it.
+    /// The time since the oldest record of the request was received.
     pub age_s: Option<f64>,
-    /// The shard of the WAL that it was read from.
+    /// The WAL shard that the records were read from.
     pub shard: usize,
-    /// Of the last frame in it; 0 where it is not known.
+    /// The sequence number of the request's last frame, or 0 if it is unknown.
     pub last_seq: u64,
 }
 
@@ -115,23 +115,23 @@ struct Account {
     retries: u64,
 }
 
-/// The pace is computed from the events of the last seconds, up to a maximum number.
+/// [`Pace`] is computed from the events of this many seconds, but from at most `RECENT_MAX` events.
 pub(super) const RECENT_S: u64 = 10;
 const RECENT_MAX: usize = 2048;
 
-/// How fast a destination takes records, over the last ten seconds.
+/// A destination's throughput and latency over the last ten seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Pace {
-    /// Records per second that count as sent. A status of 2xx alone does not show that.
+    /// Counts the records that were recorded as sent, because a 2xx status alone does not prove delivery.
     pub records_per_s: f64,
-    /// Of all requests, failed ones included.
+    /// The 99th percentile of the duration of all requests, including failed ones.
     pub p99_ms: f64,
 }
 
-/// An event that the pace is computed from.
+/// An event from which [`Pace`] is computed.
 #[derive(Clone, Copy)]
-enum Recent {
-    /// A request has ended, whatever the outcome.
+enum RecentEvent {
+    /// A request has finished, whether or not it succeeded.
     Request {
         seconds: f64,
     },
@@ -140,7 +140,7 @@ enum Recent {
     },
 }
 
-/// Histograms of one destination; all clones share their numbers.
+/// The histograms of one destination. Clones share their state.
 #[derive(Clone)]
 pub(super) struct RequestSizes {
     pub(super) bytes: Histogram,
@@ -148,20 +148,20 @@ pub(super) struct RequestSizes {
     pub(super) age_s: Histogram,
 }
 
-/// The counters of one registered destination, by signal. Made by `Telemetry::register`.
+/// The counters of one destination, by signal. `Telemetry::register` creates them.
 pub struct Destination {
     info: std::sync::Arc<DestinationInfo>,
     accounts: BTreeMap<Signal, Mutex<Account>>,
-    /// By signal and status; the unit is that of `new_duration`.
+    /// Request durations by signal and status. `new_duration` determines the unit.
     pub(super) durations: Mutex<BTreeMap<(Signal, i32), Histogram>>,
     pub(super) sizes: RequestSizes,
     /// Remote-write counters, by data type.
     pub remote: RemoteStorage,
-    recent: Mutex<VecDeque<(Instant, Recent)>>,
+    recent: Mutex<VecDeque<(Instant, RecentEvent)>>,
     spans: std::sync::Arc<crate::spans::Spans>,
 }
 
-/// A panic elsewhere must not stop the counting: each update leaves the counters consistent.
+/// Ignores poisoning, because each update leaves the counters consistent and a panic must not stop the counting.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -184,21 +184,21 @@ impl Destination {
             recent: Mutex::default(),
             spans,
         };
-        // The series of the success status exists from the start, so that a rate has a first point.
-        let stored = match destination.info.wire {
+        // Create the series of the success status now, so that `rate()` has a first point.
+        let success_status = match destination.info.wire {
             ExportProtocol::LokiPush | ExportProtocol::RemoteWrite => Some(204),
             ExportProtocol::OtlpGrpc => Some(0),
             ExportProtocol::OtlpHttp | ExportProtocol::PyroscopePush => Some(200),
             ExportProtocol::Edge | ExportProtocol::None => None,
         };
-        if let Some(stored) = stored {
-            let keys = destination.info.signals.iter().map(|signal| (*signal, stored));
+        if let Some(success_status) = success_status {
+            let keys = destination.info.signals.iter().map(|signal| (*signal, success_status));
             lock(&destination.durations).extend(keys.map(|key| (key, destination.new_duration())));
         }
         destination
     }
 
-    /// Alloy counts a Loki push in seconds and an OTLP call in milliseconds.
+    /// Alloy measures Loki pushes in seconds and OTLP requests in milliseconds.
     fn new_duration(&self) -> Histogram {
         match self.info.wire {
             ExportProtocol::OtlpGrpc | ExportProtocol::OtlpHttp => Histogram::new(crate::buckets::CALL_MS),
@@ -214,42 +214,41 @@ impl Destination {
         &self.info
     }
 
-    /// Counts finished records and runs `advance`, which moves the cursor in the log, atomically for every reader. `advance` must not do I/O. For an
-    /// unregistered signal it runs `advance` and counts nothing.
-    pub fn record_finished<T>(&self, signal: Signal, settled: &FinishedRecords<'_>, advance: impl FnOnce() -> T) -> T {
+    /// Counts finished records and runs `advance`, which moves the WAL cursor, as one atomic step. `advance` must not
+    /// do I/O. For an unregistered signal, `advance` runs and nothing is counted.
+    pub fn record_finished<T>(&self, signal: Signal, finished: &FinishedRecords<'_>, advance: impl FnOnce() -> T) -> T {
         let Some(account) = self.accounts.get(&signal) else { return advance() };
-        if settled.sent > 0 {
-            self.remember(Recent::Sent { records: settled.sent });
+        if finished.sent > 0 {
+            self.remember(RecentEvent::Sent { records: finished.sent });
         }
         let mut account = lock(account);
-        account.sent += settled.sent;
-        account.sent_bytes += settled.sent_bytes;
-        account.damaged += settled.damaged;
-        account.cut += settled.cut;
-        for (reason, loss) in settled.quarantined {
+        account.sent += finished.sent;
+        account.sent_bytes += finished.sent_bytes;
+        account.damaged += finished.damaged;
+        account.cut += finished.cut;
+        for (reason, loss) in finished.quarantined {
             let total = account.quarantined.entry((*reason).to_owned()).or_default();
             total.records += loss.records;
             total.bytes += loss.bytes;
         }
-        for (rule, records) in settled.dropped {
+        for (rule, records) in finished.dropped {
             *account.dropped.entry((*rule).to_owned()).or_default() += records;
         }
         advance()
     }
 
-    /// Records dropped on the way to it under one rule.
+    /// Returns the number of records that `rule` dropped for this destination.
     pub fn dropped(&self, signal: Signal, rule: &str) -> u64 {
         self.accounts.get(&signal).and_then(|account| lock(account).dropped.get(rule).copied()).unwrap_or_default()
     }
 
-    /// A request is about to be sent again.
     pub fn retried(&self, signal: Signal) {
         if let Some(account) = self.accounts.get(&signal) {
             lock(account).retries += 1;
         }
     }
 
-    /// Notes duration and size of one request that has just ended.
+    /// Records the duration and size of a finished request.
     pub fn request(&self, request: Request) {
         let scale =
             if matches!(self.info.wire, ExportProtocol::OtlpGrpc | ExportProtocol::OtlpHttp) { 1000.0 } else { 1.0 };
@@ -261,11 +260,11 @@ impl Destination {
         if let Some(age_s) = request.age_s {
             self.sizes.age_s.observe(age_s);
         }
-        self.remember(Recent::Request { seconds: request.seconds });
+        self.remember(RecentEvent::Request { seconds: request.seconds });
         self.spans.push(&self.info, &request, crate::now_ns());
     }
 
-    fn remember(&self, event: Recent) {
+    fn remember(&self, event: RecentEvent) {
         let mut recent = lock(&self.recent);
         if recent.len() == RECENT_MAX {
             recent.pop_front();
@@ -273,19 +272,19 @@ impl Destination {
         recent.push_back((Instant::now(), event));
     }
 
-    /// How fast it takes records at `now`. None: no recent requests.
+    /// Returns the throughput and latency at `now`, or `None` if there were no recent requests.
     pub fn pace(&self, now: Instant) -> Option<Pace> {
-        // A lone request in a second is not faster than one a second.
+        // The window is at least one second, so that a single fast request does not yield a huge rate.
         let (mut span_s, mut sent, mut times) = (1.0_f64, 0, Vec::new());
         for (at, event) in lock(&self.recent).iter() {
             let age = now.saturating_duration_since(*at);
             match *event {
                 _ if age >= Duration::from_secs(RECENT_S) => {}
-                Recent::Request { seconds } => {
+                RecentEvent::Request { seconds } => {
                     span_s = span_s.max(age.as_secs_f64() + seconds);
                     times.push(seconds);
                 }
-                Recent::Sent { records } => {
+                RecentEvent::Sent { records } => {
                     span_s = span_s.max(age.as_secs_f64());
                     sent += records;
                 }
@@ -296,19 +295,20 @@ impl Destination {
         Some(Pace { records_per_s: sent as f64 / span_s, p99_ms: p99 * 1000.0 })
     }
 
-    /// The ledger of `signal` now; `held` queries the log and runs under the same lock as [`Destination::record_finished`].
-    pub fn read(&self, signal: Signal, held: impl FnOnce() -> BacklogTotals) -> LedgerSnapshot {
+    /// Returns the ledger of `signal`. `backlog` queries the WAL, under the same lock as
+    /// [`Destination::record_finished`].
+    pub fn read(&self, signal: Signal, backlog: impl FnOnce() -> BacklogTotals) -> LedgerSnapshot {
         let mut ledger = LedgerSnapshot::new(signal);
-        let fill = |ledger: &mut LedgerSnapshot, held: BacklogTotals| {
-            ledger.accepted = held.accepted;
-            ledger.waiting = held.waiting;
+        let fill = |ledger: &mut LedgerSnapshot, backlog: BacklogTotals| {
+            ledger.accepted = backlog.accepted;
+            ledger.waiting = backlog.waiting;
         };
         let Some(account) = self.accounts.get(&signal) else {
-            fill(&mut ledger, held());
+            fill(&mut ledger, backlog());
             return ledger;
         };
         let account = lock(account);
-        fill(&mut ledger, held());
+        fill(&mut ledger, backlog());
         ledger.sent = account.sent;
         ledger.sent_bytes = account.sent_bytes;
         ledger.quarantined = account.quarantined.clone();
@@ -320,5 +320,5 @@ impl Destination {
     }
 }
 
-/// Rule under which scraped series are left out of an OTLP destination: they are not in its form.
+/// The rule under which scraped series are dropped for an OTLP destination that does not convert them.
 pub const NOT_OTLP: &str = "series_not_otlp";

@@ -1,6 +1,6 @@
 //! Counters of the edge protocol: connections, rejections, gaps and duplicates.
 //!
-//! An edge is listed with the name it gives and that of its certificate.
+//! An edge is listed with the name that it reports and with the names in its certificate.
 
 use crate::destination::lock;
 use crate::exposition::Family;
@@ -9,7 +9,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// Reasons that exist at zero from the start; others appear with their first count.
+/// These reasons are initialised to zero. Others appear when they are first counted.
 const REFUSED: [&str; 5] = ["handshake", "name", "in_use", "crowded", "order"];
 const CAUSES: [&str; 4] = ["damaged", "unused", "excluded", "quarantined"];
 
@@ -18,7 +18,7 @@ const CAUSES: [&str; 4] = ["damaged", "unused", "excluded", "quarantined"];
 pub struct Peer {
     /// The name that it reports.
     pub name: String,
-    /// Names of its certificate.
+    /// The names in its certificate.
     pub certificate: Vec<String>,
     pub address: String,
     pub since_ms: u64,
@@ -26,7 +26,7 @@ pub struct Peer {
 
 #[derive(Default)]
 struct State {
-    /// By node id.
+    /// The connected edges, by node ID.
     peers: BTreeMap<String, Peer>,
     refused: BTreeMap<&'static str, u64>,
     missing: BTreeMap<(Signal, &'static str), u64>,
@@ -36,7 +36,6 @@ struct State {
     bundled: BTreeMap<(String, Signal), u64>,
 }
 
-/// All counters of the edge protocol.
 #[derive(Default)]
 pub struct Edges(Mutex<State>);
 
@@ -49,12 +48,12 @@ impl Edges {
         lock(&self.0).peers.remove(node);
     }
 
-    /// Those that are connected, by node id.
+    /// Returns the connected edges, by node ID.
     pub fn peers(&self) -> BTreeMap<String, Peer> {
         lock(&self.0).peers.clone()
     }
 
-    /// A connection or a stream that was rejected.
+    /// Counts a rejected connection or stream.
     pub fn refused(&self, reason: &'static str) {
         *lock(&self.0).refused.entry(reason).or_default() += 1;
     }
@@ -67,12 +66,12 @@ impl Edges {
         lock(&self.0).distrusted.get(destination).copied().unwrap_or_default()
     }
 
-    /// Records that an edge reports it will not supply.
+    /// Counts records that an edge has reported it will not send.
     pub fn missing(&self, signal: Signal, cause: &'static str, records: u64) {
         *lock(&self.0).missing.entry((signal, cause)).or_default() += records;
     }
 
-    /// A destination of ours exists: its counters begin at zero.
+    /// Initialises the counters of an `edge` destination to zero.
     pub fn sends(&self, destination: &str, signals: &[Signal]) {
         let mut state = lock(&self.0);
         state.moves.entry(destination.to_owned()).or_default();
@@ -83,17 +82,17 @@ impl Edges {
         }
     }
 
-    /// This edge has switched to another core.
+    /// Counts a switch to another core.
     pub fn moved(&self, destination: &str) {
         *lock(&self.0).moves.entry(destination.to_owned()).or_default() += 1;
     }
 
-    /// Records that one core may have, and that go to another.
+    /// Counts records that are sent to a second core although the first may have received them.
     pub fn repeated(&self, destination: &str, signal: Signal, records: u64) {
         *lock(&self.0).repeated.entry((destination.to_owned(), signal)).or_default() += records;
     }
 
-    /// Records sent in bundles because the path is slow.
+    /// Counts records that were sent in bundles because the network path is slow.
     pub fn bundled(&self, destination: &str, signal: Signal, records: u64) {
         *lock(&self.0).bundled.entry((destination.to_owned(), signal)).or_default() += records;
     }
@@ -102,7 +101,7 @@ impl Edges {
         lock(&self.0).bundled.get(&(destination.to_owned(), signal)).copied().unwrap_or_default()
     }
 
-    /// A core sent an invalid acknowledgement.
+    /// Counts an invalid acknowledgement from a core.
     pub fn distrusted(&self, destination: &str) {
         *lock(&self.0).distrusted.entry(destination.to_owned()).or_default() += 1;
     }
@@ -122,7 +121,7 @@ impl Edges {
         }
         let mut missing = Family::counter(
             "bulkhead_edges_missing_records",
-            "Records that another gateway held and reports it will not supply, by cause.",
+            "Records that an edge held and has reported it will not send, by cause.",
         );
         for (signal, cause) in Signal::ALL.into_iter().flat_map(|s| CAUSES.map(|c| (s, c))) {
             let count = state.missing.get(&(signal, cause)).copied().unwrap_or_default();
@@ -131,7 +130,7 @@ impl Edges {
         let mut moves = Family::counter("bulkhead_core_moves", "Times that the destination switched to another core.");
         let mut distrusted = Family::counter(
             "bulkhead_core_distrusted",
-            "Answers of a core that cannot be true, such as an acknowledgement of what it was not sent.",
+            "Invalid responses from a core, such as an acknowledgement of records that were never sent.",
         );
         for (family, counts) in [(&mut moves, &state.moves), (&mut distrusted, &state.distrusted)] {
             for (destination, count) in counts {
@@ -140,7 +139,7 @@ impl Edges {
         }
         let mut repeated = Family::counter(
             "bulkhead_core_repeated_records",
-            "Records that were on their way to one core and were sent to another: that one may have them too.",
+            "Records that were in flight to one core and were sent again to another, so they may be duplicated.",
         );
         let mut bundled = Family::counter(
             "bulkhead_core_bundled_records",

@@ -1,7 +1,7 @@
-//! Prints metric families as OpenMetrics, classic text and protobuf.
+//! Encodes metric families as OpenMetrics, classic text or protobuf.
 //!
-//! prometheus-client writes OpenMetrics; the classic text differs only in its headers. Exemplars and native histograms are not
-//! supported.
+//! prometheus-client writes OpenMetrics, from which the classic text differs only in its comment lines. Exemplars and
+//! native histograms are not supported.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_protobuf, text};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// One named metric with all its series.
 #[derive(Clone, Debug)]
 pub(super) struct Family {
-    /// Counters without `_total`: the encoder adds it.
+    /// Counter names omit `_total`, which the encoder adds.
     pub(super) name: &'static str,
     pub(super) help: &'static str,
     pub(super) kind: MetricKind,
@@ -58,7 +58,7 @@ impl Family {
         Family { name, help, kind: MetricKind::Histogram, rows: Vec::new() }
     }
 
-    /// Adds to the series with these labels, or starts it: two counters under one name and label set are one series.
+    /// Adds to the series with these labels, and creates it if necessary.
     pub(super) fn count(&mut self, labels: Labels, add: u64) {
         let labels = escaped(labels);
         if let Some(Row { value: Value::Whole(value), .. }) = self.rows.iter_mut().find(|row| row.labels == labels) {
@@ -77,7 +77,8 @@ impl Family {
     }
 }
 
-/// Senders choose some values, such as the name of a service. The text formats have no escapes for control characters.
+/// Escapes control characters, which the text formats cannot represent. Senders control some values, such as service
+/// names.
 fn escaped(labels: Labels) -> Labels {
     labels.into_iter().map(|(name, value)| (name, model::visible::escape_string(value))).collect()
 }
@@ -105,7 +106,7 @@ impl Format {
     }
 }
 
-/// Picks the format of an `Accept` header: highest `q` first, then the order given; anything unknown means the classic text.
+/// Chooses the format for an `Accept` header by highest `q`, then by order. The default is the classic text.
 pub fn negotiate(accept: &str) -> Format {
     let mut best = (0.0, Format::Classic);
     for range in accept.split(',') {
@@ -136,10 +137,10 @@ pub fn negotiate(accept: &str) -> Format {
     best.1
 }
 
-/// Writes `families`, those without a series left out, in `format`.
+/// Encodes `families` in `format`. Families without series are omitted.
 pub(super) fn encode(families: Vec<Family>, format: Format) -> Result<Vec<u8>, fmt::Error> {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(Printed(Arc::new(families))));
+    registry.register_collector(Box::new(FamilyCollector(Arc::new(families))));
     if format == Format::Protobuf {
         return prometheus_protobuf::encode_to_vec(&registry).map_err(|_| fmt::Error);
     }
@@ -152,9 +153,9 @@ pub(super) fn encode(families: Vec<Family>, format: Format) -> Result<Vec<u8>, f
 }
 
 #[derive(Debug)]
-struct Printed(Arc<Vec<Family>>);
+struct FamilyCollector(Arc<Vec<Family>>);
 
-impl Collector for Printed {
+impl Collector for FamilyCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         for family in self.0.iter().filter(|family| !family.rows.is_empty()) {
             let kind = match family.kind {
@@ -178,7 +179,8 @@ impl Collector for Printed {
     }
 }
 
-/// OpenMetrics text to `version=0.0.4`: HELP and TYPE of a counter name the series, and there is no end mark.
+/// Converts OpenMetrics to `version=0.0.4`, in which HELP and TYPE of a counter include `_total` and there is no `#
+/// EOF`.
 fn classic(open_metrics: &str) -> Result<String, fmt::Error> {
     let mut classic = String::with_capacity(open_metrics.len());
     // A HELP line comes before the TYPE line that decides whether the name must change.

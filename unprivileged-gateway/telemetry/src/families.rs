@@ -8,7 +8,7 @@ use crate::{Histogram, QUARANTINE, StatusSnapshot, Telemetry, buckets};
 use model::signal::Signal;
 use std::collections::BTreeMap;
 
-/// Kinds of damage that exist at zero from the start.
+/// These kinds of damage are initialised to zero.
 const DAMAGE_KINDS: [&str; 2] = ["damaged", "torn_tail"];
 
 pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
@@ -34,20 +34,22 @@ fn text(value: impl ToString) -> String {
 }
 
 fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
-    let mut accepted =
-        Family::counter("bulkhead_accepted_records", "Records that were on the disk before their sender was answered.");
+    let mut accepted = Family::counter(
+        "bulkhead_accepted_records",
+        "Records that were synced to the WAL and acknowledged to their sender.",
+    );
     for row in telemetry.sources() {
         accepted.count(vec![("signal", text(row.signal)), ("source", text(row.source.name()))], row.accepted);
     }
     let mut refused =
-        Family::counter("bulkhead_refused_records", "Records that were not taken; their sender still holds them.");
+        Family::counter("bulkhead_refused_records", "Records that were refused, so their sender still has them.");
     for ((source, signal, reason), count) in lock(&telemetry.0.refused).iter() {
         let labels = vec![("signal", text(signal)), ("source", text(source.name())), ("reason", (*reason).to_owned())];
         refused.count(labels, *count);
     }
     let mut dropped = Family::counter(
         "bulkhead_dropped_records",
-        "Records that were dropped: by the operator's rule or choice (each destination counts its own), or a scrape that the log refused.",
+        "Records dropped by a rule or an operator (counted per destination), or scraped samples that the WAL refused.",
     );
     for signal in Signal::ALL {
         for (rule, count) in telemetry.dropped_by_rule(signal, snapshot) {
@@ -56,7 +58,7 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     }
     let mut processed = Family::counter(
         "bulkhead_process_dropped_records",
-        "The part of `bulkhead_dropped_records_total` that a stage of `process` dropped on purpose.",
+        "The part of `bulkhead_dropped_records_total` that was dropped by a stage of `process`.",
     );
     for (signal, stages) in &snapshot.processed {
         for (stage, count) in stages {
@@ -66,36 +68,34 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     vec![accepted, refused, dropped, processed]
 }
 
-/// The two labels of every series of a destination's ledger.
 fn ledger_labels(signal: Signal, destination: &str) -> Labels {
     vec![("signal", text(signal)), ("destination", destination.to_owned())]
 }
 
 fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
-    let mut entered = Family::counter(
+    let mut accepted = Family::counter(
         "bulkhead_destination_accepted_records",
-        "Records that were accepted for this destination; equals sent + waiting + quarantined + dropped + damaged.",
+        "Records accepted for this destination. Equals sent + waiting + quarantined + dropped + damaged.",
     );
-    let mut sent = Family::counter("bulkhead_sent_records", "Records that the destination has confirmed.");
+    let mut sent = Family::counter("bulkhead_sent_records", "Records acknowledged by the destination.");
     let mut lost = Family::counter(
         "bulkhead_destination_dropped_records",
-        "Records that this destination does not get, by rule: dropped on the way to it, or by `process` for all.",
+        "Records dropped for this destination, by rule. Includes those that `process` dropped for all destinations.",
     );
     let mut damaged = Family::counter(
         "bulkhead_destination_damaged_records",
-        "Records this destination could not read because the disk had damaged them.",
+        "Records that could not be delivered to this destination because they were damaged on disk.",
     );
     let mut quarantined = Family::counter(
         "bulkhead_quarantined_records",
-        "Records that the destination will never take; kept in the quarantine log.",
+        "Records that the destination rejected permanently and that were moved to the quarantine.",
     );
     let mut rejected = Family::counter(
         "bulkhead_destination_rejected_records",
         "Records that the destination rejected. They are in quarantine, unless `on_quarantine_full: drop` applied.",
     );
-    let mut retries = Family::counter("bulkhead_retries", "Requests to the destination that were sent again.");
-    let mut cut =
-        Family::counter("bulkhead_cut_lines", "Lines sent without their end, which was over the destination's limit.");
+    let mut retries = Family::counter("bulkhead_retries", "Requests to the destination that were retried.");
+    let mut cut = Family::counter("bulkhead_cut_lines", "Log lines that were truncated to the destination's limit.");
     for destination in &snapshot.destinations {
         let name = destination.info.label();
         for (reason, rejection) in &destination.condition.rejections {
@@ -104,7 +104,7 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
         }
         for ledger in &destination.ledgers {
             let labels = || ledger_labels(ledger.signal, &name);
-            entered.count(labels(), ledger.accepted);
+            accepted.count(labels(), ledger.accepted);
             sent.count(labels(), ledger.sent);
             damaged.count(labels(), ledger.damaged);
             retries.count(labels(), ledger.retries);
@@ -117,27 +117,32 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
             }
         }
     }
-    vec![entered, sent, lost, damaged, quarantined, rejected, retries, cut]
+    vec![accepted, sent, lost, damaged, quarantined, rejected, retries, cut]
 }
 
 fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
-    let mut records =
-        Family::gauge("bulkhead_waiting_records", "Records on the disk that the destination has not got.");
-    let mut bytes = Family::gauge("bulkhead_waiting_bytes", "Bytes of the log that hold waiting records.");
-    let mut oldest = Family::gauge("bulkhead_oldest_waiting_seconds", "Age of the oldest waiting record; 0 when none.");
+    let mut records = Family::gauge("bulkhead_waiting_records", "Records in the destination's backlog.");
+    let mut bytes = Family::gauge("bulkhead_waiting_bytes", "Size of the destination's backlog in the WAL.");
+    let mut oldest = Family::gauge(
+        "bulkhead_oldest_waiting_seconds",
+        "Age of the oldest record in the backlog, or 0 if it is empty.",
+    );
     let mut suspects = Family::gauge(
         "bulkhead_destination_suspect_records",
-        "Records that the destination fails on while it accepts others; what is behind them may wait.",
+        "Records that the destination keeps failing on while it accepts others. Later records may be blocked behind \
+         them.",
     );
-    let mut limited =
-        Family::gauge("bulkhead_destination_limited_streams", "Streams that the destination limits now, at most 100.");
-    let mut unconfigured = Family::gauge(
+    let mut limited = Family::gauge(
+        "bulkhead_destination_limited_streams",
+        "Streams that the destination currently rate-limits, up to 100.",
+    );
+    let mut configured = Family::gauge(
         "bulkhead_destination_configured",
-        "1 while the configuration names the destination; 0 while the log still holds its records without one.",
+        "1 if the destination is configured, 0 if it was removed but is still registered in the WAL.",
     );
     for destination in &snapshot.destinations {
         let name = destination.info.label();
-        unconfigured.count(vec![("destination", name.clone())], destination.configured.into());
+        configured.count(vec![("destination", name.clone())], destination.configured.into());
         let condition = &destination.condition;
         let failing = condition.suspects.as_ref().filter(|suspects| suspects.others_accepted);
         suspects.count(vec![("destination", name.clone())], failing.map_or(0, |suspects| suspects.records));
@@ -150,24 +155,26 @@ fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
     }
     let mut backlog = Family::gauge(
         "bulkhead_backlog_seconds",
-        "Age of the oldest record that waits for a backend which is neither down nor limiting; for autoscalers.",
+        "Age of the oldest backlog record among the backends that are neither down nor rate-limiting. Intended for \
+         autoscalers.",
     );
     backlog.real(vec![], snapshot.backlog_seconds());
-    vec![records, bytes, oldest, backlog, suspects, limited, unconfigured]
+    vec![records, bytes, oldest, backlog, suspects, limited, configured]
 }
 
-/// The states that last until an operator acts.
+/// Exports the states that persist until an operator acts.
 ///
-/// `/metrics` needs no credentials, so the labels have neither the backend's text, which may quote records, nor the
-/// URL's query. The status is a value, so that an alert keeps its identity when the status changes.
+/// `/metrics` needs no credentials, so the labels contain neither the backend's error text, which may quote records,
+/// nor the URL's query. The HTTP status is a value and not a label, so that an alert keeps its identity when the status
+/// changes.
 fn blocked(snapshot: &StatusSnapshot) -> [Family; 3] {
     let mut refused = Family::gauge(
         "bulkhead_destination_refused",
-        "1 while the destination responds and refuses every request of a signal; the records wait.",
+        "1 while the destination responds but refuses every request of a signal. The records stay in the WAL.",
     );
     let mut status = Family::gauge(
         "bulkhead_destination_refusal_status",
-        "HTTP status with which the destination refuses everything; 0 if it does not, or gave no HTTP status.",
+        "HTTP status with which the destination refuses all requests, or 0 if it does not or there is no HTTP status.",
     );
     let mut stopped = Family::gauge(
         "bulkhead_destination_quarantine_full",
@@ -188,7 +195,7 @@ fn blocked(snapshot: &StatusSnapshot) -> [Family; 3] {
 fn host(telemetry: &Telemetry) -> Family {
     let mut unread = Family::counter(
         "bulkhead_host_unreadable",
-        "Rounds in which a part of the host's metrics could not be read, by node-exporter's name of the part.",
+        "Times that a host metrics collector failed to read its data, by node-exporter collector name.",
     );
     for ((collector, reason), count) in lock(&telemetry.0.host_unread).iter() {
         unread.count(vec![("collector", text(collector)), ("reason", text(reason))], *count);
@@ -197,33 +204,35 @@ fn host(telemetry: &Telemetry) -> Family {
 }
 
 fn memory(snapshot: &StatusSnapshot) -> [Family; 2] {
-    let mut parts = Family::gauge("bulkhead_memory_bytes", "Memory of the gateway, by what it holds.");
+    let mut parts = Family::gauge("bulkhead_memory_bytes", "Memory usage of the gateway, by purpose.");
     for (part, bytes) in snapshot.memory.parts() {
         parts.count(vec![("part", text(part))], bytes);
     }
     let mut budget =
-        Family::gauge("bulkhead_memory_budget_bytes", "The limit of the parts `requests` and `scrapes` together.");
+        Family::gauge("bulkhead_memory_budget_bytes", "Combined memory limit of the parts `requests` and `scrapes`.");
     budget.count(Vec::new(), snapshot.memory.budget_bytes);
     [parts, budget]
 }
 
 fn certificates(telemetry: &Telemetry) -> Family {
-    let mut ends = Family::gauge(
+    let mut expiry = Family::gauge(
         "bulkhead_certificate_expiry_timestamp_seconds",
-        "Unix time of the last second of a certificate that this gateway shows to others, by the section of the configuration that names it.",
+        "Unix time at which a certificate that this gateway presents expires, by configuration section.",
     );
     for ((component, file), end) in lock(&telemetry.0.certificates).iter() {
-        ends.real(vec![("component", text(component)), ("file", text(file))], *end as f64);
+        expiry.real(vec![("component", text(component)), ("file", text(file))], *end as f64);
     }
-    ends
+    expiry
 }
 
 fn logs(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
-    let mut bytes = Family::gauge("bulkhead_wal_bytes", "Bytes of the log's segments on the disk.");
-    let mut segments = Family::gauge("bulkhead_wal_segments", "Segments of the log.");
-    let mut fill =
-        Family::gauge("bulkhead_wal_fill_ratio", "Used share of the space that the WAL may take now, 0 to 1.");
-    let mut open = Family::gauge("bulkhead_wal_open", "1 while the log takes records, 0 while its intake is closed.");
+    let mut bytes = Family::gauge("bulkhead_wal_bytes", "Size of the WAL's segment files.");
+    let mut segments = Family::gauge("bulkhead_wal_segments", "Number of segment files in the WAL.");
+    let mut fill = Family::gauge(
+        "bulkhead_wal_fill_ratio",
+        "Used fraction of the space that is currently available to the WAL, from 0 to 1.",
+    );
+    let mut open = Family::gauge("bulkhead_wal_open", "1 while the WAL accepts records, 0 while it is closed.");
     for log in snapshot.logs.iter().filter(|log| log.served) {
         let labels = || vec![("signal", log.name.to_owned())];
         bytes.count(labels(), log.bytes);
@@ -231,15 +240,15 @@ fn logs(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
         fill.real(labels(), log.fill);
         open.count(labels(), log.closed.is_none().into());
     }
-    let mut commit = Family::histogram("bulkhead_wal_commit_seconds", "Duration of one write and sync of the log.");
-    let mut seen: BTreeMap<&'static str, Histogram> = lock(&telemetry.0.commits).by_log.clone();
+    let mut commit = Family::histogram("bulkhead_wal_commit_seconds", "Duration of one write and sync of the WAL.");
+    let mut histograms: BTreeMap<&'static str, Histogram> = lock(&telemetry.0.commits).by_log.clone();
     for log in snapshot.logs.iter().filter(|log| log.served) {
-        seen.entry(log.name).or_insert_with(|| Histogram::new(buckets::COMMIT_S));
+        histograms.entry(log.name).or_insert_with(|| Histogram::new(buckets::COMMIT_S));
     }
-    for (log, histogram) in seen {
+    for (log, histogram) in histograms {
         commit.observe(vec![("signal", log.to_owned())], histogram);
     }
-    let mut damage = Family::counter("bulkhead_wal_damage", "Places of a log that could not be read, by kind.");
+    let mut damage = Family::counter("bulkhead_wal_damage", "Unreadable ranges found in a WAL, by kind.");
     for log in Signal::ALL.map(Signal::name).into_iter().chain([QUARANTINE]) {
         for kind in DAMAGE_KINDS {
             damage.count(vec![("signal", log.to_owned()), ("kind", kind.to_owned())], 0);

@@ -1,6 +1,6 @@
-//! The last report of each node that reports to this gateway, and this node's own.
+//! Keeps the latest report of each node that reports to this gateway, and this node's own report.
 //!
-//! Memory is bounded: [`NODES_MAX`] nodes with three texts of [`TEXT_BYTES_MAX`] each.
+//! Memory is bounded by [`NODES_MAX`] nodes with three strings of [`TEXT_BYTES_MAX`] each.
 
 use crate::destination::lock;
 use model::node_report::NodeReport;
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 const NODES_MAX: usize = 10_000;
 const TEXT_BYTES_MAX: usize = 512;
-/// Three reports are missing.
+/// A node counts as silent after it has missed three reports.
 const SILENT_AFTER: Duration = Duration::from_secs(35);
 const REMOVE_AFTER: Duration = Duration::from_secs(3_600);
-/// A smaller lag is ordinary batching; an older error is over.
+/// A smaller lag is normal batching, and an older error is considered resolved.
 pub const NOTABLE_MS: u64 = 30_000;
 
-/// Ordered by urgency.
+/// The states of a node, in order of increasing urgency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
@@ -41,7 +41,7 @@ pub struct FleetNode {
 #[derive(Default)]
 pub struct Fleet {
     own: Mutex<Option<NodeReport>>,
-    /// By node id.
+    /// The latest report and its arrival time, by node ID.
     nodes: Mutex<BTreeMap<String, (Instant, NodeReport)>>,
 }
 
@@ -50,12 +50,12 @@ impl Fleet {
         *lock(&self.own) = Some(bounded(report));
     }
 
-    /// `None` until the first status was taken.
+    /// Returns `None` until the first status snapshot has been taken.
     pub fn own(&self) -> Option<NodeReport> {
         lock(&self.own).clone()
     }
 
-    /// In a full list, a new node replaces the one whose report is the oldest.
+    /// Stores a report. If the list is full, the node with the oldest report is evicted.
     pub fn record(&self, id: String, report: NodeReport, now: Instant) {
         let mut nodes = lock(&self.nodes);
         nodes.insert(id, (now, bounded(report)));
@@ -66,7 +66,7 @@ impl Fleet {
         }
     }
 
-    /// The most urgent first, then those with losses, then by name.
+    /// Returns the nodes ordered by urgency, then by losses, then by name.
     pub fn nodes(&self, now: Instant) -> Vec<FleetNode> {
         let mut nodes = lock(&self.nodes);
         nodes.retain(|_, (at, _)| now.duration_since(*at) < REMOVE_AFTER);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_evicts_the_oldest_report_and_texts_are_cut() {
+    fn a_full_list_evicts_the_oldest_report_and_texts_are_truncated() {
         let (fleet, start) = (Fleet::default(), Instant::now());
         for node in 0..=NODES_MAX as u64 {
             let report = NodeReport { name: "é".repeat(TEXT_BYTES_MAX), ..NodeReport::default() };

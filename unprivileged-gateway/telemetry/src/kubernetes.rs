@@ -6,16 +6,16 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 pub(super) fn families(snapshot: &StatusSnapshot) -> Vec<Family> {
-    let look = &snapshot.kubernetes;
-    if look.server.is_empty() {
+    let state = &snapshot.kubernetes;
+    if state.server.is_empty() {
         return Vec::new();
     }
     let mut events = Family::counter(
         "prometheus_sd_kubernetes_events",
-        "Objects of the Kubernetes API that appeared, changed in a way that matters here, or went, by kind.",
+        "Kubernetes objects that were added, deleted or changed in a relevant field, by kind.",
     );
-    let mut objects = Family::gauge("bulkhead_kubernetes_objects", "Objects of the Kubernetes API that are known now.");
-    for watched in look.kinds.values() {
+    let mut objects = Family::gauge("bulkhead_kubernetes_objects", "Kubernetes objects that are currently known.");
+    for watched in state.kinds.values() {
         let role = || ("role", watched.kind.to_lowercase());
         for (event, count) in EVENTS.iter().zip(watched.events) {
             events.count(vec![role(), ("event", (*event).to_owned())], count);
@@ -24,20 +24,20 @@ pub(super) fn families(snapshot: &StatusSnapshot) -> Vec<Family> {
     }
     let mut failures = Family::counter(
         "prometheus_sd_kubernetes_failures",
-        "Lists and watches of the Kubernetes API that failed; a kind that is not installed is no failure.",
+        "Failed list and watch requests to the Kubernetes API. A kind that is not installed does not count.",
     );
-    failures.count(Vec::new(), look.failures);
+    failures.count(Vec::new(), state.failures);
     vec![events, failures, objects]
 }
 
-/// Names of `prometheus_sd_kubernetes_events_total{event}`.
+/// The values of the `event` label of `prometheus_sd_kubernetes_events_total`.
 pub const EVENTS: [&str; 3] = ["add", "update", "delete"];
 
-/// The API server as a whole.
+/// The state of the connection to the API server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "state", content = "why")]
 pub enum ApiState {
-    /// Not wanted, or there is none.
+    /// Kubernetes is not configured, or no API server was found.
     #[default]
     Off,
     Connecting,
@@ -45,43 +45,42 @@ pub enum ApiState {
     Unreachable(String),
 }
 
-/// One kind that is watched.
+/// The state of the watch of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Watched {
-    /// `Pod`.
+    /// The kind, such as `Pod`.
     pub kind: &'static str,
-    /// Objects known now.
+    /// The number of objects that are currently known.
     pub objects: usize,
-    /// The first list has been received.
+    /// Whether the initial list has been received.
     pub listed: bool,
-    /// Why it does not work at the moment, or nothing.
+    /// The current error, if any.
     pub trouble: Option<String>,
-    /// Changes since the start, in the order of [`EVENTS`].
+    /// The number of events since startup, in the order of [`EVENTS`].
     #[serde(skip)]
     pub events: [u64; 3],
 }
 
-/// A monitor of which nothing, or not everything, is scraped.
+/// A monitor that is not scraped, or is only partly scraped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Rejected {
-    /// `serviceMonitor/NAMESPACE/NAME/INDEX` or `podMonitor/...`.
+    /// An ID such as `serviceMonitor/NAMESPACE/NAME/INDEX`.
     pub id: String,
     pub why: String,
 }
 
-/// One snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct KubernetesSnapshot {
     #[serde(flatten)]
     pub reach: ApiState,
-    /// URL of the API server; empty: none.
+    /// The URL of the API server. It is empty if there is none.
     pub server: String,
-    /// By the plural name of the kind.
+    /// The watches, by the plural name of their kind.
     pub kinds: BTreeMap<&'static str, Watched>,
-    /// ServiceMonitors and PodMonitors that are served.
+    /// The number of ServiceMonitors and PodMonitors in use.
     pub monitors: usize,
     pub rejected: Vec<Rejected>,
-    /// Failed lists and watches since the start.
+    /// The number of failed lists and watches since startup.
     #[serde(skip)]
     pub failures: u64,
 }

@@ -1,7 +1,8 @@
 //! The gateway's own counters, spans and process log.
 //!
-//! Components count in [`Telemetry`]. `/metrics`, `/api/v1/status` and the web UI print those counters with one [`StatusSnapshot`] from
-//! a [`StatusSource`]. A counter is exported once it is listed in [`families`] or [`alloy`].
+//! Components count their events in [`Telemetry`]. `/metrics`, `/api/v1/status` and the web UI combine those counters
+//! with one [`StatusSnapshot`] from a [`StatusSource`]. A counter is exported only if [`families`] or [`alloy`] lists
+//! it.
 
 mod alloy;
 pub mod attribution;
@@ -48,7 +49,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Reasons of refusal that exist at zero from the start: the log's own, then the listeners'. Others appear with their first count.
+/// The refusal reasons that are initialised to zero: first the WAL's, then the listeners'. Others appear when they are
+/// first counted.
 pub const REFUSAL_REASONS: [&str; 11] = [
     "full",
     "closed",
@@ -63,10 +65,10 @@ pub const REFUSAL_REASONS: [&str; 11] = [
     "slow",
 ];
 
-/// Commit durations kept for the percentiles of the status.
+/// The number of commit durations from which the status computes percentiles.
 const COMMITS_KEPT: usize = 1024;
 
-/// The counters. Cheap to clone; all clones share the same numbers.
+/// The gateway's counters. Clones are cheap and share their state.
 #[derive(Clone)]
 pub struct Telemetry(Arc<Inner>);
 
@@ -88,7 +90,7 @@ struct Inner {
     calls: Mutex<BTreeMap<(Source, Signal, String), Histogram>>,
     destinations: Mutex<Vec<Arc<Destination>>>,
     config: Mutex<ConfigLoad>,
-    /// Rounds in which a part of the host could not be read, by collector and reason.
+    /// Failed reads of host metrics, by collector and reason.
     host_unread: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
     certificates: Mutex<Expiries>,
     spans: Arc<spans::Spans>,
@@ -99,7 +101,7 @@ struct Inner {
     edges: Edges,
     fleet: fleet::Fleet,
     usage: usage::Usage,
-    /// When metrics were last accepted, unix milliseconds.
+    /// The time at which metrics were last accepted, in Unix milliseconds.
     newest_metrics: AtomicU64,
 }
 
@@ -119,7 +121,7 @@ struct ConfigLoad {
     failures: u64,
 }
 
-/// How long a commit takes, over the last 1024 of all logs; `count` is since the start.
+/// Percentiles of the last 1024 commits of all WALs. `count` is the total since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct CommitTimes {
     pub count: u64,
@@ -130,14 +132,14 @@ pub struct CommitTimes {
 /// Records that `process` dropped, by signal and stage.
 pub type Processed = BTreeMap<Signal, BTreeMap<String, u64>>;
 
-/// What one source took of one signal.
+/// The totals of one source and signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceTotals {
     pub source: Source,
     pub signal: Signal,
     pub accepted: u64,
     pub refused: u64,
-    /// Raw OTLP bytes of what was accepted.
+    /// The raw size of the accepted requests.
     pub bytes: u64,
 }
 
@@ -148,7 +150,7 @@ impl Default for Telemetry {
 }
 
 impl Telemetry {
-    /// All counters at zero; the process counts as started now.
+    /// Creates zeroed counters, and records the current time as the start time.
     pub fn new() -> Telemetry {
         let mut refused = BTreeMap::new();
         for &source in Source::ALL {
@@ -183,38 +185,39 @@ impl Telemetry {
         }))
     }
 
-    /// Records that are synced and acknowledged. `bytes`: the raw request.
+    /// Counts records that were synced and acknowledged. `bytes` is the raw size of the request.
     pub fn accepted(&self, source: Source, signal: Signal, items: u64, bytes: u64) {
-        let taken = &self.0.accepted[source as usize][signal as usize];
-        taken.items.fetch_add(items, Ordering::Relaxed);
-        taken.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let counters = &self.0.accepted[source as usize][signal as usize];
+        counters.items.fetch_add(items, Ordering::Relaxed);
+        counters.bytes.fetch_add(bytes, Ordering::Relaxed);
         if signal == Signal::Metrics {
             self.0.newest_metrics.store(unix_ms(), Ordering::Relaxed);
         }
     }
 
-    /// Records that the sender still holds. A request that cannot be read counts as one record.
+    /// Counts records that the sender still has. A request that cannot be decoded counts as one record.
     pub fn refused(&self, source: Source, signal: Signal, reason: &'static str, items: u64) {
         *lock(&self.0.refused).entry((source, signal, reason)).or_default() += items;
     }
 
-    /// Records dropped by the operator's rule or because the log refused a scrape, before any destination was involved.
+    /// Counts records that were dropped by a rule or because the WAL refused a scrape, independently of any
+    /// destination.
     pub fn dropped(&self, signal: Signal, rule: &str, items: u64) {
         *lock(&self.0.dropped).entry((signal, rule.to_owned())).or_default() += items;
     }
 
-    /// Records that a stage of `process` dropped. Their sender got a success, so they count as accepted too.
+    /// Counts records that a stage of `process` dropped. Their sender got a success response, so they also count as
+    /// accepted.
     pub fn processed(&self, signal: Signal, stage: &str, items: u64) {
         let mut processed = lock(&self.0.processed);
         *processed.entry(signal).or_default().entry(stage.to_owned()).or_default() += items;
     }
 
-    /// All of them so far.
     pub fn processed_so_far(&self) -> Processed {
         lock(&self.0.processed).clone()
     }
 
-    /// Damage found by recovery or a reader in one log ([`Signal::name`] or [`QUARANTINE`]), by kind.
+    /// Counts damage that recovery or a reader found in a WAL. `log` is a [`Signal::name`] or [`QUARANTINE`].
     pub fn damaged(&self, log: &'static str, kind: &str, count: u64) {
         *lock(&self.0.damaged).entry((log, kind.to_owned())).or_default() += count;
     }
@@ -224,12 +227,12 @@ impl Telemetry {
         *lock(&self.0.certificates) = expiries;
     }
 
-    /// A collector of the host's metrics found nothing to read this round.
+    /// Counts a failed read of a host metrics collector.
     pub fn host_unread(&self, collector: &'static str, reason: &'static str) {
         *lock(&self.0.host_unread).entry((collector, reason)).or_default() += 1;
     }
 
-    /// One write-and-sync of one log.
+    /// Records the duration of one write and sync of a WAL.
     pub fn committed(&self, log: &'static str, seconds: f64) {
         let mut commits = lock(&self.0.commits);
         commits.by_log.entry(log).or_insert_with(|| Histogram::new(buckets::COMMIT_S)).observe(seconds);
@@ -240,30 +243,30 @@ impl Telemetry {
         commits.recent_s.push_back(seconds);
     }
 
-    /// The same commit for the gateway's own traces, successful or not. `now_ns`: its end, unix nanoseconds.
+    /// Offers a successful or failed commit to the gateway's own traces. `now_ns` is the time at which it ended.
     pub fn traced(&self, commit: &Commit, now_ns: u64) {
         self.0.spans.commit(commit, now_ns);
     }
 
-    /// From now on commits and pushes are sampled as spans; without it nothing is.
+    /// Enables the sampling of commits and pushes as spans, which is off by default.
     pub fn trace(&self) {
         self.0.spans.turn_on();
     }
 
-    /// The spans since the last call as an OTLP request, and how many; `None`: none.
+    /// Returns the spans since the last call as an OTLP request with their count, or `None` if there are none.
     pub fn own_spans(&self, node: &str) -> Option<(Vec<u8>, u32)> {
         self.0.spans.take(node)
     }
 
-    /// One call that a receiver answered; `status` is the gRPC code or the HTTP status as text.
+    /// Records the duration of a request to a receiver. `status` is the gRPC code or the HTTP status.
     pub fn call(&self, source: Source, signal: Signal, status: &str, seconds: f64) {
         let new = || Histogram::new(buckets::CALL_MS);
         let key = (source, signal, status.to_owned());
         lock(&self.0.calls).entry(key).or_insert_with(new).observe(seconds * 1000.0);
     }
 
-    /// Creates the counters of a destination, all at zero. The same destination again gets the existing ones; the same kind and name with another URL
-    /// or other signals starts at zero again.
+    /// Returns the counters of a destination, and creates them if necessary. They are reset if the destination keeps
+    /// its kind and name but changes otherwise, for example in its URL or signals.
     pub fn register(&self, info: DestinationInfo) -> Arc<Destination> {
         let mut destinations = lock(&self.0.destinations);
         if let Some(known) = destinations.iter().find(|d| **d.info() == info) {
@@ -275,21 +278,21 @@ impl Telemetry {
         destination
     }
 
-    /// A configuration took effect. `sha256`: hex, distinguishes it from others.
+    /// Records a successful configuration load. `sha256` is a hexadecimal hash of the configuration.
     pub fn config_loaded(&self, sha256: &str) {
         let mut config = lock(&self.0.config);
         (config.sha256, config.ok) = (sha256.to_owned(), true);
         config.ok_at_s = unix_ms() as f64 / 1000.0;
     }
 
-    /// A configuration was refused; the previous one stays in effect.
+    /// Records a failed configuration load.
     pub fn config_refused(&self) {
         let mut config = lock(&self.0.config);
         config.ok = false;
         config.failures += 1;
     }
 
-    /// A log was opened at the start, which took so long.
+    /// Records how long the recovery of a WAL took at startup.
     pub fn recovered(&self, log: &'static str, took: Duration) {
         lock(&self.0.recoveries).insert(log, took);
     }
@@ -303,7 +306,6 @@ impl Telemetry {
         }
     }
 
-    /// The counters of the probe.
     pub fn probe(&self) -> &Probe {
         &self.0.probe
     }
@@ -316,12 +318,10 @@ impl Telemetry {
         &self.0.attributions
     }
 
-    /// The counters of scraping.
     pub fn scrapes(&self) -> &Scrapes {
         &self.0.scrapes
     }
 
-    /// The counters of the edge protocol between gateways.
     pub fn edges(&self) -> &Edges {
         &self.0.edges
     }
@@ -334,16 +334,15 @@ impl Telemetry {
         &self.0.usage
     }
 
-    /// Unix milliseconds.
     pub fn started_ms(&self) -> u64 {
         self.0.started_ms
     }
 
     pub fn accepted_items(&self, signal: Signal) -> u64 {
-        self.sum_accepted(signal, |taken| &taken.items)
+        self.sum_accepted(signal, |counters| &counters.items)
     }
 
-    /// By reason, over all sources.
+    /// Returns the refused records by reason, summed over all sources.
     pub fn refused_by_reason(&self, signal: Signal) -> BTreeMap<&'static str, u64> {
         let mut by_reason = BTreeMap::new();
         for ((_, _, reason), count) in lock(&self.0.refused).iter().filter(|((_, s, _), _)| *s == signal) {
@@ -352,7 +351,8 @@ impl Telemetry {
         by_reason
     }
 
-    /// By rule: before the log, and at every destination of `snapshot`. What `process` dropped, it dropped once for all of them.
+    /// Returns the dropped records by rule, both before the WAL and for each destination. Drops by `process` are
+    /// counted once and not per destination.
     pub fn dropped_by_rule(&self, signal: Signal, snapshot: &StatusSnapshot) -> BTreeMap<String, u64> {
         let mut by_rule = BTreeMap::new();
         for ((s, rule), count) in lock(&self.0.dropped).iter() {
@@ -370,7 +370,7 @@ impl Telemetry {
         by_rule
     }
 
-    /// By kind, over all logs.
+    /// Returns the damage by kind, summed over all WALs.
     pub fn damage_by_kind(&self) -> BTreeMap<String, u64> {
         let mut by_kind = BTreeMap::new();
         for ((_, kind), count) in lock(&self.0.damaged).iter() {
@@ -379,7 +379,8 @@ impl Telemetry {
         by_kind
     }
 
-    /// One row for each source and signal that it can carry, even at zero; others once they have counted.
+    /// Returns a row for each source and each signal that it can carry, and for any other pair that has counted
+    /// records.
     pub fn sources(&self) -> Vec<SourceTotals> {
         let refused = lock(&self.0.refused);
         let refused_of = |source, signal| {
@@ -388,13 +389,13 @@ impl Telemetry {
         let mut rows = Vec::new();
         for &source in Source::ALL {
             for signal in Signal::ALL {
-                let taken = &self.0.accepted[source as usize][signal as usize];
+                let counters = &self.0.accepted[source as usize][signal as usize];
                 rows.push(SourceTotals {
                     source,
                     signal,
-                    accepted: taken.items.load(Ordering::Relaxed),
+                    accepted: counters.items.load(Ordering::Relaxed),
                     refused: refused_of(source, signal),
-                    bytes: taken.bytes.load(Ordering::Relaxed),
+                    bytes: counters.bytes.load(Ordering::Relaxed),
                 });
             }
         }
@@ -414,15 +415,15 @@ impl Telemetry {
         CommitTimes { count, p50_ms: at(0.50), p99_ms: at(0.99) }
     }
 
-    /// The body of `/metrics` in `format`. Errors: none in practice, the writer is memory.
+    /// Returns the body of `/metrics`. It writes to memory, so it does not fail in practice.
     pub fn exposition(&self, format: Format, snapshot: &StatusSnapshot) -> Result<Vec<u8>, std::fmt::Error> {
         let mut families = families::own(self, snapshot);
         families.extend(alloy::parity(self, snapshot));
         exposition::encode(families, format)
     }
 
-    fn sum_accepted(&self, signal: Signal, part: impl Fn(&AcceptedCounters) -> &AtomicU64) -> u64 {
-        self.0.accepted.iter().map(|of_source| part(&of_source[signal as usize]).load(Ordering::Relaxed)).sum()
+    fn sum_accepted(&self, signal: Signal, counter: impl Fn(&AcceptedCounters) -> &AtomicU64) -> u64 {
+        self.0.accepted.iter().map(|of_source| counter(&of_source[signal as usize]).load(Ordering::Relaxed)).sum()
     }
 }
 
@@ -430,10 +431,10 @@ pub fn unix_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Where a certificate is used (`http.tls`), its file, and its last second (Unix time).
+/// The expiry time of each certificate in Unix seconds, by configuration section (such as `http.tls`) and file.
 pub type Expiries = BTreeMap<(String, String), i64>;
 
-/// Unix time in nanoseconds. The one place where the daemon's data path reads the wall clock.
+/// Returns Unix time in nanoseconds. The data path reads the wall clock only through this function.
 pub fn now_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
 }

@@ -1,4 +1,4 @@
-//! Connections of the listeners for pushed data, and requests that were repaired or repeated.
+//! Counts the connections of the push listeners, and the requests that were repaired or repeated.
 
 use crate::destination::lock;
 use crate::exposition::Family;
@@ -40,15 +40,16 @@ impl Listeners {
         let mut open = Family::gauge("bulkhead_receiver_connections", "Open connections of a listener.");
         let mut closed = Family::counter(
             "bulkhead_receiver_connections_closed",
-            "Connections closed early: after one request (over_limit), unanswered (too_many of one address), or in the handshake.",
+            "Connections closed early: after one request (over_limit), without a response (too_many from one \
+             address), or during the handshake.",
         );
         let mut repaired = Family::counter(
             "bulkhead_receiver_repaired_requests",
-            "Requests that were taken after invalid text, ids or records in them were replaced or left out.",
+            "Requests that were accepted after invalid text, IDs or records in them were replaced or removed.",
         );
         let mut repeated = Family::counter(
             "bulkhead_receiver_repeated_requests",
-            "Remote-write requests that were acknowledged without being stored again, because they had been stored before.",
+            "Duplicate remote-write requests that were acknowledged without being stored again.",
         );
         let mut all = lock(&self.0);
         let source = Source::RemoteWrite;

@@ -1,4 +1,4 @@
-//! The process log: to stderr, and its newest lines in memory for `gateway support`.
+//! Writes the process log to stderr, and keeps its latest lines in memory for `gateway support`.
 //!
 //! [`set_filter`] changes the level at run time.
 
@@ -8,9 +8,9 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use tracing_subscriber::EnvFilter;
 
-/// The watches of the Kubernetes API log a failure once; the library below them would log each attempt.
+/// The Kubernetes watches log a failure once, whereas the `kube` crates would log every attempt.
 const QUIET: &str = "kube_runtime=error,kube_client=error";
-/// The crates that `gateway` means in a filter.
+/// The crates that the target `gateway` covers in a filter.
 const CRATES: [&str; 12] = [
     "admin",
     "config",
@@ -25,7 +25,7 @@ const CRATES: [&str; 12] = [
     "telemetry",
     "view",
 ];
-/// What `gateway::PART` means, where that is not the crate of this name.
+/// Maps `gateway::PART` in a filter to a module path, for parts that are not a crate of the same name.
 const PARTS: [(&str, &str); 20] = [
     ("budget", "store::budget"),
     ("cluster", "peers::cluster"),
@@ -48,26 +48,24 @@ const PARTS: [(&str, &str); 20] = [
     ("replay", "deliver::replay"),
     ("tls", "net::tls"),
 ];
-/// Bytes of lines that are kept.
+/// The maximum total size of the lines that are kept in memory.
 const KEPT_BYTES_MAX: usize = 128 << 10;
 
-type Swap = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
+type ReloadFilter = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 
-static SWAP: OnceLock<Swap> = OnceLock::new();
+static RELOAD_FILTER: OnceLock<ReloadFilter> = OnceLock::new();
 static FILTER: Mutex<String> = Mutex::new(String::new());
-static KEPT: Mutex<RecentLines> = Mutex::new(RecentLines { lines: VecDeque::new(), bytes: 0 });
+static RECENT_LINES: Mutex<RecentLines> = Mutex::new(RecentLines { lines: VecDeque::new(), bytes: 0 });
 
-/// Opens the log: text for users on a terminal, JSON lines for everything else. `filter`: see [`set_filter`]; without it `RUST_LOG`, then
-/// `info`.
-///
-/// Errors: a filter that cannot be read.
+/// Starts logging. Unless `json` is given, the format is text on a terminal and JSON lines otherwise. `filter` has the
+/// syntax of [`set_filter`] and defaults to `RUST_LOG`, then to `info`. Fails if the filter is invalid.
 pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
     let requested =
         filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
     let text = requested.unwrap_or_else(|| "info".to_owned());
     let json = json.unwrap_or_else(|| !io::stderr().is_terminal());
-    let (builder, filter) = (tracing_subscriber::fmt().with_writer(|| TeeWriter), understood(&text)?);
-    let swap: Swap = if json {
+    let (builder, filter) = (tracing_subscriber::fmt().with_writer(|| TeeWriter), parse_filter(&text)?);
+    let reload: ReloadFilter = if json {
         let builder = builder.json().with_env_filter(filter).with_filter_reloading();
         let handle = builder.reload_handle();
         builder.init();
@@ -78,50 +76,54 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
         builder.init();
         Box::new(move |filter| handle.reload(filter).map_err(|e| e.to_string()))
     };
-    let _ = SWAP.set(swap);
+    let _ = RELOAD_FILTER.set(reload);
     *FILTER.lock().unwrap_or_else(PoisonError::into_inner) = text;
     Ok(())
 }
 
-/// Changes the log level: `error`, `warn`, `info`, `debug`, `trace`, or parts of the program with a level each, such as
-/// `info,gateway::scrape=debug`. Errors: what is wrong with it; nothing changes then.
+/// Sets the log level to `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in
+/// `info,gateway::scrape=debug`. An invalid filter returns an error and changes nothing.
 pub fn set_filter(text: &str) -> Result<(), String> {
-    let filter = understood(text)?;
-    let swap = SWAP.get().ok_or("this process keeps no log")?;
-    swap(filter)?;
+    let filter = parse_filter(text)?;
+    let reload = RELOAD_FILTER.get().ok_or("logging has not been started")?;
+    reload(filter)?;
     let before = std::mem::replace(&mut *FILTER.lock().unwrap_or_else(PoisonError::into_inner), text.to_owned());
     // Logged as an error, so that the change is visible at every level.
-    tracing::error!(before, now = text, "the log level was changed");
+    tracing::error!(before, now = text, "log level changed");
     Ok(())
 }
 
-/// As it was set last.
+/// Returns the filter that was set last.
 pub fn filter() -> String {
     FILTER.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-/// The newest lines, oldest first.
+/// Returns the latest lines, oldest first.
 pub fn last_lines() -> String {
-    KEPT.lock().unwrap_or_else(PoisonError::into_inner).text()
+    RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner).text()
 }
 
-fn understood(text: &str) -> Result<EnvFilter, String> {
-    let wrong = |why: String| {
-        format!("`{text}` is no log level: {why}; write error, warn, info, debug, trace, or info,gateway::scrape=debug")
+fn parse_filter(text: &str) -> Result<EnvFilter, String> {
+    let invalid = |why: String| {
+        format!(
+            "invalid log level `{text}`: {why}; use error, warn, info, debug, trace, or a filter such as \
+             info,gateway::scrape=debug"
+        )
     };
     if text.trim().is_empty() {
-        return Err(wrong("it is empty".to_owned()));
+        return Err(invalid("it is empty".to_owned()));
     }
-    // A lone word that is no level would be taken for the name of a module, and silence everything.
-    let word = |part: &str| !part.contains(['=', ':', '[']) && part.parse::<tracing::Level>().is_err() && part != "off";
-    if let Some(part) = text.split(',').map(str::trim).find(|part| word(part)) {
-        return Err(wrong(format!("`{part}` is unknown")));
+    // A misspelt level would be parsed as a module name, which would silence all logging.
+    let is_unknown_word =
+        |part: &str| !part.contains(['=', ':', '[']) && part.parse::<tracing::Level>().is_err() && part != "off";
+    if let Some(part) = text.split(',').map(str::trim).find(|part| is_unknown_word(part)) {
+        return Err(invalid(format!("`{part}` is unknown")));
     }
     let parts: Vec<String> = text.split(',').map(str::trim).flat_map(with_crates).collect();
-    EnvFilter::try_new(format!("{QUIET},{}", parts.join(","))).map_err(|e| wrong(e.to_string()))
+    EnvFilter::try_new(format!("{QUIET},{}", parts.join(","))).map_err(|e| invalid(e.to_string()))
 }
 
-/// A directive, and the same for the crates that it covers.
+/// Expands a directive for `gateway` to the crates that it covers.
 fn with_crates(directive: &str) -> Vec<String> {
     let mut directives = vec![directive.to_owned()];
     let Some(rest) = directive.strip_prefix("gateway") else { return directives };
@@ -137,7 +139,6 @@ fn with_crates(directive: &str) -> Vec<String> {
     directives
 }
 
-/// The newest lines.
 struct RecentLines {
     lines: VecDeque<Box<[u8]>>,
     bytes: usize,
@@ -169,13 +170,13 @@ fn escape_except_styles(line: &[u8]) -> Vec<u8> {
     escaped
 }
 
-/// One event is one write.
+/// Writes to stderr and to [`RECENT_LINES`]. Each event arrives as a single write.
 struct TeeWriter;
 
 impl Write for TeeWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let escaped = escape_except_styles(line);
-        KEPT.lock().unwrap_or_else(PoisonError::into_inner).keep(&escaped);
+        RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner).keep(&escaped);
         io::stderr().write_all(&escaped).map(|()| line.len())
     }
 
@@ -189,12 +190,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_understood_and_a_typo_is_not_taken_for_silence() {
+    fn valid_filters_parse_and_misspelt_levels_are_rejected() {
         for good in ["debug", "WARN", "off", "info,gateway::scrape=debug", "gateway=trace, info"] {
-            assert!(understood(good).is_ok(), "{good}");
+            assert!(parse_filter(good).is_ok(), "{good}");
         }
         for bad in ["", "debg", "info,verbose", "gateway=loud"] {
-            assert!(understood(bad).is_err_and(|why| why.contains("info,gateway::scrape=debug")), "{bad}");
+            assert!(parse_filter(bad).is_err_and(|why| why.contains("info,gateway::scrape=debug")), "{bad}");
         }
     }
 
@@ -207,7 +208,7 @@ mod tests {
             ("gateway::cluster=warn", "peers::cluster=warn"),
             ("gateway::reload=debug", "gateway::reload=debug"),
         ] {
-            assert!(understood(filter).unwrap().to_string().split(',').any(|found| found == directive), "{filter}");
+            assert!(parse_filter(filter).unwrap().to_string().split(',').any(|found| found == directive), "{filter}");
         }
     }
 

@@ -1,6 +1,6 @@
-//! Exports the probe's counters so that they do not reset when it restarts.
+//! Exports the probe's counters in a way that does not reset them when the probe restarts.
 //!
-//! Each grows by the difference between two status messages. At most the last second before a restart is lost.
+//! Each counter grows by the difference between two status messages. At most the last second before a restart is lost.
 
 use crate::exposition::Family;
 use ipc::stacks::UnwindEnd;
@@ -8,24 +8,24 @@ use ipc::{CapabilitySets, Status};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Labels kept of one family: a probe that invents names must not fill the memory.
+/// The maximum number of series, so that a compromised probe cannot exhaust memory by inventing names.
 const LABELS_MAX: usize = 4096;
-/// Longest label. Unit: bytes.
+/// Longer label values are truncated.
 const LABEL_BYTES_MAX: usize = 128;
-/// The cause under which samples are counted that left the probe's ring before they were taken.
+/// The `cause` label for samples that were evicted from the probe's ring buffer before the gateway read them.
 const RING: &str = "stacks_ring";
 
-/// What the gateway found missing of a numbered source.
+/// The stream in which the gateway found a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProbeGap {
     LogBytes,
     Stacks,
 }
 
-/// Files that are named in a counter; further ones count as `other`.
+/// The maximum number of files with their own series. Further files are counted as `other`.
 const FAULTY_FILES_MAX: usize = 200;
 
-/// Why text of a log file is missing.
+/// Why text from a log file is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileFault {
     Encoding,
@@ -34,19 +34,21 @@ pub enum FileFault {
 }
 
 impl FileFault {
-    /// The label, and the line of the process log.
-    fn words(self) -> (&'static str, &'static str) {
+    /// Returns the label value and the log message.
+    fn label_and_message(self) -> (&'static str, &'static str) {
         match self {
             FileFault::Encoding => (
                 "encoding",
-                "a log file has bytes of another encoding, which are replaced: set `logs.files.NAME.encoding`",
+                "log file has bytes that are invalid in its encoding, which are replaced; set \
+                 `logs.files.NAME.encoding`",
             ),
             FileFault::Damaged => (
                 ipc::DAMAGED,
-                "a compressed log file is cut or corrupt, and was read up to there: `gzip -t` shows more",
+                "compressed log file is truncated or corrupt and was read only up to the damage; check it with `gzip \
+                 -t`",
             ),
             FileFault::Unreadable => {
-                (ipc::UNREADABLE, "the rest of a log file cannot be read: the probe's log has the error")
+                (ipc::UNREADABLE, "cannot read the rest of a log file; see the probe's process log for the error")
             }
         }
     }
@@ -54,7 +56,7 @@ impl FileFault {
 
 /// A family of the probe's counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum CounterKind {
     Samples,
     Lost,
     Ends,
@@ -67,7 +69,7 @@ enum Kind {
     BpfNs,
 }
 
-/// One counter: the probe's last value, and the accumulated one.
+/// The last value that the probe reported, and the total across its restarts.
 #[derive(Clone, Copy, Default)]
 struct MonotonicCounter {
     seen: u64,
@@ -77,10 +79,10 @@ struct MonotonicCounter {
 #[derive(Default)]
 struct State {
     connected: bool,
-    /// Why the probe takes no samples although both sides are configured for them.
+    /// Why the probe is not sampling although both sides are configured for it.
     sampling_error: Option<String>,
     start: Option<[u8; 16]>,
-    counters: BTreeMap<(Kind, String), MonotonicCounter>,
+    counters: BTreeMap<(CounterKind, String), MonotonicCounter>,
     gaps: BTreeMap<ProbeGap, u64>,
     file_faults: BTreeMap<(String, FileFault), u64>,
     caps: CapabilitySets,
@@ -88,7 +90,6 @@ struct State {
     hz_now: u32,
 }
 
-/// All counters of the probe.
 #[derive(Default)]
 pub struct Probe(Mutex<State>);
 
@@ -102,7 +103,7 @@ impl Probe {
         (state.connected, state.sampling_error) = (connected, None);
     }
 
-    /// Records why the connected probe cannot take the samples that are wanted of it.
+    /// Records why the connected probe cannot sample.
     pub fn cannot_sample(&self, reason: &str) {
         self.state().sampling_error = Some(reason.to_owned());
     }
@@ -111,70 +112,71 @@ impl Probe {
         self.state().sampling_error.clone()
     }
 
-    /// Log bytes, or windows of stacks, that the probe could not supply.
+    /// Counts log bytes or profile windows that the probe could not supply.
     pub fn gap(&self, gap: ProbeGap, amount: u64) {
         *self.state().gaps.entry(gap).or_default() += amount;
     }
 
-    /// Bytes of log files that were lost. The probe's count and the gaps that the gateway saw can be the same bytes, so the larger one counts.
+    /// Returns the bytes of log files that were lost. The probe's drops and the gateway's gaps may be the same bytes,
+    /// so the larger total is used.
     pub fn lost_log_bytes(&self) -> u64 {
         let state = self.state();
         let dropped = state
             .counters
             .iter()
-            .filter(|((kind, reason), _)| *kind == Kind::LogDropped && reason != "watches_refused");
+            .filter(|((kind, reason), _)| *kind == CounterKind::LogDropped && reason != "watches_refused");
         let gaps = state.gaps.get(&ProbeGap::LogBytes).copied().unwrap_or_default();
         gaps.max(dropped.map(|(_, counter)| counter.total).sum())
     }
 
-    /// Counts a fault of a log file, and logs its first one.
+    /// Counts a fault of a log file, and logs the first occurrence.
     pub fn file_fault(&self, path: &str, fault: FileFault) {
         let faults = &mut self.state().file_faults;
         let is_named = faults.len() < FAULTY_FILES_MAX || faults.contains_key(&(path.to_owned(), fault));
         let count = faults.entry((if is_named { path } else { "other" }.to_owned(), fault)).or_default();
         *count += 1;
         if *count == 1 {
-            tracing::warn!(path, "{}", fault.words().1);
+            tracing::warn!(path, "{}", fault.label_and_message().1);
         }
     }
 
-    /// The probe's status; `start` distinguishes its runs.
+    /// Updates the counters from a status message. `start` identifies the run of the probe.
     pub fn status(&self, start: [u8; 16], status: &Status) {
         let mut state = self.state();
         if state.start.replace(start).is_some_and(|before| before != start) {
             state.counters.values_mut().for_each(|counter| counter.seen = 0);
         }
         for cpu in &status.cpus {
-            state.turn(Kind::Samples, &cpu.cpu.to_string(), cpu.samples);
+            state.update(CounterKind::Samples, &cpu.cpu.to_string(), cpu.samples);
         }
         let lists = [
-            (Kind::Lost, &status.lost),
-            (Kind::Ends, &status.ends),
-            (Kind::RuntimeFaults, &status.runtime_faults),
-            (Kind::LogDropped, &status.log_dropped),
-            (Kind::FilesRefused, &status.files_refused),
+            (CounterKind::Lost, &status.lost),
+            (CounterKind::Ends, &status.ends),
+            (CounterKind::RuntimeFaults, &status.runtime_faults),
+            (CounterKind::LogDropped, &status.log_dropped),
+            (CounterKind::FilesRefused, &status.files_refused),
         ];
         for (kind, list) in lists {
-            list.iter().for_each(|count| state.turn(kind, &count.name, count.value));
+            list.iter().for_each(|count| state.update(kind, &count.name, count.value));
         }
-        state.turn(Kind::Lost, RING, status.stacks_dropped);
+        state.update(CounterKind::Lost, RING, status.stacks_dropped);
         let log = &status.log;
         for (name, value) in [("read", log.read), ("sent", log.sent), ("durable", log.durable)] {
-            state.turn(Kind::LogBytes, name, value);
+            state.update(CounterKind::LogBytes, name, value);
         }
         let sandbox = &status.sandbox;
         for (name, value) in [("run", sandbox.parsers_run), ("failed", sandbox.failed), ("killed", sandbox.killed)] {
-            state.turn(Kind::Parsers, name, value);
+            state.update(CounterKind::Parsers, name, value);
         }
-        state.turn(Kind::CpuNs, "", status.cpu_ns);
-        state.turn(Kind::BpfNs, "", status.bpf_ns);
+        state.update(CounterKind::CpuNs, "", status.cpu_ns);
+        state.update(CounterKind::BpfNs, "", status.bpf_ns);
         (state.caps, state.rss_bytes, state.hz_now) = (status.caps, status.rss_bytes, status.hz_now);
     }
 
-    /// Samples taken, and lost, over all probe starts.
+    /// Returns the samples that were taken and lost, across all runs of the probe.
     pub fn samples(&self) -> (u64, u64) {
         let state = self.state();
-        (state.sum(Kind::Samples), state.sum(Kind::Lost))
+        (state.sum(CounterKind::Samples), state.sum(CounterKind::Lost))
     }
 
     pub(super) fn families(&self) -> Vec<Family> {
@@ -186,8 +188,10 @@ impl Probe {
             "1 while CPU profiles are configured and the connected probe cannot sample.",
         );
         unavailable.count(vec![], state.sampling_error.is_some().into());
-        let mut rate =
-            Family::gauge("bulkhead_probe_rate_hertz", "Samples a second and processor that the probe takes now.");
+        let mut rate = Family::gauge(
+            "bulkhead_probe_rate_hertz",
+            "Current sampling rate of the probe, in samples per second and CPU.",
+        );
         rate.count(vec![], state.hz_now.into());
         let mut caps = Family::gauge(
             "bulkhead_probe_capabilities",
@@ -204,28 +208,26 @@ impl Probe {
         for (set, mask) in sets {
             caps.count(vec![("set", set.to_owned())], mask);
         }
-        let mut resident = Family::gauge("bulkhead_probe_resident_bytes", "Memory of the probe.");
+        let mut resident = Family::gauge("bulkhead_probe_resident_bytes", "Resident memory of the probe.");
         resident.count(vec![], state.rss_bytes);
-        let mut seconds = Family::counter(
-            "bulkhead_probe_cpu_seconds",
-            "Processor time of the probe, in its threads and in its BPF programs.",
-        );
-        for (part, kind) in [("threads", Kind::CpuNs), ("bpf", Kind::BpfNs)] {
+        let mut seconds =
+            Family::counter("bulkhead_probe_cpu_seconds", "CPU time used by the probe's threads and BPF programs.");
+        for (part, kind) in [("threads", CounterKind::CpuNs), ("bpf", CounterKind::BpfNs)] {
             seconds.real(vec![("part", part.to_owned())], state.sum(kind) as f64 / 1e9);
         }
         let mut gaps = Family::counter(
             "bulkhead_probe_gaps",
-            "What the log should hold and the probe could not supply: bytes of log files, windows of stacks.",
+            "Data that the probe could not supply, in bytes of log files or windows of stack samples.",
         );
         for (stream, gap) in [("log_bytes", ProbeGap::LogBytes), ("stacks", ProbeGap::Stacks)] {
             gaps.count(vec![("stream", stream.to_owned())], state.gaps.get(&gap).copied().unwrap_or_default());
         }
         let mut faults = Family::counter(
             "bulkhead_log_file_faults",
-            "Times that text of a log file was missing: a chunk in another encoding, a damaged .gz file, an error of reading.",
+            "Faults that lost text from a log file: an invalid encoding, a damaged .gz file or a read error.",
         );
         for ((path, fault), count) in &state.file_faults {
-            faults.count(vec![("filename", path.clone()), ("reason", fault.words().0.to_owned())], *count);
+            faults.count(vec![("filename", path.clone()), ("reason", fault.label_and_message().0.to_owned())], *count);
         }
         let mut families = vec![connected, unavailable, rate, caps, resident, seconds, gaps, faults];
         families.extend(state.counters());
@@ -234,7 +236,7 @@ impl Probe {
 }
 
 impl State {
-    fn turn(&mut self, kind: Kind, label: &str, value: u64) {
+    fn update(&mut self, kind: CounterKind, label: &str, value: u64) {
         let label = label.get(..label.floor_char_boundary(LABEL_BYTES_MAX)).unwrap_or_default().to_owned();
         let full = self.counters.len() >= LABELS_MAX;
         let counter = match self.counters.get_mut(&(kind, label.clone())) {
@@ -242,71 +244,79 @@ impl State {
             None if full => return,
             None => self.counters.entry((kind, label)).or_default(),
         };
-        // A number that went back within one start began again at zero.
-        let grown = value.checked_sub(counter.seen).unwrap_or(value);
-        (counter.seen, counter.total) = (value, counter.total.saturating_add(grown));
+        // A value that decreased within one run was reset to zero.
+        let increase = value.checked_sub(counter.seen).unwrap_or(value);
+        (counter.seen, counter.total) = (value, counter.total.saturating_add(increase));
     }
 
-    fn sum(&self, kind: Kind) -> u64 {
+    fn sum(&self, kind: CounterKind) -> u64 {
         self.counters.iter().filter(|((k, _), _)| *k == kind).map(|(_, counter)| counter.total).sum()
     }
 
     fn counters(&self) -> Vec<Family> {
         let ends = UnwindEnd::ALL.map(UnwindEnd::name);
-        let table: [(Kind, &'static str, &'static str, &'static str, &[&str]); 8] = [
-            (Kind::Samples, "bulkhead_probe_samples", "Stacks sampled by the probe.", "cpu", &[]),
-            (Kind::Lost, "bulkhead_probe_samples_lost", "Lost samples, by cause.", "cause", &[RING]),
-            (Kind::Ends, "bulkhead_probe_stack_end", "Stacks by the reason for which they end.", "reason", &ends),
+        let table: [(CounterKind, &'static str, &'static str, &'static str, &[&str]); 8] = [
+            (CounterKind::Samples, "bulkhead_probe_samples", "Stacks sampled by the probe.", "cpu", &[]),
+            (CounterKind::Lost, "bulkhead_probe_samples_lost", "Lost samples, by cause.", "cause", &[RING]),
             (
-                Kind::LogBytes,
+                CounterKind::Ends,
+                "bulkhead_probe_stack_end",
+                "Sampled stacks, by the reason why unwinding ended.",
+                "reason",
+                &ends,
+            ),
+            (
+                CounterKind::LogBytes,
                 "bulkhead_probe_log_bytes",
-                "Bytes of log files: read by the probe, sent to the gateway (repeats included), known to be on the disk.",
+                "Bytes of log files that the probe has read, sent (including repeats), and seen confirmed as durable.",
                 "state",
                 &["read", "sent", "durable"],
             ),
             (
-                Kind::LogDropped,
+                CounterKind::LogDropped,
                 "bulkhead_probe_log_bytes_dropped",
                 "Bytes of log files that will not be read, by reason.",
                 "reason",
                 &[],
             ),
             (
-                Kind::RuntimeFaults,
+                CounterKind::RuntimeFaults,
                 "bulkhead_probe_runtime_faults",
-                "Frames of language runtimes that could not be walked or named, by reason.",
+                "Frames of language runtimes that could not be unwound or symbolised, by reason.",
                 "reason",
                 &[],
             ),
             (
-                Kind::FilesRefused,
+                CounterKind::FilesRefused,
                 "bulkhead_probe_files_refused",
                 "Log files that the probe did not open, by reason.",
                 "reason",
                 &[],
             ),
             (
-                Kind::Parsers,
+                CounterKind::Parsers,
                 "bulkhead_probe_parsers",
-                "Parser processes: started, ended without a result, ended for time, memory or a forbidden call.",
+                "Parser processes that were run, failed, or were killed for exceeding a limit or making a forbidden \
+                 system call.",
                 "state",
                 &["run", "failed", "killed"],
             ),
         ];
-        let family = |(kind, name, help, label, known): &(Kind, &'static str, &'static str, &'static str, &[&str])| {
-            let mut family = Family::counter(name, help);
-            let mut rows: BTreeMap<&str, u64> = known.iter().map(|name| (*name, 0)).collect();
-            rows.extend(
-                self.counters
-                    .iter()
-                    .filter(|((k, _), _)| k == kind)
-                    .map(|((_, n), counter)| (n.as_str(), counter.total)),
-            );
-            for (value, total) in rows {
-                family.count(vec![(label, value.to_owned())], total);
-            }
-            family
-        };
+        let family =
+            |(kind, name, help, label, known): &(CounterKind, &'static str, &'static str, &'static str, &[&str])| {
+                let mut family = Family::counter(name, help);
+                let mut rows: BTreeMap<&str, u64> = known.iter().map(|name| (*name, 0)).collect();
+                rows.extend(
+                    self.counters
+                        .iter()
+                        .filter(|((k, _), _)| k == kind)
+                        .map(|((_, n), counter)| (n.as_str(), counter.total)),
+                );
+                for (value, total) in rows {
+                    family.count(vec![(label, value.to_owned())], total);
+                }
+                family
+            };
         table.iter().map(family).collect()
     }
 }
@@ -330,7 +340,7 @@ mod tests {
         assert_eq!(probe.samples(), (180, 3));
         probe.status([2; 16], &status(31, 1));
         assert_eq!(probe.samples(), (181, 3));
-        // The same start after a pause of the connection counts nothing twice.
+        // A reconnection to the same run counts nothing twice.
         probe.connected(false);
         probe.status([2; 16], &status(31, 1));
         assert_eq!(probe.samples(), (181, 3));

@@ -1,8 +1,8 @@
 //! Remote-write counters by data type, under Prometheus' names.
 //!
-//! The ledger counts records of the log, whatever they hold. Dashboards of remote write query samples, histograms and exemplars apart, and the
-//! concurrency limit: these counters are updated by the same answers that move the ledger. For scraped series the samples and histograms counted here
-//! are the ledger's `sent`.
+//! The ledger counts WAL records regardless of their contents, but remote-write dashboards query samples, histograms
+//! and exemplars separately. These counters are updated by the same responses as the ledger. For scraped series, the
+//! samples and histograms counted here add up to the ledger's `sent`.
 
 use crate::alloy::with;
 use crate::destination::{Destination, ExportProtocol, lock};
@@ -16,18 +16,17 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
-/// The metric names of one data type.
-struct Names {
+struct MetricNames {
     sent: &'static str,
     failed: &'static str,
     retried: &'static str,
-    /// For types that can also be dropped or pending; metadata cannot.
+    /// The names of the dropped, pending and incoming metrics, which metadata does not have.
     more: Option<[&'static str; 3]>,
 }
 
 macro_rules! names {
     ($kind:literal, $more:expr) => {
-        Names {
+        MetricNames {
             sent: concat!("prometheus_remote_storage_", $kind),
             failed: concat!("prometheus_remote_storage_", $kind, "_failed"),
             retried: concat!("prometheus_remote_storage_", $kind, "_retried"),
@@ -46,60 +45,60 @@ macro_rules! names {
     };
 }
 
-/// In the order of [`Kinds`].
-const NAMES: [Names; 4] = [names!("samples"), names!("exemplars"), names!("histograms"), names!("metadata", None)];
+/// The order matches that of [`CountsByType`].
+const NAMES: [MetricNames; 4] =
+    [names!("samples"), names!("exemplars"), names!("histograms"), names!("metadata", None)];
 const SAMPLES: usize = 0;
 const EXEMPLARS: usize = 1;
 const HISTOGRAMS: usize = 2;
 const FAMILIES: usize = 3;
 
-/// Alloy's reasons; each exists at zero from the start. Our additional ones appear with their first count.
+/// Alloy's reasons, which are initialised to zero. Additional ones appear when they are first counted.
 const REASONS: [&str; 4] = ["too_old", "dropped_series", "unintentionally_dropped_series", CUSTOM_BUCKETS_DROPPED];
 
-/// Samples, exemplars, histograms, metadata.
+/// One counter each for samples, exemplars, histograms and metadata.
 #[derive(Default)]
-struct Kinds([AtomicU64; 4]);
+struct CountsByType([AtomicU64; 4]);
 
-impl Kinds {
-    fn add(&self, tally: ItemCounts) {
-        let counts = [tally.samples, tally.exemplars, tally.histograms, tally.families];
+impl CountsByType {
+    fn add(&self, counts: ItemCounts) {
+        let counts = [counts.samples, counts.exemplars, counts.histograms, counts.families];
         for (counter, count) in self.0.iter().zip(counts) {
             counter.fetch_add(count.into(), Relaxed);
         }
     }
 }
 
-/// The counters of one destination; all at zero where it is no remote write.
+/// The remote-write counters of one destination. They stay at zero for other protocols.
 pub struct RemoteStorage {
-    entered: Kinds,
-    sent: Kinds,
-    failed: Kinds,
-    retried: Kinds,
+    entered: CountsByType,
+    sent: CountsByType,
+    failed: CountsByType,
+    retried: CountsByType,
     dropped: Mutex<BTreeMap<&'static str, u64>>,
     bytes: AtomicU64,
-    /// Of metadata requests.
     metadata_bytes: AtomicU64,
-    /// Unix milliseconds.
+    /// The time of the newest delivered record, in Unix milliseconds.
     newest: AtomicU64,
     shards: AtomicU64,
-    /// Bits of an f64.
+    /// The desired concurrency, stored as the bits of an `f64`.
     wanted: AtomicU64,
     shards_max: AtomicU64,
     samples_max: AtomicU64,
     restarted: AtomicU64,
     active: AtomicU64,
     records: AtomicU64,
-    /// Seconds of one request.
+    /// Request durations in seconds.
     pub(super) batches: Histogram,
 }
 
 impl Default for RemoteStorage {
     fn default() -> RemoteStorage {
         RemoteStorage {
-            entered: Kinds::default(),
-            sent: Kinds::default(),
-            failed: Kinds::default(),
-            retried: Kinds::default(),
+            entered: CountsByType::default(),
+            sent: CountsByType::default(),
+            failed: CountsByType::default(),
+            retried: CountsByType::default(),
             dropped: Mutex::default(),
             bytes: AtomicU64::default(),
             metadata_bytes: AtomicU64::default(),
@@ -117,70 +116,71 @@ impl Default for RemoteStorage {
 }
 
 impl RemoteStorage {
-    /// Set once, at the start.
+    /// Records the configured limits at startup.
     pub fn limits(&self, samples: u32, requests: u32) {
         self.samples_max.store(samples.into(), Relaxed);
         self.shards_max.store(requests.into(), Relaxed);
     }
 
-    /// One record of the log was read, whatever came of it.
+    /// Counts a record that was read from the WAL.
     pub fn read(&self) {
         self.records.fetch_add(1, Relaxed);
     }
 
-    /// Read from the log, to be sent.
-    pub fn entered(&self, tally: ItemCounts) {
-        self.entered.add(tally);
+    /// Counts items that were read from the WAL to be sent.
+    pub fn entered(&self, counts: ItemCounts) {
+        self.entered.add(counts);
     }
 
-    /// Taken by the receiver. `bytes`: of the body. `newest`: unix nanoseconds of the newest record in it.
-    pub fn sent(&self, tally: ItemCounts, bytes: u64, newest: u64) {
-        self.sent.add(tally);
+    /// Counts items that the receiver accepted. `bytes` is the size of the body, and `newest` is the time of its newest
+    /// record in Unix nanoseconds.
+    pub fn sent(&self, counts: ItemCounts, bytes: u64, newest: u64) {
+        self.sent.add(counts);
         self.bytes.fetch_add(bytes, Relaxed);
-        // A time in the future is from before the clock was set back, and would hide any lag.
+        // A stored time in the future means that the clock was set back. Keeping it would hide any lag.
         if self.newest.fetch_max(newest / 1_000_000, Relaxed) > crate::unix_ms() + 1000 {
             self.newest.store(newest / 1_000_000, Relaxed);
         }
     }
 
-    /// The receiver accepted metric metadata. `bytes`: of the body.
-    pub fn described(&self, tally: ItemCounts, bytes: u64) {
-        self.sent.add(tally);
+    /// Counts metric metadata that the receiver accepted. `bytes` is the size of the body.
+    pub fn described(&self, counts: ItemCounts, bytes: u64) {
+        self.sent.add(counts);
         self.metadata_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// Refused permanently.
-    pub fn failed(&self, tally: ItemCounts) {
-        self.failed.add(tally);
+    /// Counts items that the receiver rejected permanently.
+    pub fn failed(&self, counts: ItemCounts) {
+        self.failed.add(counts);
     }
 
-    pub fn retried(&self, tally: ItemCounts) {
-        self.retried.add(tally);
+    pub fn retried(&self, counts: ItemCounts) {
+        self.retried.add(counts);
     }
 
-    /// Left out by a rule of `model::remote_write`.
+    /// Counts items that a rule of `model::remote_write` dropped.
     pub fn dropped(&self, rule: &'static str, count: u32) {
         *lock(&self.dropped).entry(rule).or_default() += u64::from(count);
     }
 
-    /// Counters of OTLP deltas that were reset.
+    /// Counts cumulative sums of OTLP deltas that were reset.
     pub fn restarted(&self, counters: u32) {
         self.restarted.fetch_add(counters.into(), Relaxed);
     }
 
-    /// Active series, by the last record of each target.
+    /// Sets the number of active series, as given by the last record of each target.
     pub fn active(&self, series: u64) {
         self.active.store(series, Relaxed);
     }
 
-    /// Concurrent requests, and the same before rounding.
+    /// Sets the current concurrency and its value before rounding.
     pub fn parallel(&self, now: usize, wanted: f64) {
         self.shards.store(now as u64, Relaxed);
         self.wanted.store(wanted.to_bits(), Relaxed);
     }
 }
 
-/// The reason label for items dropped by a rule, and their data type.
+/// Returns the `reason` label and the data type of the items that `rule` drops.
 fn reason_of(rule: &str) -> (&str, usize) {
     match rule {
         RELABELLED => ("dropped_series", SAMPLES),
@@ -189,49 +189,52 @@ fn reason_of(rule: &str) -> (&str, usize) {
     }
 }
 
-/// The metrics of the WAL that all of them share.
+/// The state of the metrics WAL, which all remote-write destinations share.
 pub(super) struct MetricsLog {
-    /// Unix time of the newest record; 0: none since the start.
+    /// The Unix time of the newest record, or 0 if there has been none since startup.
     pub(super) newest_s: f64,
-    /// How long its start took.
+    /// The duration of its recovery at startup.
     pub(super) recovery_s: f64,
-    /// Places of it that could not be read.
+    /// The number of unreadable ranges.
     pub(super) damage: u64,
 }
 
-/// Every family of `prometheus_remote_storage_` and `prometheus_remote_write_`.
+/// Returns all `prometheus_remote_storage_` and `prometheus_remote_write_` families.
 pub(super) fn families(
     destinations: &[Arc<Destination>],
     snapshot: &StatusSnapshot,
     metrics: &MetricsLog,
 ) -> Vec<Family> {
-    let ours: Vec<(&Arc<Destination>, Labels, Labels)> = destinations
+    let remote_writes: Vec<(&Arc<Destination>, Labels, Labels)> = destinations
         .iter()
         .filter(|d| d.info().wire == ExportProtocol::RemoteWrite)
         .filter_map(|d| {
-            let part = crate::alloy::component(&d.info().component_id()?);
-            let labels = with(part.clone(), &[("remote_name", &d.info().name), ("url", &d.info().url)]);
-            Some((d, part, labels))
+            let component = crate::alloy::component(&d.info().component_id()?);
+            let labels = with(component.clone(), &[("remote_name", &d.info().name), ("url", &d.info().url)]);
+            Some((d, component, labels))
         })
         .collect();
     let waiting = |destination: &Destination| ledger(destination, snapshot).map_or(0, |l| l.waiting.records);
     let mut all = Vec::new();
     for (at, names) in NAMES.into_iter().enumerate() {
-        let mut sent = Family::counter(names.sent, "Taken by the receiver.");
-        let mut failed = Family::counter(names.failed, "Rejected by the receiver; samples are kept in quarantine.");
-        let mut retried = Family::counter(names.retried, "Sent again because the receiver was not ready.");
-        for (d, _, labels) in &ours {
-            let read = |kinds: &Kinds| kinds.0[at].load(Relaxed);
+        let mut sent = Family::counter(names.sent, "Items accepted by the receiver.");
+        let mut failed = Family::counter(
+            names.failed,
+            "Items rejected by the receiver. Rejected samples are kept in the quarantine.",
+        );
+        let mut retried = Family::counter(names.retried, "Items that were retried after a temporary failure.");
+        for (d, _, labels) in &remote_writes {
+            let read = |kinds: &CountsByType| kinds.0[at].load(Relaxed);
             sent.count(labels.clone(), read(&d.remote.sent));
             failed.count(labels.clone(), read(&d.remote.failed));
             retried.count(labels.clone(), read(&d.remote.retried));
         }
         all.extend([sent, failed, retried]);
         let Some([dropped, pending, entered]) = names.more else { continue };
-        let mut dropped = Family::counter(dropped, "Left out before sending, by reason.");
-        let mut pending = Family::gauge(pending, "In the log and not yet taken, histograms and exemplars among them.");
-        let mut entered = Family::counter(entered, "Read from the log to be sent.");
-        for (d, part, labels) in &ours {
+        let mut dropped = Family::counter(dropped, "Items dropped before sending, by reason.");
+        let mut pending = Family::gauge(pending, "Samples in the backlog, including histograms and exemplars.");
+        let mut entered = Family::counter(entered, "Items read from the WAL to be sent.");
+        for (d, component, labels) in &remote_writes {
             for reason in REASONS {
                 dropped.count(with(labels.clone(), &[("reason", reason)]), 0);
             }
@@ -244,56 +247,55 @@ pub(super) fn families(
             if at == SAMPLES {
                 pending.count(labels.clone(), waiting(d));
             }
-            entered.count(part.clone(), d.remote.entered.0[at].load(Relaxed));
+            entered.count(component.clone(), d.remote.entered.0[at].load(Relaxed));
         }
         all.extend([dropped, entered]);
         // The contents of the records are unknown until they are read.
         all.extend((at == SAMPLES).then_some(pending));
     }
-    all.extend(log(&ours, snapshot, metrics));
-    all.extend(gauges(&ours, metrics.newest_s));
+    all.extend(wal_families(&remote_writes, snapshot, metrics));
+    all.extend(gauges(&remote_writes, metrics.newest_s));
     all
 }
 
-/// What dashboards query of the component's own write-ahead log; ours is one for all.
-fn log(ours: &[(&Arc<Destination>, Labels, Labels)], snapshot: &StatusSnapshot, metrics: &MetricsLog) -> Vec<Family> {
+/// Returns the metrics of Alloy's per-component WAL. Here all destinations share one WAL.
+fn wal_families(
+    remote_writes: &[(&Arc<Destination>, Labels, Labels)],
+    snapshot: &StatusSnapshot,
+    metrics: &MetricsLog,
+) -> Vec<Family> {
     let mut appended = Family::counter(
         "prometheus_remote_write_wal_samples_appended",
-        "Records that entered the log for this destination.",
+        "Records appended to the WAL for this destination.",
     );
     let mut exemplars =
-        Family::counter("prometheus_remote_write_wal_exemplars_appended", "Exemplars read from the log to be sent.");
+        Family::counter("prometheus_remote_write_wal_exemplars_appended", "Exemplars read from the WAL to be sent.");
     let mut active = Family::gauge(
         "prometheus_remote_write_wal_storage_active_series",
-        "Series in the last record of each target of the last five minutes.",
+        "Series in the latest record of each target that was seen in the last five minutes.",
     );
     let mut families = Family::counter(
         "prometheus_remote_write_wal_metadata_updates",
-        "Descriptions of families read from the log to be sent.",
+        "Metric metadata read from the WAL to be sent.",
     );
     let mut late = Family::counter(
         "prometheus_remote_write_wal_out_of_order_samples",
-        "Always 0: the log takes samples in any order; a scrape leaves out late ones, a receiver may refuse them.",
+        "Always 0, because the WAL accepts samples in any order. Scrapes skip late samples, and a receiver may reject \
+         them.",
     );
-    let mut damage =
-        Family::counter("prometheus_remote_write_wal_corruptions", "Places of the log that could not be read.");
-    let mut replay = Family::gauge(
-        "prometheus_remote_write_data_replay_duration_seconds",
-        "Time that opening the log took at the start.",
-    );
-    let mut read = Family::counter(
-        "prometheus_wal_watcher_records_read",
-        "Records of the log that were read for this destination.",
-    );
-    for (d, part, _) in ours {
-        families.count(part.clone(), d.remote.entered.0[FAMILIES].load(Relaxed));
-        late.count(part.clone(), 0);
-        damage.count(part.clone(), metrics.damage);
-        replay.real(part.clone(), metrics.recovery_s);
-        read.count(with(part.clone(), &[("consumer", &d.info().name)]), d.remote.records.load(Relaxed));
-        appended.count(part.clone(), ledger(d, snapshot).map_or(0, |ledger| ledger.accepted));
-        exemplars.count(part.clone(), d.remote.entered.0[EXEMPLARS].load(Relaxed));
-        active.count(part.clone(), d.remote.active.load(Relaxed));
+    let mut damage = Family::counter("prometheus_remote_write_wal_corruptions", "Unreadable ranges found in the WAL.");
+    let mut replay =
+        Family::gauge("prometheus_remote_write_data_replay_duration_seconds", "Duration of WAL recovery at startup.");
+    let mut read = Family::counter("prometheus_wal_watcher_records_read", "WAL records read for this destination.");
+    for (d, component, _) in remote_writes {
+        families.count(component.clone(), d.remote.entered.0[FAMILIES].load(Relaxed));
+        late.count(component.clone(), 0);
+        damage.count(component.clone(), metrics.damage);
+        replay.real(component.clone(), metrics.recovery_s);
+        read.count(with(component.clone(), &[("consumer", &d.info().name)]), d.remote.records.load(Relaxed));
+        appended.count(component.clone(), ledger(d, snapshot).map_or(0, |ledger| ledger.accepted));
+        exemplars.count(component.clone(), d.remote.entered.0[EXEMPLARS].load(Relaxed));
+        active.count(component.clone(), d.remote.active.load(Relaxed));
     }
     vec![appended, exemplars, active, families, late, damage, replay, read]
 }
@@ -303,51 +305,63 @@ fn ledger<'a>(destination: &Destination, snapshot: &'a StatusSnapshot) -> Option
     row.ledgers.iter().find(|ledger| ledger.signal == Signal::Metrics)
 }
 
-fn gauges(ours: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f64) -> Vec<Family> {
+fn gauges(remote_writes: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f64) -> Vec<Family> {
     let gauge = |name: &'static str, help: &'static str, value: &dyn Fn(&RemoteStorage) -> f64| {
         let mut family = Family::gauge(name, help);
-        ours.iter().for_each(|(d, _, labels)| family.real(labels.clone(), value(&d.remote)));
+        remote_writes.iter().for_each(|(d, _, labels)| family.real(labels.clone(), value(&d.remote)));
         family
     };
     let read = |counter: &AtomicU64| counter.load(Relaxed) as f64;
     let mut all = vec![
         gauge("prometheus_remote_storage_shards", "Maximum number of concurrent requests.", &|r| read(&r.shards)),
-        gauge("prometheus_remote_storage_shards_desired", "The same before rounding.", &|r| {
-            f64::from_bits(r.wanted.load(Relaxed))
-        }),
-        gauge("prometheus_remote_storage_shards_min", "Always 1.", &|_| 1.0),
+        gauge(
+            "prometheus_remote_storage_shards_desired",
+            "Desired number of concurrent requests, before rounding.",
+            &|r| f64::from_bits(r.wanted.load(Relaxed)),
+        ),
+        gauge(
+            "prometheus_remote_storage_shards_min",
+            "Minimum number of concurrent requests. The value is always 1.",
+            &|_| 1.0,
+        ),
         gauge("prometheus_remote_storage_shards_max", "The destination's `limits.requests`.", &|r| read(&r.shards_max)),
         gauge("prometheus_remote_storage_max_samples_per_send", "The destination's `limits.samples`.", &|r| {
             read(&r.samples_max)
         }),
-        gauge("prometheus_remote_storage_shard_capacity", "Samples of one request: the queue is the log.", &|r| {
-            read(&r.samples_max)
-        }),
+        gauge(
+            "prometheus_remote_storage_shard_capacity",
+            "Maximum samples per request, because the WAL is the only queue.",
+            &|r| read(&r.samples_max),
+        ),
         gauge(
             "prometheus_remote_storage_queue_highest_sent_timestamp_seconds",
-            "Unix time of the newest record that was taken.",
+            "Unix time of the newest record that the receiver accepted.",
             &|r| read(&r.newest) / 1e3,
         ),
         gauge(
             "prometheus_remote_storage_queue_highest_timestamp_seconds",
-            "Unix time of the newest record in the log.",
+            "Unix time of the newest record in the WAL.",
             &|_| newest_in_s,
         ),
     ];
     let mut newest = Family::gauge(
         "prometheus_remote_storage_highest_timestamp_in_seconds",
-        "Unix time of the newest record in the log.",
+        "Unix time of the newest record in the WAL.",
     );
-    ours.iter().for_each(|(_, part, _)| newest.real(part.clone(), newest_in_s));
-    let mut bytes = Family::counter("prometheus_remote_storage_bytes", "Compressed bytes of requests that were taken.");
+    remote_writes.iter().for_each(|(_, component, _)| newest.real(component.clone(), newest_in_s));
+    let mut bytes =
+        Family::counter("prometheus_remote_storage_bytes", "Compressed bytes of requests that the receiver accepted.");
     let mut metadata = Family::counter(
         "prometheus_remote_storage_metadata_bytes",
-        "Compressed bytes of requests with descriptions of families that were taken.",
+        "Compressed bytes of metadata requests that the receiver accepted.",
     );
-    let mut enqueue = Family::counter("prometheus_remote_storage_enqueue_retries", "Always 0: the queue is the log.");
-    let mut duration =
-        Family::histogram("prometheus_remote_storage_sent_batch_duration_seconds", "Duration of one request.");
-    for (d, _, labels) in ours {
+    let mut enqueue =
+        Family::counter("prometheus_remote_storage_enqueue_retries", "Always 0, because the WAL is the only queue.");
+    let mut duration = Family::histogram(
+        "prometheus_remote_storage_sent_batch_duration_seconds",
+        "Duration of remote-write requests.",
+    );
+    for (d, _, labels) in remote_writes {
         bytes.count(labels.clone(), d.remote.bytes.load(Relaxed));
         metadata.count(labels.clone(), d.remote.metadata_bytes.load(Relaxed));
         enqueue.count(labels.clone(), 0);
@@ -355,9 +369,10 @@ fn gauges(ours: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f64) -> Vec
     }
     let mut restarted = Family::counter(
         "bulkhead_restarted_sums",
-        "Counters made of OTLP deltas that restarted because too many were remembered; receivers see a reset.",
+        "Cumulative sums of OTLP deltas that were evicted because too many were tracked. Receivers see a counter \
+         reset.",
     );
-    ours.iter().for_each(|(d, ..)| {
+    remote_writes.iter().for_each(|(d, ..)| {
         restarted.count(vec![("destination", d.info().label())], d.remote.restarted.load(Relaxed));
     });
     all.extend([newest, bytes, metadata, enqueue, duration, restarted]);

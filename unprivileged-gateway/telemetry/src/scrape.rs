@@ -1,7 +1,7 @@
-//! Metrics of scraping, under Prometheus' own names.
+//! The metrics of scraping, under Prometheus' names.
 //!
-//! Quantiles cover the last [`KEPT`] values. Limitation: the exposition library knows no summaries, so theirs come as gauges with the
-//! same names and labels.
+//! Quantiles cover the last [`QUANTILE_WINDOW`] values. The exposition library does not support summaries, so they are
+//! exported as gauges with the same names and labels.
 
 use crate::alloy::component;
 use crate::buckets;
@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-/// The component that Alloy's dashboards would show.
+/// The component ID that Alloy's dashboards expect.
 const SCRAPE_ID: &str = "prometheus.scrape.default";
-/// Values behind one set of quantiles.
-const KEPT: usize = 4096;
+/// The number of recent values from which quantiles are computed.
+const QUANTILE_WINDOW: usize = 4096;
 const QUANTILES: [(&str, f64); 5] = [("0.01", 0.01), ("0.05", 0.05), ("0.5", 0.5), ("0.9", 0.9), ("0.99", 0.99)];
 
-/// Reasons of a failed scrape with a counter of Prometheus' own.
+/// The failure reasons that have their own Prometheus counter.
 const LIMITS: [(&str, &str, &str); 4] = [
     (
         "body_limit",
@@ -35,16 +35,15 @@ const LIMITS: [(&str, &str, &str); 4] = [
     (
         "label_limit",
         "prometheus_target_scrape_pool_exceeded_label_limits",
-        "Scrapes that failed because of a limit for labels.",
+        "Scrapes that failed because a label limit was exceeded.",
     ),
     (
         "target_limit",
         "prometheus_target_scrape_pool_exceeded_target_limit",
-        "Scrapes that were not made because the job has too many targets.",
+        "Scrapes that were skipped because the job has too many targets.",
     ),
 ];
 
-/// The counters of scraping.
 #[derive(Default)]
 pub struct Scrapes {
     samples: AtomicU64,
@@ -52,16 +51,16 @@ pub struct Scrapes {
     out_of_order: AtomicU64,
     too_far_ahead: AtomicU64,
     pages_cut: AtomicU64,
-    /// By reason.
+    /// Failed scrapes, by reason.
     failed: Mutex<BTreeMap<&'static str, u64>>,
     durations: OnceLock<Histogram>,
     fanout: OnceLock<Histogram>,
-    /// By interval in milliseconds.
+    /// The actual intervals, by configured interval in milliseconds.
     intervals: Mutex<BTreeMap<u64, Summary>>,
     pools: OnceLock<Box<dyn Fn() -> Pools + Send + Sync>>,
 }
 
-/// Quantiles of the last values, and the sum of all.
+/// Tracks the quantiles of recent values, and the sum and count of all values.
 #[derive(Clone, Default)]
 pub struct Summary {
     recent_s: VecDeque<f64>,
@@ -71,7 +70,7 @@ pub struct Summary {
 
 impl Summary {
     pub fn note(&mut self, took: Duration) {
-        if self.recent_s.len() == KEPT {
+        if self.recent_s.len() == QUANTILE_WINDOW {
             self.recent_s.pop_front();
         }
         self.recent_s.push_back(took.as_secs_f64());
@@ -79,7 +78,7 @@ impl Summary {
         self.count += 1;
     }
 
-    /// Into the families of the quantiles, the sum and the count.
+    /// Adds this summary to the families for its quantiles, sum and count.
     fn print(&self, labels: &Labels, [quantiles, sum, count]: &mut [Family; 3]) {
         let mut recent: Vec<f64> = self.recent_s.iter().copied().collect();
         recent.sort_by(f64::total_cmp);
@@ -95,7 +94,6 @@ impl Summary {
 }
 
 impl Scrapes {
-    /// Sets the source of the scrape pools.
     pub fn watch(&self, pools: impl Fn() -> Pools + Send + Sync + 'static) {
         // A gateway has one scrape loop, so this is set once.
         let _ = self.pools.set(Box::new(pools));
@@ -105,13 +103,13 @@ impl Scrapes {
         self.pools.get().map(|pools| pools()).unwrap_or_default()
     }
 
-    /// Targets that the members of a cluster share out, and those of them that are scraped here.
+    /// Returns the number of clustered targets, and the number of those that this member scrapes.
     pub(super) fn shared(&self) -> [u64; 2] {
         let tally = self.current().tally;
         [tally.shared, tally.shared_here]
     }
 
-    /// One scrape. `failed`: the reason of its failure.
+    /// Records one scrape. `failed` is the reason if it failed.
     pub fn scraped(&self, sums: &ScrapeCounts, took: Duration, failed: Option<&'static str>) {
         let add = |counter: &AtomicU64, count: u32| counter.fetch_add(count.into(), Ordering::Relaxed);
         add(&self.samples, sums.items);
@@ -124,18 +122,18 @@ impl Scrapes {
         }
     }
 
-    /// Counts a scrape of which only the beginning was used.
+    /// Counts a scrape whose response was truncated.
     pub fn page_cut(&self) {
         self.pages_cut.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The real time between the beginnings of two scrapes of one target.
-    pub fn interval(&self, configured: Duration, real: Duration) {
+    /// Records the actual time between the starts of two scrapes of one target.
+    pub fn interval(&self, configured: Duration, actual: Duration) {
         let mut intervals = lock(&self.intervals);
-        intervals.entry(u64::try_from(configured.as_millis()).unwrap_or(u64::MAX)).or_default().note(real);
+        intervals.entry(u64::try_from(configured.as_millis()).unwrap_or(u64::MAX)).or_default().note(actual);
     }
 
-    /// How long appending a scrape's record took, sync included.
+    /// Records how long it took to append and sync a scrape's record.
     pub fn appended(&self, took: Duration) {
         self.fanout().observe(took.as_secs_f64());
     }
@@ -165,52 +163,52 @@ impl Scrapes {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let failed = lock(&self.failed).clone();
         let mut families = vec![
-            one(
-                "prometheus_forwarded_samples",
-                "Samples of scraped targets that were handed to the log.",
-                read(&self.samples),
-            ),
+            one("prometheus_forwarded_samples", "Scraped samples that were passed to the WAL.", read(&self.samples)),
             one(
                 "prometheus_target_scrapes_sample_duplicate_timestamp",
-                "Samples left out because the same series had come before in the same scrape.",
+                "Samples skipped because their series had already appeared in the same scrape.",
                 read(&self.duplicates),
             ),
             one(
                 "prometheus_target_scrapes_sample_out_of_order",
-                "Samples left out because a later one of the same series had been taken.",
+                "Samples skipped because a newer sample of the same series had been accepted.",
                 read(&self.out_of_order),
             ),
             one(
                 "prometheus_target_scrapes_sample_out_of_bounds",
-                "Samples left out because their time is more than ten minutes ahead.",
+                "Samples skipped because their timestamp is more than ten minutes in the future.",
                 read(&self.too_far_ahead),
             ),
             one(
                 "bulkhead_scrape_pages_cut",
-                "Scrapes whose page was larger than `memory.budget`, so that only its beginning was used.",
+                "Scrapes whose response exceeded `memory.budget` and was truncated.",
                 read(&self.pages_cut),
             ),
             one(
                 "prometheus_target_scrapes_exemplar_out_of_order",
-                "Always 0: exemplars that were written before are not written again.",
+                "Always 0, because exemplars that were already written are skipped.",
                 0,
             ),
-            one("prometheus_target_scrapes_cache_flush_forced", "Always 0: the memory of a target needs no flush.", 0),
+            one(
+                "prometheus_target_scrapes_cache_flush_forced",
+                "Always 0, because the scrape cache never needs a forced flush.",
+                0,
+            ),
             one(
                 "prometheus_target_scrapes_exceeded_native_histogram_bucket_limit",
-                "Always 0: histograms over the limit are made coarser.",
+                "Always 0, because histograms over the limit have their resolution reduced.",
                 0,
             ),
         ];
         families.extend(LIMITS.map(|(reason, name, help)| one(name, help, failed.get(reason).copied().unwrap_or(0))));
-        let mut failures = Family::counter("bulkhead_scrape_failures", "Scrapes without a usable answer, by reason.");
+        let mut failures = Family::counter("bulkhead_scrape_failures", "Failed scrapes, by reason.");
         for (reason, count) in failed {
             failures.count(vec![("reason", reason.to_owned())], count);
         }
-        let mut durations = Family::histogram("prometheus_target_scrape_duration_seconds", "Time that a scrape took.");
+        let mut durations = Family::histogram("prometheus_target_scrape_duration_seconds", "Duration of scrapes.");
         durations.observe(component(SCRAPE_ID), self.durations().clone());
         let mut fanout =
-            Family::histogram("prometheus_fanout_latency", "Time until the log had synced what a scrape brought.");
+            Family::histogram("prometheus_fanout_latency", "Time taken to sync the samples of a scrape to the WAL.");
         fanout.observe(component(SCRAPE_ID), self.fanout().clone());
         families.extend([failures, durations, fanout]);
         families
@@ -227,36 +225,36 @@ impl Scrapes {
             Family::gauge("prometheus_target_scrape_pool_targets", "Targets of the job that this node scrapes.");
         let mut limit = Family::gauge(
             "prometheus_target_scrape_pool_target_limit",
-            "Most targets that the job may have; 0: no limit.",
+            "Maximum number of targets of the job, or 0 if there is no limit.",
         );
         let mut missed =
-            Family::counter("bulkhead_scrapes_missed", "Scrapes that this gateway left out or lost, by reason.");
+            Family::counter("bulkhead_scrapes_missed", "Scrapes that this gateway skipped or lost, by reason.");
         for reason in ["busy", "late", "refused", "running"] {
             let labels = [component(SCRAPE_ID), vec![("reason", reason.to_owned())]].concat();
             missed.count(labels, counts.get(reason).copied().unwrap_or(0));
         }
         let pools = by_job.len() as u64;
-        for (job, (count, most)) in by_job {
+        for (job, (count, target_limit)) in by_job {
             let labels = || -> Labels { [component(SCRAPE_ID), vec![("scrape_job", job.to_string())]].concat() };
             in_pool.count(labels(), count);
-            limit.count(labels(), most);
+            limit.count(labels(), target_limit);
         }
         vec![
             one(Family::gauge("prometheus_scrape_targets_gauge", "Targets that this node scrapes."), targets),
-            one(Family::counter("prometheus_scrape_targets_moved", "Targets that went to another node."), tally.moved),
+            one(Family::counter("prometheus_scrape_targets_moved", "Targets that moved to another node."), tally.moved),
             one(Family::counter("prometheus_target_scrape_pools", "Jobs with targets that this node scrapes."), pools),
             one(
-                Family::counter("prometheus_target_scrape_pool_sync", "How often the list of targets was read again."),
+                Family::counter("prometheus_target_scrape_pool_sync", "Times that the target lists were synchronised."),
                 tally.syncs,
             ),
             one(
-                Family::counter("prometheus_target_scrape_pool_reloads", "Times that a job came with other settings."),
+                Family::counter("prometheus_target_scrape_pool_reloads", "Times that the settings of a job changed."),
                 tally.reloads,
             ),
             one(
                 Family::counter(
                     "prometheus_target_sync_failed",
-                    "Lists of targets that came with a problem; `/api/v1/targets` shows it with the job.",
+                    "Target list updates that had a problem. `/api/v1/targets` shows the problem with its job.",
                 ),
                 tally.failed,
             ),
@@ -270,10 +268,10 @@ impl Scrapes {
         let mut families = [
             Family::gauge(
                 "prometheus_target_interval_length_seconds",
-                "Real time between two scrapes of one target, by configured interval.",
+                "Actual time between two scrapes of a target, by configured interval.",
             ),
-            Family::gauge("prometheus_target_interval_length_seconds_sum", "Sum of the real intervals."),
-            Family::gauge("prometheus_target_interval_length_seconds_count", "Number of the real intervals."),
+            Family::gauge("prometheus_target_interval_length_seconds_sum", "Sum of the actual scrape intervals."),
+            Family::gauge("prometheus_target_interval_length_seconds_count", "Number of measured scrape intervals."),
         ];
         for (interval_ms, summary) in lock(&self.intervals).iter() {
             let interval = model::quantity::print_duration(Duration::from_millis(*interval_ms));
@@ -284,30 +282,30 @@ impl Scrapes {
 
     fn syncs(&self) -> [Family; 3] {
         let mut families = [
+            Family::gauge("prometheus_target_sync_length_seconds", "Time taken to synchronise the target lists."),
             Family::gauge(
-                "prometheus_target_sync_length_seconds",
-                "Time that reading the lists of targets again took.",
+                "prometheus_target_sync_length_seconds_sum",
+                "Total time spent synchronising the target lists.",
             ),
-            Family::gauge("prometheus_target_sync_length_seconds_sum", "Sum of these times."),
-            Family::gauge("prometheus_target_sync_length_seconds_count", "Number of these times."),
+            Family::gauge("prometheus_target_sync_length_seconds_count", "Number of target list synchronisations."),
         ];
         self.current().sync_lengths.print(&component(SCRAPE_ID), &mut families);
         families
     }
 }
 
-/// What has happened to the lists of targets since the start.
+/// Counts the changes of the target lists since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiscoveryCounts {
     /// Reads of the job registry.
     pub syncs: u64,
-    /// Jobs that came with other settings.
+    /// Jobs whose settings changed.
     pub reloads: u64,
-    /// Lists that came with a problem.
+    /// List updates that had a problem.
     pub failed: u64,
-    /// Targets that went to another node.
+    /// Targets that moved to another node.
     pub moved: u64,
-    /// Targets now that the members of a cluster share out, and those of them that are scraped here.
+    /// The current number of clustered targets. `shared_here` counts those that this member scrapes.
     pub shared: u64,
     pub shared_here: u64,
 }
@@ -319,6 +317,6 @@ pub struct Pools {
     /// Skipped scrapes by reason.
     pub missed: BTreeMap<&'static str, u64>,
     pub sync_lengths: Summary,
-    /// The number of targets, and their limit.
+    /// The number of targets of each job, and its limit.
     pub by_job: BTreeMap<Arc<str>, (u64, u64)>,
 }

@@ -1,4 +1,4 @@
-//! One consistent snapshot of the WALs and destinations, from which metrics, status and the web UI are printed.
+//! A consistent snapshot of the WALs and destinations, from which the metrics, the status and the web UI are built.
 
 use crate::destination::{DestinationInfo, Pace, RECENT_S};
 use crate::kubernetes::KubernetesSnapshot;
@@ -7,37 +7,37 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The owner of the logs and the destinations. Called at every scrape and once a second; it must not wait for the disk.
+/// Provides snapshots. It is called at every scrape and once per second, so it must not wait for the disk.
 pub trait StatusSource: Send + Sync + 'static {
     fn snapshot(&self) -> StatusSnapshot;
 }
 
-/// Everything that is read rather than counted.
+/// The gateway's current state, as opposed to its counters.
 #[derive(Clone, Debug, Default)]
 pub struct StatusSnapshot {
     pub ready: Ready,
     pub storage: StorageStatus,
     pub memory: MemoryStatus,
-    /// One row a log that exists or could exist: the four signals, and `quarantine`.
+    /// One row for each of the four signals and one for the quarantine, whether or not the WAL exists.
     pub logs: Vec<LogStatus>,
-    /// Every registered destination, those that left the configuration included, and the local view (kind `view`, name `local`).
+    /// All registered destinations, including those that are no longer configured and the local view (`view/local`).
     pub destinations: Vec<DestinationStatus>,
-    /// Records that destinations rejected permanently. Replayed ones still count while an older one stays.
+    /// Records that destinations rejected permanently. Replayed records still count while an older one remains.
     pub in_quarantine: u64,
     pub kubernetes: KubernetesSnapshot,
-    /// What `process` dropped.
+    /// The records that `process` dropped.
     pub processed: crate::Processed,
-    /// None: a standalone gateway.
+    /// This is `None` for a standalone gateway.
     pub cluster: Option<crate::cluster::ClusterSnapshot>,
 }
 
 impl StatusSnapshot {
-    /// The destinations without the local view.
+    /// Returns the destinations without the local view.
     pub fn backends(&self) -> impl Iterator<Item = &DestinationStatus> {
         self.destinations.iter().filter(|destination| destination.info.kind != "view")
     }
 
-    /// The part of the lag that more replicas could reduce.
+    /// Returns the age of the oldest backlog that more replicas could reduce.
     pub fn backlog_seconds(&self) -> f64 {
         let accepts = |backend: &&DestinationStatus| {
             let Condition { limited, suspects, .. } = &backend.condition;
@@ -49,7 +49,7 @@ impl StatusSnapshot {
     }
 }
 
-/// `/-/ready`: 200 only while `why` is empty. Each entry is a sentence.
+/// The state of `/-/ready`, which returns 200 only while `why` is empty.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     pub why: Vec<String>,
@@ -70,7 +70,7 @@ pub struct StorageStatus {
     pub state: StorageState,
 }
 
-/// The worst state of any served log. Thresholds: [`THRESHOLDS`].
+/// The worst state of any served WAL, according to [`THRESHOLDS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StorageState {
     #[default]
@@ -82,7 +82,7 @@ pub enum StorageState {
     Closed,
 }
 
-/// Shares of a log's capacity at which it is called warn, high and critical.
+/// The fill ratios at which a WAL's state becomes warn, high and critical.
 pub const THRESHOLDS: [f64; 3] = [0.70, 0.85, 0.95];
 
 impl StorageState {
@@ -97,7 +97,7 @@ impl StorageState {
         }
     }
 
-    /// The state of a log that has used `fill` of its capacity; 1.0 and above is full.
+    /// Returns the state of a WAL that has used the fraction `fill` of its capacity.
     pub fn of_fill(fill: f64) -> StorageState {
         match fill {
             f if f >= 1.0 => StorageState::Full,
@@ -113,13 +113,13 @@ impl StorageState {
 pub struct MemoryStatus {
     pub budget_bytes: u64,
     pub used_bytes: u64,
-    /// Of `used_bytes`; the rest is requests.
+    /// The part of `used_bytes` that scrapes use. Requests use the rest.
     pub scrape_bytes: u64,
     pub wal_bytes: u64,
 }
 
 impl MemoryStatus {
-    /// What the resident memory is for. Reserved bytes count although they may not be resident yet.
+    /// Breaks the resident memory down by purpose. Reserved bytes count although they may not be resident yet.
     pub fn parts(&self) -> [(&'static str, u64); 5] {
         let [anonymous, program] = crate::alloy::status_bytes(["RssAnon:", "RssFile:"]);
         [
@@ -132,48 +132,46 @@ impl MemoryStatus {
     }
 }
 
-/// The name of the fifth log, in addition to the four of [`Signal::name`].
+/// The name of the fifth WAL. The other four are named by [`Signal::name`].
 pub const QUARANTINE: &str = "quarantine";
 
-/// One log of the folder.
 #[derive(Clone, Debug, Default)]
 pub struct LogStatus {
     /// A signal's name or [`QUARANTINE`].
     pub name: &'static str,
-    /// False: neither destination nor view, so nothing is taken; the other fields are zero.
+    /// Whether a destination or the local view uses the signal. If not, it is refused and the other fields are zero.
     pub served: bool,
     pub bytes: u64,
     pub segments: u64,
-    /// What this log may always use.
+    /// The space that is always available to this WAL.
     pub guarantee_bytes: u64,
-    /// Guarantee plus what is free of the shared part now: the denominator of `fill`.
+    /// The guarantee plus the currently free shared space. It is the denominator of `fill`.
     pub capacity_bytes: u64,
-    /// 0.0 to 1.0.
+    /// The used fraction of the capacity, from 0 to 1.
     pub fill: f64,
-    /// Why intake is closed, as a sentence.
+    /// Why the WAL accepts no records, if it is closed.
     pub closed: Option<String>,
 }
 
-/// What a destination is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DestinationState {
-    /// Sending, or ready to.
+    /// The destination is sending or is ready to send.
     Ok,
-    /// The last request failed; the data waits.
+    /// The last request failed, and the records stay in the backlog.
     Retrying,
-    /// The destination responds and refuses every request. It is retried, and the data waits.
+    /// The destination responds but refuses every request. It is retried, and the records stay in the backlog.
     Refused,
-    /// Nothing to send.
+    /// There is nothing to send.
     #[default]
     Idle,
-    /// It will not continue without an operator, because the quarantine is full.
+    /// The quarantine is full, so delivery does not continue until an operator acts.
     Stopped,
-    /// Registered, but no longer in the configuration.
+    /// The destination is registered but no longer configured.
     Removed,
 }
 
 impl DestinationState {
-    /// The field `state` of the API. A refused destination is `retrying` there, and has the field `refusal`.
+    /// Returns the API's `state` field. A refused destination is `retrying` there, and also has a `refusal` field.
     pub const fn name(self) -> &'static str {
         match self {
             DestinationState::Ok => "ok",
@@ -187,7 +185,6 @@ impl DestinationState {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LastError {
-    /// Unix milliseconds.
     pub at_ms: u64,
     pub text: String,
 }
@@ -197,23 +194,23 @@ pub struct LastError {
 pub struct Refusal {
     /// The signals whose requests are refused. An OTLP destination may accept the others.
     pub signals: Vec<Signal>,
-    /// Unix milliseconds of the first refusal.
+    /// The time of the first refusal.
     pub since_ms: u64,
-    /// The HTTP status, or None if there was none, as after a TLS error.
+    /// The HTTP status, or `None` if there was none, for example after a TLS error.
     pub status: Option<u16>,
-    /// The status, the requested URL and the backend's text.
+    /// The status, the request URL and the backend's error text.
     pub text: String,
 }
 
 impl Refusal {
-    /// Takes the status from a `text` that begins like `HTTP 400`.
+    /// Parses the status from a `text` that starts like `HTTP 400`.
     pub fn new(signal: Signal, since_ms: u64, text: String) -> Refusal {
         let status = text.strip_prefix("HTTP ").and_then(|rest| rest.get(..3)?.parse().ok());
         Refusal { signals: vec![signal], since_ms, status, text }
     }
 }
 
-/// Whether a response at `at_ms` still shows what its destination does at `now_ms`. The period is that of [`Pace`].
+/// Returns whether `at_ms` lies within the window of [`Pace`] that ends at `now_ms`.
 pub fn is_recent(at_ms: u64, now_ms: u64) -> bool {
     now_ms.saturating_sub(at_ms) < RECENT_S * 1_000
 }
@@ -221,39 +218,38 @@ pub fn is_recent(at_ms: u64, now_ms: u64) -> bool {
 /// Why a destination is slow or blocked, and what it rejected, over all its signals.
 #[derive(Clone, Debug, Default)]
 pub struct Condition {
-    /// Since the start, by reason.
+    /// The rejections since startup, by reason.
     pub rejections: BTreeMap<String, Rejection>,
-    /// Records that it fails on.
+    /// The records that the destination keeps failing on.
     pub suspects: Option<Suspects>,
-    /// Label sets of the streams that it limits.
+    /// The label sets of the streams that the destination rate-limits.
     pub limited: Vec<String>,
-    /// Unix milliseconds of the first failure since it accepted something.
+    /// The time of the first failure since the last accepted request.
     pub failing_since_ms: Option<u64>,
-    /// Unix milliseconds of the last accepted request.
+    /// The time of the last accepted request.
     pub accepted_at_ms: Option<u64>,
-    /// Set while it refuses every request of some signal.
+    /// This is set while the destination refuses every request of some signal.
     pub refusal: Option<Refusal>,
-    /// It has stopped because rejected records do not fit into the quarantine.
+    /// Whether delivery has stopped because rejected records do not fit into the quarantine.
     pub is_quarantine_full: bool,
-    /// None: no recent requests.
+    /// This is `None` if there were no recent requests.
     pub pace: Option<Pace>,
 }
 
-/// One destination. Its ledgers were each read under one lock, so that [`LedgerSnapshot::adds_up`].
+/// The state of one destination. Each ledger is read under one lock, so [`LedgerSnapshot::adds_up`] holds.
 #[derive(Clone, Debug)]
 pub struct DestinationStatus {
     pub info: Arc<DestinationInfo>,
     pub configured: bool,
     pub state: DestinationState,
     pub last_error: Option<LastError>,
-    /// Unix milliseconds.
     pub next_try_ms: Option<u64>,
-    /// One a signal it takes.
+    /// One ledger for each signal of the destination.
     pub ledgers: Vec<LedgerSnapshot>,
     pub condition: Condition,
 }
 
-/// The numbers of a destination over all its signals. `/api/v1/status` has each under its name here.
+/// A destination's totals over all its signals. The field names are those of `/api/v1/status`.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct DestinationTotals {
     pub accepted: u64,
@@ -286,17 +282,16 @@ impl DestinationStatus {
     }
 }
 
-/// What is between a destination's cursor and the synced end of one log.
+/// The backlog between a destination's cursor and the synced end of a WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Waiting {
     pub records: u64,
     pub bytes: u64,
-    /// Seconds since the oldest waiting record was appended; 0 when none waits.
+    /// The time since the oldest record was appended, or 0 if the backlog is empty.
     pub oldest_age_s: f64,
 }
 
-/// The log's own answer: what entered it for this destination, and what is still there. `accepted` starts at a restart with the
-/// waiting count that recovery found.
+/// The WAL's side of a destination's ledger. After a restart, `accepted` starts at the size of the recovered backlog.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct BacklogTotals {
     pub accepted: u64,
@@ -309,30 +304,29 @@ pub struct RecordsAndBytes {
     pub bytes: u64,
 }
 
-/// One destination's ledger of one signal. Units: records, unless named bytes.
+/// A destination's ledger for one signal. Counts are in records unless the name ends in `bytes`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LedgerSnapshot {
     pub signal: Signal,
     pub accepted: u64,
     pub sent: u64,
-    /// As sent on the wire, so compressed.
+    /// The compressed size on the wire.
     pub sent_bytes: u64,
     pub waiting: Waiting,
-    /// By reason.
+    /// Quarantined records, by reason.
     pub quarantined: BTreeMap<String, RecordsAndBytes>,
-    /// By rule.
+    /// Dropped records, by rule.
     pub dropped: BTreeMap<String, u64>,
-    /// Dropped by `process` before the log, by stage.
+    /// Records that `process` dropped before the WAL, by stage.
     pub processed: BTreeMap<String, u64>,
     pub damaged: u64,
-    /// Requests that were sent again.
+    /// Requests that were retried.
     pub retries: u64,
-    /// Lines sent without their end.
+    /// Lines that were truncated.
     pub cut: u64,
 }
 
 impl LedgerSnapshot {
-    /// All zero.
     pub fn new(signal: Signal) -> LedgerSnapshot {
         LedgerSnapshot {
             signal,
@@ -361,35 +355,34 @@ impl LedgerSnapshot {
         self.processed.values().sum()
     }
 
-    /// The ledger's invariant: every accepted record has exactly one outcome.
+    /// Checks the ledger's invariant that every accepted record has exactly one outcome.
     pub fn adds_up(&self) -> bool {
         let dropped = self.dropped_records() + self.processed_records();
         self.accepted == self.sent + self.waiting.records + self.quarantined_records() + dropped + self.damaged
     }
 }
 
-/// Records that a destination will not take: they are in quarantine, or dropped by the destination itself.
+/// Records that a destination rejected permanently. They were quarantined or dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rejection {
     pub records: u64,
-    /// Unix milliseconds, of the newest.
+    /// The time of the latest rejection.
     pub at_ms: u64,
-    /// The destination's error text for the newest.
+    /// The destination's error text for the latest rejection.
     pub text: String,
-    /// The source of the newest: the labels of its stream, or its `service.name`. Empty: not known.
+    /// The stream labels or `service.name` of the latest rejected record. It is empty if they are unknown.
     pub from: String,
 }
 
-/// The push that a destination fails on.
+/// The push that a destination keeps failing on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Suspects {
-    /// Records that wait because of it.
+    /// The number of records that it blocks.
     pub records: u64,
-    /// Their source, as in [`Rejection::from`].
+    /// The source of the records, as in [`Rejection::from`].
     pub from: String,
     pub text: String,
-    /// Unix milliseconds.
     pub since_ms: u64,
-    /// The destination has accepted others meanwhile.
+    /// Whether the destination has accepted other records since the first failure.
     pub others_accepted: bool,
 }

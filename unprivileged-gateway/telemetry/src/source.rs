@@ -1,9 +1,9 @@
-//! Describes each source that records come from, once, for metrics, the status, the store and the web UI.
+//! Describes each source of records in one table, which the metrics, the status, the store and the web UI share.
 
 use model::signal::Signal;
 use model::signal::Signal::{Logs, Metrics, Profiles, Traces};
 
-/// Whether a sender waits until its records are safe.
+/// Whether a sender waits until its records are durable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Delivery {
     /// The sender keeps the records until they are acknowledged, and retries.
@@ -14,7 +14,7 @@ enum Delivery {
 
 /// How the records reach the gateway.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Entry {
+enum Ingress {
     /// Programs connect to a listener of `receive::listener`.
     Listener,
     Other,
@@ -25,13 +25,13 @@ struct Description {
     title: &'static str,
     signals: &'static [Signal],
     delivery: Delivery,
-    entry: Entry,
+    ingress: Ingress,
 }
 
 /// Defines the enum, the list of all sources and their descriptions from one table, so that they cannot disagree.
 macro_rules! sources {
-    ($($source:ident: $name:literal, $title:literal, $signals:expr, $delivery:ident, $entry:ident;)*) => {
-        /// Where a record came in; the label `source` of `bulkhead_accepted_records_total`.
+    ($($source:ident: $name:literal, $title:literal, $signals:expr, $delivery:ident, $ingress:ident;)*) => {
+        /// The origin of a record, which is the `source` label of `bulkhead_accepted_records_total`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Source {
             $(#[doc = $title] $source,)*
@@ -48,7 +48,7 @@ macro_rules! sources {
                         title: $title,
                         signals: &$signals,
                         delivery: Delivery::$delivery,
-                        entry: Entry::$entry,
+                        ingress: Ingress::$ingress,
                     },)*
                 }
             }
@@ -74,19 +74,20 @@ impl Source {
         self.description().name
     }
 
-    /// What the web UI calls it.
+    /// Returns the name that the web UI shows.
     pub const fn title(self) -> &'static str {
         self.description().title
     }
 
-    /// Whether a sender holds the records until they are safe, and waits for the response.
+    /// Returns whether the sender keeps the records until they are acknowledged.
     pub fn expects_ack(self) -> bool {
         self.description().delivery == Delivery::Acknowledged
     }
 
-    /// Whether programs connect to it. Its connections are counted, and a sender's address chooses the shard.
+    /// Returns whether programs connect to this source. If so, connections are counted and the sender's address selects
+    /// the shard.
     pub fn is_listener(self) -> bool {
-        self.description().entry == Entry::Listener
+        self.description().ingress == Ingress::Listener
     }
 
     pub fn can_carry(self, signal: Signal) -> bool {

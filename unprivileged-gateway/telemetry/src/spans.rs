@@ -1,7 +1,8 @@
-//! The gateway's own spans: commits of the log and pushes to backends, a few a second.
+//! The gateway's own spans, which sample a few WAL commits and pushes to backends per second.
 //!
-//! Each second, the first commit of each log and the first push to each destination are sampled, plus slow or failed ones, all within small limits. A
-//! push is the child of the sampled commit that holds its last record. Spans go to the local view only, so they cause no further commits or pushes.
+//! Each second, the first commit of each WAL and the first push to each destination are sampled, plus a few slow or
+//! failed ones. A push is the child of the sampled commit that contains its last record. Spans go only to the local
+//! view, so they cause no further commits or pushes.
 
 use crate::destination::{DestinationInfo, ExportProtocol, Request, lock};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -16,31 +17,29 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The service under which the local view shows them.
+/// The service name of the spans.
 pub const SERVICE: &str = "bulkhead-gateway";
-/// Logs and destinations of which one span a second is kept, whatever it was.
+/// The maximum number of WALs and destinations that get one span per second regardless of the outcome.
 const NAMES_PER_SECOND: usize = 8;
-/// Slow and failed commits and pushes that are kept beyond those, each second.
+/// The maximum number of additional spans per second for slow or failed operations.
 const NOTABLE_PER_SECOND: u32 = 4;
-/// A commit that takes longer counts as slow. Seconds.
 const SLOW_COMMIT_S: f64 = 0.1;
-/// A push that takes longer counts as slow. Seconds.
 const SLOW_PUSH_S: f64 = 1.0;
-/// Spans that wait for the view; further ones are left out.
+/// The maximum number of spans that are buffered for the view. Further spans are dropped.
 const WAITING_MAX: usize = 256;
-/// Commits that a later push may become a child of.
+/// The number of recent commits that a push can become a child of.
 const PARENTS_MAX: usize = 64;
 
-/// One write-and-sync of one log.
+/// One write and sync of a WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct Commit {
-    /// A signal's name, or the quarantine's.
+    /// The name of a signal or of the quarantine.
     pub log: &'static str,
     pub shard: usize,
     pub seconds: f64,
     pub frames: u64,
     pub bytes: u64,
-    /// All frames below this number are synced.
+    /// All frames below this sequence number are synced.
     pub below: u64,
     pub ok: bool,
 }
@@ -48,15 +47,15 @@ pub struct Commit {
 #[derive(Default)]
 pub(super) struct Spans {
     on: AtomicBool,
-    held: Mutex<SpanBuffer>,
+    buffer: Mutex<SpanBuffer>,
 }
 
 #[derive(Default)]
 struct SpanBuffer {
     waiting: Vec<Span>,
-    /// Newest last.
+    /// The recent commits, oldest first.
     parents: VecDeque<Parent>,
-    /// What was kept in this second of the clock: names of spans, and how many notable ones.
+    /// The current Unix second. `names` and `notable` track the spans that were sampled in it.
     second: u64,
     names: Vec<String>,
     notable: u32,
@@ -72,7 +71,7 @@ struct Parent {
 }
 
 impl Spans {
-    /// From now on spans are kept; before, and without a local view, nothing is.
+    /// Enables sampling. It stays off without a local view.
     pub(super) fn turn_on(&self) {
         self.on.store(true, Ordering::Relaxed);
     }
@@ -85,9 +84,9 @@ impl Spans {
         if !self.is_on() {
             return;
         }
-        let mut held = lock(&self.held);
+        let mut buffer = lock(&self.buffer);
         let name = format!("commit {}", commit.log);
-        if !held.keeps(&name, !commit.ok || commit.seconds >= SLOW_COMMIT_S, now_ns) {
+        if !buffer.should_sample(&name, !commit.ok || commit.seconds >= SLOW_COMMIT_S, now_ns) {
             return;
         }
         let mut span = new_span(name, SpanKind::Internal, commit.seconds, now_ns);
@@ -99,7 +98,7 @@ impl Spans {
             number("bulkhead.seq.first", first),
         ];
         if !commit.ok {
-            span.status = Some(failure("the log could not be written; its senders keep what was not acknowledged"));
+            span.status = Some(failure("failed to write the WAL; senders keep the unacknowledged records"));
         }
         let parent = Parent {
             log: commit.log,
@@ -109,28 +108,28 @@ impl Spans {
             trace_id: span.trace_id.clone(),
             span_id: span.span_id.clone(),
         };
-        if held.parents.len() == PARENTS_MAX {
-            held.parents.pop_front();
+        if buffer.parents.len() == PARENTS_MAX {
+            buffer.parents.pop_front();
         }
-        held.parents.push_back(parent);
-        held.waiting.push(span);
+        buffer.parents.push_back(parent);
+        buffer.waiting.push(span);
     }
 
     pub(super) fn push(&self, to: &DestinationInfo, request: &Request, now_ns: u64) {
         if !self.is_on() {
             return;
         }
-        let stored = match to.wire {
+        let is_success = match to.wire {
             ExportProtocol::OtlpGrpc => request.status == 0,
             _ => (200..300).contains(&request.status),
         };
-        let mut held = lock(&self.held);
+        let mut buffer = lock(&self.buffer);
         let name = format!("push {}", to.label());
-        if !held.keeps(&name, !stored || request.seconds >= SLOW_PUSH_S, now_ns) {
+        if !buffer.should_sample(&name, !is_success || request.seconds >= SLOW_PUSH_S, now_ns) {
             return;
         }
         let mut span = new_span(name, SpanKind::Client, request.seconds, now_ns);
-        if let Some(parent) = held.parent(request) {
+        if let Some(parent) = buffer.parent(request) {
             span.trace_id = parent.trace_id.clone();
             span.parent_span_id = parent.span_id.clone();
         }
@@ -146,18 +145,18 @@ impl Spans {
             _ => "http.response.status_code",
         };
         match request.status {
-            -1 => span.status = Some(failure("no answer")),
-            status => span.attributes.push(whole(code, i64::from(status))),
+            -1 => span.status = Some(failure("no response")),
+            status => span.attributes.push(signed_number(code, i64::from(status))),
         }
-        if !stored && request.status != -1 {
-            span.status = Some(failure(&format!("answered {}", request.status)));
+        if !is_success && request.status != -1 {
+            span.status = Some(failure(&format!("returned status {}", request.status)));
         }
-        held.waiting.push(span);
+        buffer.waiting.push(span);
     }
 
-    /// What was kept since the last call, as an OTLP request and its number of spans; `None`: nothing.
+    /// Returns the buffered spans as an OTLP request with their count, or `None` if there are none.
     pub(super) fn take(&self, node: &str) -> Option<(Vec<u8>, u32)> {
-        let spans = std::mem::take(&mut lock(&self.held).waiting);
+        let spans = std::mem::take(&mut lock(&self.buffer).waiting);
         if spans.is_empty() {
             return None;
         }
@@ -176,8 +175,8 @@ impl Spans {
 }
 
 impl SpanBuffer {
-    /// Whether one more span of this name may be kept in this second.
-    fn keeps(&mut self, name: &str, notable: bool, now_ns: u64) -> bool {
+    /// Decides whether a span with this name is sampled in the current second.
+    fn should_sample(&mut self, name: &str, notable: bool, now_ns: u64) -> bool {
         let second = now_ns / 1_000_000_000;
         if second != self.second {
             (self.second, self.notable) = (second, 0);
@@ -204,7 +203,7 @@ impl SpanBuffer {
     }
 }
 
-/// A span of this length that ends now, the root of a trace of its own.
+/// Creates a root span that ends at `now_ns`.
 fn new_span(name: String, kind: SpanKind, seconds: f64, now_ns: u64) -> Span {
     let length = (seconds.max(0.0) * 1e9) as u64;
     Span {
@@ -228,10 +227,10 @@ fn text(key: &str, value: &str) -> KeyValue {
 }
 
 fn number(key: &str, value: u64) -> KeyValue {
-    whole(key, i64::try_from(value).unwrap_or(i64::MAX))
+    signed_number(key, i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-fn whole(key: &str, value: i64) -> KeyValue {
+fn signed_number(key: &str, value: i64) -> KeyValue {
     attribute(key, Value::IntValue(value))
 }
 
@@ -292,27 +291,29 @@ mod tests {
         assert!(foreign.parent_span_id.is_empty() && foreign.trace_id != commit.trace_id);
         assert_eq!(commit.end_time_unix_nano - commit.start_time_unix_nano, 4_000_000);
         let has = |span: &Span, key: &str, value: i64| {
-            let wanted = Some(Value::IntValue(value));
-            span.attributes.iter().any(|a| a.key == key && a.value.as_ref().and_then(|v| v.value.clone()) == wanted)
+            let expected = Some(Value::IntValue(value));
+            span.attributes.iter().any(|a| a.key == key && a.value.as_ref().and_then(|v| v.value.clone()) == expected)
         };
         assert!(has(child, "bulkhead.bytes", 500) && has(child, "bulkhead.records", 9));
         assert!(has(child, "http.response.status_code", 204) && child.status.is_none());
     }
 
     #[test]
-    fn a_second_keeps_a_few_and_beyond_them_only_what_is_slow_or_failed() {
+    fn each_second_samples_one_span_per_name_and_a_few_slow_or_failed_ones() {
         let spans = on();
         (0..1000).for_each(|i| spans.commit(&commit(0.001, 10 + i), NOW));
         (0..1000).for_each(|i| spans.commit(&Commit { log: "traces", ..commit(0.001, 10 + i) }, NOW));
-        assert_eq!(taken(&spans).len(), 2, "one a log");
+        assert_eq!(taken(&spans).len(), 2, "one span per WAL");
         (0..1000).for_each(|i| spans.commit(&commit(0.5, 10 + i), NOW));
         assert_eq!(taken(&spans).len(), 4);
         (0..1000).for_each(|_| spans.push(&loki(), &request(503, 0), NOW));
         let failed = taken(&spans);
-        assert_eq!(failed.len(), 1, "the first push, though the notable ones are used up");
-        assert!(failed[0].status.as_ref().is_some_and(|status| status.code == 2 && status.message == "answered 503"));
+        assert_eq!(failed.len(), 1, "the first push is sampled although the limit for failures is reached");
+        assert!(
+            failed[0].status.as_ref().is_some_and(|status| status.code == 2 && status.message == "returned status 503")
+        );
         spans.commit(&commit(0.001, 10), NOW + 1_000_000_000);
-        assert_eq!(taken(&spans).len(), 1, "the next second begins from zero");
+        assert_eq!(taken(&spans).len(), 1, "the limits reset every second");
     }
 
     #[test]
@@ -323,6 +324,6 @@ mod tests {
         spans.turn_on();
         (0..10_000).for_each(|second| spans.commit(&commit(0.001, 10), NOW + second * 1_000_000_000));
         assert_eq!(taken(&spans).len(), WAITING_MAX);
-        assert_eq!(lock(&spans.held).parents.len(), PARENTS_MAX);
+        assert_eq!(lock(&spans.buffer).parents.len(), PARENTS_MAX);
     }
 }

@@ -49,7 +49,7 @@ fn mimir() -> DestinationInfo {
     }
 }
 
-/// One target of one job, which answered once and then no more.
+/// Records a job with one target and one failed scrape.
 fn scraped(telemetry: &Telemetry) {
     use std::time::Duration;
     telemetry
@@ -59,8 +59,8 @@ fn scraped(telemetry: &Telemetry) {
     telemetry.scrapes().scraped(&Default::default(), Duration::from_millis(12), Some("timeout"));
 }
 
-/// Four forwarders and the logs they read, with a snapshot in which everything has happened once.
-fn busy() -> (Telemetry, StatusSnapshot) {
+/// Returns counters and a snapshot with four destinations, in which every kind of event has occurred.
+fn populated() -> (Telemetry, StatusSnapshot) {
     let telemetry = Telemetry::new();
     telemetry.accepted(Source::OtlpGrpc, Signal::Logs, 10, 4000);
     telemetry.refused(Source::OtlpHttp, Signal::Traces, "full", 3);
@@ -88,7 +88,7 @@ fn busy() -> (Telemetry, StatusSnapshot) {
         let destination = telemetry.register(info);
         for signal in destination.info().signals.clone() {
             let quarantined = [("line_too_long", RecordsAndBytes { records: 1, bytes: 300_000 })];
-            let settled = FinishedRecords {
+            let finished_records = FinishedRecords {
                 sent: 5,
                 sent_bytes: 900,
                 quarantined: &quarantined,
@@ -96,7 +96,7 @@ fn busy() -> (Telemetry, StatusSnapshot) {
                 damaged: 1,
                 ..FinishedRecords::default()
             };
-            destination.record_finished(signal, &settled, || ());
+            destination.record_finished(signal, &finished_records, || ());
             destination.retried(signal);
             destination.request(Request {
                 signal,
@@ -110,8 +110,8 @@ fn busy() -> (Telemetry, StatusSnapshot) {
             });
         }
         let waiting = Waiting { records: 2, bytes: 800, oldest_age_s: 1.5 };
-        let held = || BacklogTotals { accepted: 10, waiting };
-        let ledgers = destination.info().signals.iter().map(|signal| destination.read(*signal, held)).collect();
+        let backlog = || BacklogTotals { accepted: 10, waiting };
+        let ledgers = destination.info().signals.iter().map(|signal| destination.read(*signal, backlog)).collect();
         destinations.push(DestinationStatus {
             info: destination.info().clone(),
             configured: true,
@@ -151,7 +151,7 @@ fn text_of(telemetry: &Telemetry, snapshot: &StatusSnapshot, format: Format) -> 
     String::from_utf8(telemetry.exposition(format, snapshot).unwrap()).unwrap()
 }
 
-/// Value of the one series of `name` that carries all `labels`.
+/// Returns the value of the only series of `name` that has all `labels`.
 fn value(text: &str, name: &str, labels: &[&str]) -> f64 {
     let mut found = text.lines().filter(|line| {
         line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' ']))
@@ -164,7 +164,7 @@ fn value(text: &str, name: &str, labels: &[&str]) -> f64 {
 
 #[test]
 fn the_ledger_of_every_destination_adds_up_in_the_exposition() {
-    let (telemetry, snapshot) = busy();
+    let (telemetry, snapshot) = populated();
     let text = text_of(&telemetry, &snapshot, Format::Classic);
     for (signal, name) in [("logs", "loki/logs"), ("traces", "otlp/tempo"), ("logs", "otlp/tempo")] {
         let labels = [format!("signal=\"{signal}\""), format!("destination=\"{name}\"")];
@@ -183,11 +183,11 @@ fn the_ledger_of_every_destination_adds_up_in_the_exposition() {
 }
 
 #[test]
-fn a_ledger_is_whole_whenever_it_is_read_while_records_move() {
+fn a_ledger_adds_up_during_concurrent_updates() {
     use std::sync::atomic::AtomicBool;
     let telemetry = Telemetry::new();
     let destination = telemetry.register(loki("logs"));
-    // (entered, finished): the log's side of the ledger.
+    // This is the WAL's side of the ledger: the accepted and the finished records.
     let log = Arc::new(Mutex::new((0_u64, 0_u64)));
     let stop = Arc::new(AtomicBool::new(false));
     let mover = std::thread::spawn({
@@ -195,8 +195,8 @@ fn a_ledger_is_whole_whenever_it_is_read_while_records_move() {
         move || {
             while !stop.load(Ordering::Relaxed) {
                 lock(&log).0 += 3;
-                let settled = FinishedRecords { sent: 2, damaged: 1, ..FinishedRecords::default() };
-                destination.record_finished(Signal::Logs, &settled, || lock(&log).1 += 3);
+                let finished_records = FinishedRecords { sent: 2, damaged: 1, ..FinishedRecords::default() };
+                destination.record_finished(Signal::Logs, &finished_records, || lock(&log).1 += 3);
             }
         }
     });
@@ -236,17 +236,17 @@ fn moving_the_cursor_and_counting_records_is_atomic() {
         destination.record_finished(Signal::Logs, &FinishedRecords { sent: 5, ..FinishedRecords::default() }, || {
             finished.store(5, Ordering::SeqCst);
             go.send(()).unwrap();
-            // Nothing must come; a reader that could come in would do so immediately.
+            // This must time out. A reader that was not blocked would finish immediately.
             seen.recv_timeout(Duration::from_millis(100))
         });
-    assert!(early.is_err(), "read in between: {early:?}");
+    assert!(early.is_err(), "the ledger was read during the update: {early:?}");
     assert!(seen.recv().unwrap().adds_up());
     reader.join().unwrap();
 }
 
 #[test]
 fn alloys_names_show_the_same_numbers_as_ours() {
-    let (telemetry, snapshot) = busy();
+    let (telemetry, snapshot) = populated();
     let text = text_of(&telemetry, &snapshot, Format::Classic);
     let logs = ["signal=\"logs\"", "destination=\"loki/logs\""];
     let host = ["host=\"127.0.0.1:3100\""];
@@ -264,8 +264,8 @@ fn alloys_names_show_the_same_numbers_as_ours() {
 }
 
 #[test]
-fn every_queue_has_capacity_even_before_its_log_is_known() {
-    let (telemetry, mut snapshot) = busy();
+fn every_queue_has_capacity_even_before_its_wal_is_known() {
+    let (telemetry, mut snapshot) = populated();
     snapshot.logs.clear();
     let text = text_of(&telemetry, &snapshot, Format::Classic);
     let lines: Vec<&str> = text.lines().filter(|l| l.starts_with("otelcol_exporter_queue_capacity{")).collect();
@@ -274,7 +274,7 @@ fn every_queue_has_capacity_even_before_its_log_is_known() {
 }
 
 #[test]
-fn a_registered_destination_is_there_at_zero() {
+fn a_registered_destination_is_exported_at_zero() {
     let telemetry = Telemetry::new();
     let destination = telemetry.register(loki("logs"));
     let status = DestinationStatus {
@@ -309,7 +309,7 @@ fn registering_twice_keeps_the_counters_and_a_new_url_resets_them() {
 
 #[test]
 fn the_classic_text_names_counters_in_full_and_has_no_end_mark() {
-    let (telemetry, snapshot) = busy();
+    let (telemetry, snapshot) = populated();
     let classic = text_of(&telemetry, &snapshot, Format::Classic);
     assert!(classic.contains("# TYPE bulkhead_sent_records_total counter\n"));
     assert!(classic.contains("# HELP bulkhead_sent_records_total Records"));
@@ -322,7 +322,7 @@ fn the_classic_text_names_counters_in_full_and_has_no_end_mark() {
 
 #[test]
 fn protobuf_has_the_families_of_the_classic_text() {
-    let (telemetry, snapshot) = busy();
+    let (telemetry, snapshot) = populated();
     let bytes = telemetry.exposition(Format::Protobuf, &snapshot).unwrap();
     let mut left = bytes.as_slice();
     let mut names = BTreeSet::new();
@@ -339,7 +339,7 @@ fn protobuf_has_the_families_of_the_classic_text() {
 
 #[test]
 fn no_series_and_no_family_is_written_twice() {
-    let (telemetry, snapshot) = busy();
+    let (telemetry, snapshot) = populated();
     let text = text_of(&telemetry, &snapshot, Format::Classic);
     let mut seen = BTreeSet::new();
     for line in text.lines().filter(|line| !line.starts_with("# HELP")) {
@@ -378,7 +378,7 @@ fn percentiles_come_from_the_last_commits() {
 
 #[test]
 fn a_refusal_a_full_quarantine_and_intended_drops_have_series_of_their_own() {
-    let (telemetry, mut snapshot) = busy();
+    let (telemetry, mut snapshot) = populated();
     snapshot.destinations[0].condition.refusal = Some(Refusal::new(Signal::Logs, 0, "HTTP 404 from x: private".into()));
     snapshot.destinations[1].condition.refusal = Some(Refusal::new(Signal::Logs, 0, "invalid certificate".into()));
     snapshot.destinations[0].info = Arc::new(DestinationInfo { url: "http://x/push?a=private".into(), ..loki("logs") });
@@ -395,19 +395,20 @@ fn a_refusal_a_full_quarantine_and_intended_drops_have_series_of_their_own() {
     assert_eq!(value(&text, "bulkhead_process_dropped_records_total", &labels), 4.0);
 }
 
-/// `docs/metrics.md` has one row a family: name, type, labels, meaning. It equals the output of a live registry.
+/// `docs/metrics.md` has one row per family, with its name, type, labels and help text.
 #[test]
 fn docs_metrics_md_lists_exactly_what_is_exported() {
-    let (telemetry, snapshot) = busy();
+    let (telemetry, snapshot) = populated();
     telemetry.edges().sends("edge/core", &Signal::ALL);
     let mut families = families::own(&telemetry, &snapshot);
     families.extend(alloy::parity(&telemetry, &snapshot));
     let live: String = families.iter().filter(|family| !family.rows.is_empty()).map(doc_row).collect();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
-    let page = std::fs::read_to_string(path).unwrap();
-    let written: String = page.lines().filter(|line| line.starts_with("| `")).map(|line| format!("{line}\n")).collect();
+    let manual = std::fs::read_to_string(path).unwrap();
+    let written: String =
+        manual.lines().filter(|line| line.starts_with("| `")).map(|line| format!("{line}\n")).collect();
     if std::env::var_os("BULKHEAD_REGENERATE").is_some() {
-        return std::fs::write(path, page.replace(&written, &live)).unwrap();
+        return std::fs::write(path, manual.replace(&written, &live)).unwrap();
     }
     assert!(written == live, "docs/metrics.md differs from the registry (BULKHEAD_REGENERATE=1 writes it):\n{live}");
 }
@@ -426,7 +427,7 @@ fn doc_row(family: &exposition::Family) -> String {
     format!("| `{}{suffix}` | {kind} | {} | {} |\n", family.name, labels.join(", "), family.help)
 }
 
-/// `promtool check metrics`, where promtool is on the PATH or named by `BULKHEAD_PROMTOOL`.
+/// Runs `promtool check metrics` if promtool is in `PATH` or is set in `BULKHEAD_PROMTOOL`.
 #[test]
 fn promtool_accepts_the_classic_text() {
     use std::io::Write as _;
@@ -435,22 +436,22 @@ fn promtool_accepts_the_classic_text() {
     let command =
         Command::new(&promtool).args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let Ok(mut child) = command else {
-        // Not through print!, which the harness keeps from the screen while a test passes.
+        // The test harness would hide the output of `print!` for a passing test.
         let skip =
             format!("\nSKIP promtool_accepts_the_classic_text: no {promtool}; set BULKHEAD_PROMTOOL to run it\n");
         std::io::stdout().write_all(skip.as_bytes()).unwrap();
         return;
     };
-    let (telemetry, snapshot) = busy();
+    let (telemetry, snapshot) = populated();
     let text = telemetry.exposition(Format::Classic, &snapshot).unwrap();
     child.stdin.take().unwrap().write_all(&text).unwrap();
     let output = child.wait_with_output().unwrap();
-    // 1 is a parse error; 3 is a lint warning about names that Alloy has chosen.
+    // Exit code 1 is a parse error. Code 3 is a lint warning, which Alloy's metric names cause.
     assert!(matches!(output.status.code(), Some(0 | 3)), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
 #[test]
-fn the_pace_is_that_of_the_last_seconds_and_counts_only_what_was_sent() {
+fn throughput_covers_recent_seconds_and_counts_only_sent_records() {
     let destination = Telemetry::new().register(loki("logs"));
     assert_eq!(destination.pace(Instant::now()), None);
     let mut request = Request {
@@ -465,7 +466,7 @@ fn the_pace_is_that_of_the_last_seconds_and_counts_only_what_was_sent() {
     };
     (0..50).for_each(|_| destination.request(request));
     let rate = destination.pace(Instant::now()).map(|pace| pace.records_per_s);
-    assert_eq!(rate, Some(0.0), "a response with status 204 may still say that nothing was written");
+    assert_eq!(rate, Some(0.0), "a response with status 204 may still report that nothing was written");
     destination.record_finished(Signal::Logs, &FinishedRecords { sent: 50_000, ..FinishedRecords::default() }, || ());
     (request.status, request.seconds) = (500, 0.4);
     destination.request(request);

@@ -1,7 +1,8 @@
-//! Usage by sender: bytes and records by signal, service, namespace and application.
+//! Tracks the bytes and records of each sender, by signal, service, namespace and application.
 //!
-//! At most [`SENDERS_MAX`] senders are tracked; one that has been idle for an hour can be evicted. `/metrics` has the [`EXPOSED_MAX`] largest. What
-//! arrives while a sender is not among them counts for `other`, so no counter ever decreases.
+//! At most [`SENDERS_MAX`] senders are tracked, and one that has been idle for an hour can be evicted. `/metrics`
+//! exports the [`EXPOSED_MAX`] largest. Data that arrives while its sender is not among them is counted as `other`, so
+//! no counter ever decreases.
 
 use crate::exposition::Family;
 use crate::lock;
@@ -16,7 +17,7 @@ const EXPOSED_MAX: usize = 200;
 const NAME_BYTES_MAX: usize = 128;
 const MINUTE_MS: u64 = 60_000;
 const SILENT_MINUTES: u64 = 60;
-/// The names of a sender, in order.
+/// The attributes that identify a sender, in order.
 pub const DIMENSIONS: [&str; 3] = ["service", "namespace", "app"];
 const OTHER: [&str; 3] = ["other"; 3];
 
@@ -39,7 +40,7 @@ pub struct UsageRow {
     pub first_ms: u64,
     #[serde(flatten)]
     pub total: Amount,
-    /// Over this minute and the one before.
+    /// The rate over the current and the previous minute.
     pub bytes_per_s: f64,
     pub records_per_s: f64,
 }
@@ -49,9 +50,9 @@ struct Sender {
     names: [String; 3],
     first_ms: u64,
     total: Amount,
-    /// The last two minutes in which it sent, newest first.
+    /// The last two minutes in which the sender was active, newest first.
     minutes: [(u64, Amount); 2],
-    /// Since it has been among the largest.
+    /// The amount since the sender became one of the largest, or `None` if it is not among them.
     exposed: Option<Amount>,
 }
 
@@ -68,7 +69,7 @@ impl Sender {
 
 #[derive(Default)]
 struct Senders {
-    /// By the hash of signal and names, so that counting allocates nothing.
+    /// The key is a hash of the signal and names, so that counting does not allocate.
     by_hash: HashMap<u64, Sender>,
     unexposed: [Amount; Signal::ALL.len()],
     swept_minute: u64,
@@ -81,7 +82,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// `names`: see [`DIMENSIONS`].
+    /// `names` are in the order of [`DIMENSIONS`].
     pub fn add(&self, signal: Signal, names: [&str; 3], amount: Amount, now_ms: u64) {
         let mut names = names.map(|name| &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
         let (mut hash, minute) = (self.hasher.hash_one((signal, names)), now_ms / MINUTE_MS);
@@ -105,7 +106,7 @@ impl Usage {
         *sender.exposed.as_mut().unwrap_or(&mut unexposed[signal as usize]) += amount;
     }
 
-    /// Added up by signal and one of the [`DIMENSIONS`], the highest rate first.
+    /// Returns the totals by signal and one of the [`DIMENSIONS`], highest rate first.
     pub fn rows(&self, dimension: usize, started_ms: u64, now_ms: u64) -> Vec<UsageRow> {
         let seconds = now_ms.saturating_sub(started_ms).clamp(1000, MINUTE_MS + now_ms % MINUTE_MS) as f64 / 1000.0;
         let (senders, mut rows) = (lock(&self.senders), BTreeMap::new());
@@ -127,7 +128,7 @@ impl Usage {
         rows
     }
 
-    /// Selects the largest senders again.
+    /// Selects the currently largest senders, and returns their amounts and those of `other`.
     fn exposed(&self) -> Vec<(Signal, [String; 3], Amount)> {
         let Senders { by_hash, unexposed, .. } = &mut *lock(&self.senders);
         let mut senders: Vec<&mut Sender> = by_hash.values_mut().filter(|sender| sender.names != OTHER).collect();
@@ -143,14 +144,16 @@ impl Usage {
     }
 
     pub(super) fn families(&self) -> [Family; 2] {
-        let mut bytes =
-            Family::counter("bulkhead_usage_bytes", "Bytes stored for the 200 largest senders, and for all `other`.");
+        let mut bytes = Family::counter(
+            "bulkhead_usage_bytes",
+            "Bytes stored for each of the 200 largest senders. All other senders are counted as `other`.",
+        );
         let mut records = Family::counter(
             "bulkhead_usage_records",
-            "Records stored for the 200 largest senders, and for all `other`.",
+            "Records stored for each of the 200 largest senders. All other senders are counted as `other`.",
         );
         for (signal, names, amount) in self.exposed() {
-            // A scrape in Kubernetes adds its own `service` and `namespace`.
+            // The prefix avoids a clash with the `service` and `namespace` labels that a scrape in Kubernetes adds.
             let labels = ["sender_service", "sender_namespace", "sender_app"].into_iter().zip(names);
             let labels: Vec<_> = labels.chain([("signal", signal.name().to_owned())]).collect();
             bytes.count(labels.clone(), amount.bytes);
@@ -165,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_bounded_and_adds_up_and_other_never_falls() {
+    fn the_table_is_bounded_and_adds_up_and_other_never_decreases() {
         let usage = Usage::default();
         let add =
             |service: &str, bytes| usage.add(Signal::Logs, [service, "shop", ""], Amount { bytes, records: 1 }, 90_000);
