@@ -1,32 +1,31 @@
-//! Acknowledgements, the only messages from gateway to probe: 16 bytes that name a stream and its synced sequence number.
+//! Acknowledgements, the only messages from gateway to probe: 16 bytes that name a stream and its synced sequence
+//! number.
 //!
-//! Invariant: the number never decreases and never exceeds what was sent. [`AckValidator`] checks this; an [`InvalidAck`] ends the connection. Within
-//! these bounds the gateway is trusted.
+//! Invariant: the number never decreases and never exceeds the last one sent. [`AckValidator`] checks this, and an
+//! [`InvalidAck`] closes the connection. Within these bounds the gateway is trusted.
 
 use crate::StreamId;
 use std::fmt;
 
-/// Bytes of one record.
+/// The size of an encoded [`Ack`].
 pub const ACK_BYTES: usize = 16;
 
-/// One record: index u32, zero u32, seq u64, little-endian.
+/// An acknowledgement. It is encoded as index (u32), zero (u32) and seq (u64), all little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// Number of a [`StreamId`].
+    /// The number of a [`StreamId`].
     pub index: u32,
-    /// Must be 0.
+    /// A reserved field, which must be 0.
     pub zero: u32,
     /// All frames up to this one are synced.
     pub seq: u64,
 }
 
 impl Ack {
-    /// A record for `index`.
     pub fn new(index: StreamId, seq: u64) -> Ack {
         Ack { index: index as u32, zero: 0, seq }
     }
 
-    /// The wire form.
     pub fn to_bytes(self) -> [u8; ACK_BYTES] {
         let mut out = [0; ACK_BYTES];
         out[..4].copy_from_slice(&self.index.to_le_bytes());
@@ -35,7 +34,7 @@ impl Ack {
         out
     }
 
-    /// Reads the wire form; any sixteen bytes are a record, [`AckValidator`] validates it.
+    /// Decodes any 16 bytes. Validation is left to [`AckValidator`].
     pub fn from_bytes(bytes: [u8; ACK_BYTES]) -> Ack {
         let [i0, i1, i2, i3, z0, z1, z2, z3, seq @ ..] = bytes;
         Ack {
@@ -46,27 +45,31 @@ impl Ack {
     }
 }
 
-/// Why an acknowledgement is rejected.
+/// The reason for rejecting an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidAck {
-    /// No such stream.
+    /// The stream does not exist.
     Index(u32),
     /// The reserved field is not zero.
     Zero(u32),
-    /// Below what was reported before on this connection.
+    /// The number is lower than an earlier one on this connection.
     Backwards { last: u64, seq: u64 },
-    /// Beyond what was sent.
+    /// The number is higher than that of the last frame sent.
     Ahead { sent: u64, seq: u64 },
 }
 
 impl fmt::Display for InvalidAck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            InvalidAck::Index(i) => write!(f, "durable record for stream {i}; there are 0 (logs) and 1 (profiles)"),
-            InvalidAck::Zero(z) => write!(f, "durable record whose second word is {z}, not 0"),
-            InvalidAck::Backwards { last, seq } => write!(f, "durable number went back from {last} to {seq}"),
+            InvalidAck::Index(i) => {
+                write!(f, "acknowledgement for unknown stream {i}; expected 0 (logs) or 1 (profiles)")
+            }
+            InvalidAck::Zero(z) => write!(f, "the reserved field of an acknowledgement is {z}; expected 0"),
+            InvalidAck::Backwards { last, seq } => {
+                write!(f, "the acknowledged sequence number decreased from {last} to {seq}")
+            }
             InvalidAck::Ahead { sent, seq } => {
-                write!(f, "durable number {seq}, but only frames up to {sent} were sent")
+                write!(f, "frame {seq} was acknowledged, but only frames up to {sent} were sent")
             }
         }
     }
@@ -80,27 +83,28 @@ struct Window {
     sent: u64,
 }
 
-/// Checks the records of one client after another. Pure: no socket, no clock.
+/// Validates the acknowledgements of successive connections. It uses no socket and no clock.
 #[derive(Clone, Debug, Default)]
 pub struct AckValidator {
-    /// Highest number ever sent in this probe start, per stream.
+    /// The highest sequence number sent on each stream since the probe started.
     highest_sent: [u64; 2],
-    /// What this connection has acknowledged and been sent; `None` until its first record for the stream.
+    /// The numbers acknowledged and sent on this connection, or `None` before a stream's first acknowledgement.
     windows: [Option<Window>; 2],
 }
 
 impl AckValidator {
-    /// A new connection: its first record per stream reports what it holds of this probe start.
+    /// Starts a new connection. Its first acknowledgement on each stream reports the frames that the gateway has stored
+    /// since the probe started.
     pub fn connected(&mut self) {
         self.windows = [None; 2];
     }
 
-    /// Whether the first record of both streams is in, so that sending may begin.
+    /// Whether both streams have had their first acknowledgement, so that sending may begin.
     pub fn is_synchronised(&self) -> bool {
         self.windows.iter().all(Option::is_some)
     }
 
-    /// A frame was written whole to this connection.
+    /// Records that a frame was written completely to this connection.
     pub fn sent(&mut self, index: StreamId, seq: u64) {
         let i = index as usize;
         self.highest_sent[i] = self.highest_sent[i].max(seq);
@@ -109,16 +113,16 @@ impl AckValidator {
         }
     }
 
-    /// Validates a record; returns the stream and the number to discard up to.
+    /// Validates an acknowledgement, and returns its stream and the number up to which frames can be discarded.
     ///
-    /// The first record of a stream may name anything that was ever sent in this probe start; later ones only what was
-    /// sent on this connection, and never less than before.
-    pub fn validate(&mut self, record: Ack) -> Result<(StreamId, u64), InvalidAck> {
-        let index = StreamId::from_number(record.index).ok_or(InvalidAck::Index(record.index))?;
-        if record.zero != 0 {
-            return Err(InvalidAck::Zero(record.zero));
+    /// The first acknowledgement of a stream may name any frame sent since the probe started. Later ones must not
+    /// decrease, and may only name frames sent on this connection.
+    pub fn validate(&mut self, ack: Ack) -> Result<(StreamId, u64), InvalidAck> {
+        let index = StreamId::from_number(ack.index).ok_or(InvalidAck::Index(ack.index))?;
+        if ack.zero != 0 {
+            return Err(InvalidAck::Zero(ack.zero));
         }
-        let (i, seq) = (index as usize, record.seq);
+        let (i, seq) = (index as usize, ack.seq);
         match &mut self.windows[i] {
             None if seq > self.highest_sent[i] => return Err(InvalidAck::Ahead { sent: self.highest_sent[i], seq }),
             None => self.windows[i] = Some(Window { last: seq, sent: seq }),
@@ -134,16 +138,16 @@ impl AckValidator {
 mod tests {
     use super::*;
 
-    fn is_synchronised() -> AckValidator {
+    fn synchronised_validator() -> AckValidator {
         let mut validator = AckValidator::default();
         validator.connected();
-        validator.validate(Ack::new(StreamId::Logs, 0)).expect("zero is always true");
-        validator.validate(Ack::new(StreamId::Profiles, 0)).expect("zero is always true");
+        validator.validate(Ack::new(StreamId::Logs, 0)).expect("0 is always a valid first acknowledgement");
+        validator.validate(Ack::new(StreamId::Profiles, 0)).expect("0 is always a valid first acknowledgement");
         validator
     }
 
     #[test]
-    fn a_record_survives_the_wire() {
+    fn an_ack_round_trips() {
         let d = Ack { index: 1, zero: 0, seq: 0x0102_0304_0506_0708 };
         assert_eq!(d.to_bytes(), [1, 0, 0, 0, 0, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1]);
         assert_eq!(Ack::from_bytes(d.to_bytes()), d);
@@ -151,7 +155,7 @@ mod tests {
 
     #[test]
     fn numbers_move_forward_and_never_past_what_was_sent() {
-        let mut validator = is_synchronised();
+        let mut validator = synchronised_validator();
         assert!(validator.is_synchronised());
         validator.sent(StreamId::Logs, 1);
         validator.sent(StreamId::Logs, 2);
@@ -164,8 +168,8 @@ mod tests {
     }
 
     #[test]
-    fn a_new_connection_may_hold_what_an_earlier_one_got_but_nothing_later_until_it_is_sent_again() {
-        let mut validator = is_synchronised();
+    fn only_the_first_ack_may_cover_frames_of_an_earlier_connection() {
+        let mut validator = synchronised_validator();
         for seq in 1..=5 {
             validator.sent(StreamId::Profiles, seq);
         }
@@ -179,24 +183,24 @@ mod tests {
     }
 
     #[test]
-    fn no_record_acknowledges_more_than_was_sent() {
-        // A splitmix of seeds: a million records against one connection, no clock, no socket.
-        let mut validator = is_synchronised();
+    fn no_valid_ack_exceeds_the_last_frame_sent() {
+        // SplitMix generates a million acknowledgements for one connection.
+        let mut validator = synchronised_validator();
         validator.sent(StreamId::Logs, 40);
         let mut state = 7u64;
-        let mut believed = 0;
+        let mut accepted = 0;
         for _ in 0..1_000_000 {
             state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let mut z = state;
             z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
             z ^= z >> 27;
-            // Mostly near the valid range: distant numbers are all refused alike and test little.
-            let record = Ack { index: (z >> 60) as u32 & 3, zero: (z >> 56) as u32 & 1, seq: z & 63 };
-            if let Ok((index, seq)) = validator.validate(record) {
+            // The values stay near the valid range, because distant ones all fail the same check.
+            let ack = Ack { index: (z >> 60) as u32 & 3, zero: (z >> 56) as u32 & 1, seq: z & 63 };
+            if let Ok((index, seq)) = validator.validate(ack) {
                 assert!(seq <= if index == StreamId::Logs { 40 } else { 0 });
-                believed += 1;
+                accepted += 1;
             }
         }
-        assert!(believed > 0);
+        assert!(accepted > 0);
     }
 }

@@ -1,7 +1,8 @@
 //! The protocol of the probe socket: frames from the probe, acknowledgements of 16 bytes from the gateway.
 //!
-//! The types to know are [`Frame`], [`Decoder`] and [`Ack`]; [`peer`] identifies the other end. The layout is in `docs/wire.md`. A
-//! reader refuses other versions than its own, so both programs of a node are updated together.
+//! The main types are [`Frame`], [`Decoder`] and [`Ack`]; [`peer`] identifies the other end. The layout is in
+//! `docs/wire.md`. A reader rejects every version but its own, so the probe and the gateway of a node are upgraded
+//! together.
 
 mod ack;
 mod frame;
@@ -23,10 +24,10 @@ pub use message::{
 
 pub use text::{ByteOrder, Mark, Text, container_log_base, whole_lines};
 
-/// Version of the protocol, in every frame header and in Hello.
+/// The protocol version, which is sent in every frame header and in [`Hello`].
 pub const VERSION: u8 = 1;
 
-/// The two numbered streams; each counts its frames from 1 per probe start.
+/// The two numbered streams. Each numbers its frames from 1 after every start of the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u32)]
 pub enum StreamId {
@@ -40,7 +41,6 @@ impl StreamId {
     /// All streams, in the order of their numbers.
     pub const ALL: [StreamId; 2] = [StreamId::Logs, StreamId::Profiles];
 
-    /// The stream with this number.
     pub fn from_number(number: u32) -> Option<StreamId> {
         StreamId::ALL.get(number as usize).copied()
     }

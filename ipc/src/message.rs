@@ -1,24 +1,24 @@
 //! The probe's six messages, each a MessagePack map.
 //!
-//! Fields are named, so an older reader skips those it does not know. File bytes and stack tables follow behind the message.
+//! Fields are named, so an older reader skips those it does not know. File bytes and stack tables follow the message.
 
 use crate::{StreamId, Text};
 use serde::{Deserialize, Serialize};
 
-/// One message of the probe. Numbers of the kinds are part of the wire format.
+/// A message from the probe. The numbers of the kinds are part of the wire format.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Message {
-    /// First on every connection.
+    /// The first message on every connection.
     Hello(Hello),
-    /// Before the bytes of a file, and again on every new connection while it is open.
+    /// Precedes the bytes of a file, and is repeated on every new connection while the file is open.
     Opened(Opened),
-    /// Bytes of a file; numbered.
+    /// Carries bytes of a file, and has a sequence number.
     LogBytes(LogBytes),
-    /// A file's end.
+    /// Marks the end of a file.
     Closed(Closed),
-    /// One window's stacks of one label set; numbered.
+    /// Carries the stacks of one window and label set, and has a sequence number.
     Stacks(Stacks),
-    /// Each second, and once after Hello.
+    /// Follows `Hello`, and is then sent every second.
     Status(Box<Status>),
 }
 
@@ -35,7 +35,7 @@ impl Message {
         }
     }
 
-    /// The stream this message is numbered in; `None` for unnumbered kinds.
+    /// Returns the stream in which this message is numbered, or `None` for unnumbered kinds.
     pub fn stream(&self) -> Option<StreamId> {
         match self {
             Message::LogBytes(_) => Some(StreamId::Logs),
@@ -45,125 +45,116 @@ impl Message {
     }
 }
 
-/// Identifies the probe. `start` is random per probe start; sequence numbers are relative to it.
+/// Identifies the probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`crate::VERSION`].
+    /// The probe's [`crate::VERSION`].
     pub version: u8,
-    /// Random per start of the probe.
+    /// A random ID that is generated at each start of the probe. Sequence numbers are relative to it.
     pub start: [u8; 16],
     /// The kernel's boot id.
     pub boot: String,
-    /// Host name.
     pub host: String,
-    /// Kernel release, as `uname -r`.
+    /// The kernel release, as printed by `uname -r`.
     pub kernel: String,
-    /// Online CPUs.
+    /// The number of online CPUs.
     pub cpus: u32,
-    /// Samples a second and CPU that were requested.
+    /// The requested number of samples per second and CPU.
     pub hz: u32,
-    /// What is on, what is off, and why.
     pub features: Vec<Feature>,
 }
 
-/// One ability of the probe on this machine: `cpu`, `tables`, `kernel_names`, `logs`, ...
+/// The state of one feature of the probe on this machine, such as `cpu`, `tables`, `kernel_names` or `logs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feature {
-    /// Short name.
     pub name: String,
-    /// Whether it works.
     pub on: bool,
-    /// Why it is off and what would turn it on; empty when it is on.
+    /// Explains why the feature is off and how to enable it. It is empty if the feature is on.
     pub reason: String,
 }
 
-/// Where a file was found.
+/// The root under which a file was found.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Root {
     /// A pod log root; the path below it names namespace, pod and container.
     Pods,
     /// A `NAME=GLOB` given to the probe.
-    Files {
-        /// The NAME.
-        name: String,
-    },
+    Files { name: String },
 }
 
-/// A file is open and its bytes follow under the number `file`.
+/// Announces an open file. Its bytes follow under the number `file`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opened {
-    /// Number of the file in this probe start; a number is used for one file only.
+    /// The number of the file. It is not reused until the probe restarts.
     pub file: u32,
-    /// Where it was found.
     pub root: Root,
-    /// Raw path bytes: relative to the root for pods, absolute for files. May hold invalid UTF-8 and newlines.
+    /// The raw path, relative to the root for pods and absolute for files. It may contain invalid UTF-8 and newlines.
     pub path: Vec<u8>,
-    /// Identity: 128 bits of hash over the first line, and the container or else device, inode and birth time.
+    /// A 128-bit hash of the first line and either the container or the device, inode and birth time.
     pub id: [u8; 16],
-    /// Raised when the file has other content with the same first line.
+    /// Increases when the content changes but the first line stays the same.
     pub generation: u32,
-    /// Device number.
     pub device: u64,
-    /// Inode number.
     pub inode: u64,
-    /// Length when it was opened, bytes.
+    /// The size of the file in bytes when it was opened.
     pub length: u64,
-    /// Offset of the first byte that will follow.
+    /// The offset of the first byte that will follow.
     pub position: u64,
-    /// The name shows that the file was rotated away already.
+    /// Whether the name shows that the file has already been rotated.
     pub rotated: bool,
-    /// What is needed to make lines of bytes from the middle of the file.
+    /// The state that is needed to split bytes from the middle of the file into lines.
     #[serde(default, skip_serializing_if = "Text::is_plain")]
     pub text: Text,
 }
 
-/// Bytes of a file from `offset` on (the bulk), cut after the last newline, or a piece of a longer line.
+/// Describes bulk data that holds a file's bytes from `offset` on. They end with a newline, or are part of a longer
+/// line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogBytes {
-    /// As announced by [`Opened`].
+    /// The number that [`Opened`] announced.
     pub file: u32,
-    /// Offset of the first byte in the file.
     pub offset: u64,
 }
 
-/// Reason of [`Closed`]: a compressed file is cut or corrupt behind `end`.
+/// The reason in [`Closed`] if a compressed file is truncated or corrupt after `end`.
 pub const DAMAGED: &str = "damaged";
-/// Reason of [`Closed`]: reading failed at `end`.
+/// The reason in [`Closed`] if reading failed at `end`.
 pub const UNREADABLE: &str = "unreadable";
 
 /// All bytes up to `end` were sent and no more will come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Closed {
-    /// As announced by [`Opened`].
+    /// The number that [`Opened`] announced.
     pub file: u32,
-    /// End of what was sent, bytes from the file's start.
+    /// The file offset after the last byte sent.
     pub end: u64,
-    /// `deleted`, `rotated`, `truncated`, `evicted`, `quiet` (the text before `end` is a line), [`DAMAGED`], [`UNREADABLE`].
+    /// `deleted`, `rotated`, `truncated`, `evicted`, `quiet` (the text before `end` is a line), [`DAMAGED`],
+    /// [`UNREADABLE`].
     pub reason: String,
 }
 
-/// The stacks of one label set and window; the table is the bulk ([`crate::stacks`]).
+/// The stacks of one label set and window. The bulk data holds the table ([`crate::stacks`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stacks {
-    /// Window's begin, unix nanoseconds.
+    /// The start of the window, in Unix nanoseconds.
     pub from_ns: u64,
-    /// Window's end, unix nanoseconds.
+    /// The end of the window, in Unix nanoseconds.
     pub to_ns: u64,
-    /// Samples a second and CPU in this window.
+    /// The number of samples per second and CPU in this window.
     pub hz: u32,
-    /// Command name, where there is no container.
+    /// The command name, for processes outside containers.
     pub comm: String,
-    /// Container id, 64 hexadecimal digits, or empty.
+    /// The container ID as 64 hexadecimal digits, or an empty string.
     pub container: String,
-    /// Pod uid, or empty.
+    /// The pod UID, or an empty string.
     pub pod_uid: String,
-    /// Control group path.
+    /// The cgroup path.
     pub cgroup: String,
-    /// Processes that the table's stacks refer to by position.
+    /// The processes that the table's stacks refer to by index.
     pub processes: Vec<Process>,
-    /// Sum of all counts.
+    /// The sum of all counts.
     pub samples: u64,
-    /// The counts are time that threads slept, in units of `1 / hz` seconds.
+    /// Whether the counts are the time that threads slept, in units of `1 / hz` seconds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub off_cpu: bool,
 }
@@ -171,130 +162,120 @@ pub struct Stacks {
 /// One process of a window.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// Process id in the probe's pid namespace.
+    /// The process ID in the probe's PID namespace.
     pub tgid: u32,
-    /// Command name.
+    /// The command name.
     pub comm: String,
 }
 
-/// A named number.
+/// A counter since the probe's start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
-    /// Name, usable as a metric label.
+    /// A name that is usable as a metric label.
     pub name: String,
-    /// Since the probe's start.
     pub value: u64,
 }
 
-/// Samples of one CPU since the probe's start.
+/// The number of samples taken on one CPU since the probe's start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CpuCount {
-    /// Number of the CPU.
     pub cpu: u32,
-    /// Samples taken.
     pub samples: u64,
 }
 
-/// Log bytes and files. Bytes count since the probe's start; `waiting`, `files_open` and `files_known` are of this moment.
+/// Statistics of log reading. `waiting`, `files_open` and `files_known` are gauges; the others count since the probe's
+/// start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogCounts {
     /// Bytes read from files.
     pub read: u64,
-    /// Bytes written to the socket, repetitions included.
+    /// Bytes written to the socket, including retransmissions.
     pub sent: u64,
     /// Bytes that were acknowledged.
     pub durable: u64,
-    /// Bytes read and not yet durable.
+    /// Bytes that were read and are not yet acknowledged.
     pub waiting: u64,
-    /// Files open.
     pub files_open: u64,
-    /// Files with a remembered position.
+    /// The number of files with a stored position.
     pub files_known: u64,
 }
 
 /// Capability sets as bit masks, read back from the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CapabilitySets {
-    /// What may be used now.
+    /// The capabilities that are in effect.
     pub effective: u64,
-    /// What may be raised.
+    /// The capabilities that the process may make effective.
     pub permitted: u64,
-    /// What is kept across an exec with file capabilities.
+    /// The capabilities that are kept across an exec with file capabilities.
     pub inheritable: u64,
-    /// What is kept across any exec.
+    /// The capabilities that are kept across any exec.
     pub ambient: u64,
-    /// What can ever be gained.
+    /// The upper limit of the capabilities that the process can gain.
     pub bounding: u64,
 }
 
 /// The sandbox and its parsers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParserSandboxStatus {
-    /// Whether the sandbox answers.
+    /// Whether the sandbox responds.
     pub alive: bool,
-    /// Parsers started.
     pub parsers_run: u64,
-    /// Parsers that found nothing usable.
+    /// The number of parsers that found nothing usable.
     pub failed: u64,
-    /// Parsers ended for time, memory or a forbidden call.
+    /// The number of parsers killed for exceeding a time or memory limit, or for a forbidden system call.
     pub killed: u64,
 }
 
-/// The probe's own numbers. Counters are since the probe's start.
+/// The probe's statistics. Counters begin at the probe's start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// When this was written, unix nanoseconds.
+    /// The time of this report, in Unix nanoseconds.
     pub at_ns: u64,
-    /// Samples a second and CPU at this moment (reduced under pressure).
+    /// The current number of samples per second and CPU. It is reduced under pressure.
     pub hz_now: u32,
-    /// Samples by CPU.
     pub cpus: Vec<CpuCount>,
     /// Samples lost, by cause.
     pub lost: Vec<Count>,
-    /// Stacks by end reason.
+    /// Stacks, by the reason for which unwinding stopped.
     pub ends: Vec<Count>,
-    /// Log bytes and files.
     pub log: LogCounts,
-    /// Frames of runtimes that could not be walked or named, by reason.
+    /// Frames of language runtimes that could not be unwound or symbolised, by reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub runtime_faults: Vec<Count>,
     /// Files not opened, by reason.
     pub files_refused: Vec<Count>,
     /// Log bytes that will not be read, by reason.
     pub log_dropped: Vec<Count>,
-    /// Capabilities, read back.
+    /// The capabilities, as reported by the kernel.
     pub caps: CapabilitySets,
-    /// `no_new_privs`, read back.
+    /// The `no_new_privs` flag, as reported by the kernel.
     pub no_new_privs: bool,
-    /// Seccomp mode, read back: 0 off, 2 filter.
+    /// The seccomp mode, as reported by the kernel: 0 is off and 2 is a filter.
     pub seccomp: u32,
-    /// User id.
     pub uid: u32,
-    /// Group id.
     pub gid: u32,
     /// Supplementary groups.
     pub groups: Vec<u32>,
-    /// What was tried after the drop, and whether the kernel refused it.
+    /// The operations that were attempted after dropping privileges, and whether the kernel denied each.
     pub dropped_proof: Vec<(String, bool)>,
-    /// The sandbox.
     #[serde(rename = "nursery")]
     pub sandbox: ParserSandboxStatus,
-    /// Unwind rows in use.
+    /// The number of rows in use in the unwind table.
     pub rows_used: u64,
     /// Capacity of the unwind table, in rows.
     pub rows_max: u64,
     /// Processes known to the profiler.
     pub processes: u64,
-    /// Resident memory, bytes.
     pub rss_bytes: u64,
-    /// CPU time of the probe, ns.
+    /// The CPU time of the probe.
     pub cpu_ns: u64,
-    /// CPU time of its BPF programs, ns; 0: unknown.
+    /// The CPU time of the probe's BPF programs, or 0 if it is unknown.
     pub bpf_ns: u64,
-    /// Bytes in the stacks ring of the socket.
+    /// The size of the stack tables in the socket's ring buffer.
     pub ring_bytes: u64,
-    /// Its size, bytes.
+    /// The capacity of the ring buffer for stack tables, in bytes.
     pub ring_max: u64,
     /// Samples that were dropped from the stacks ring before they were acknowledged.
     pub stacks_dropped: u64,

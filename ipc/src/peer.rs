@@ -1,20 +1,20 @@
 //! Identifies the peer of a Unix socket through the kernel, once per connection.
 //!
-//! User id and groups are those the peer had when it connected, so a later `setuid` or a recycled pid changes nothing. Any process with
-//! the allowed uid counts as the gateway.
+//! User id and groups are those the peer had when it connected, so a later `setuid` or a recycled pid changes nothing.
+//! Any process with the allowed uid counts as the gateway.
 
 use crate::sys;
 use nix::sys::socket::{getsockopt, sockopt};
 use std::io;
 use std::os::fd::AsFd;
 
-/// Most supplementary groups looked at; Linux allows 65,536 (NGROUPS_MAX).
+/// The maximum number of supplementary groups that are read. It equals Linux's `NGROUPS_MAX`.
 pub const GROUPS_MAX: usize = 65_536;
 
-/// A connected peer as the kernel saw it at `connect`.
+/// The credentials of a peer at the time of `connect`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Process id, for messages only: it may be recycled.
+    /// The process ID. It may be recycled, so it is only used in messages.
     pub pid: i32,
     /// Effective user id.
     pub uid: u32,
@@ -33,17 +33,15 @@ impl Peer {
     }
 }
 
-/// Accepted peers: either match is enough; a policy with neither accepts none.
+/// Selects the peers that may connect. One match is sufficient, and an empty policy accepts no peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerPolicy {
-    /// This user.
     pub uid: Option<u32>,
-    /// Members of this group (effective or supplementary).
+    /// Accepts peers that have this effective or supplementary group.
     pub group: Option<u32>,
 }
 
 impl PeerPolicy {
-    /// Whether this peer may connect.
     pub fn allows(&self, peer: &Peer) -> bool {
         self.uid == Some(peer.uid) || self.group.is_some_and(|g| g == peer.gid || peer.groups.contains(&g))
     }
@@ -55,7 +53,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     #[test]
-    fn the_kernel_names_this_process_and_all_its_groups() {
+    fn the_kernel_reports_this_process_and_all_its_groups() {
         let (a, _b) = UnixStream::pair().expect("a socket pair");
         let peer = Peer::of(&a).expect("credentials");
         assert_eq!(peer.pid, std::process::id().cast_signed());
@@ -69,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_requires_the_uid_or_a_membership_and_an_empty_rule_admits_none() {
+    fn a_policy_requires_the_uid_or_a_group_and_an_empty_one_rejects_all() {
         let peer = Peer { pid: 1, uid: 1000, gid: 1000, groups: vec![4, 27] };
         assert!(PeerPolicy { uid: Some(1000), group: None }.allows(&peer));
         assert!(PeerPolicy { uid: None, group: Some(27) }.allows(&peer));

@@ -1,53 +1,53 @@
 //! The stack table of one window and label set.
 //!
-//! Strings, mappings and locations are lists; a stack is a list of location numbers, leaf first. Everything is fixed-width
-//! little-endian, so the reader checks lengths by arithmetic before it takes memory, then every number against the list it points into.
+//! Strings, mappings and locations are lists. A stack is a list of location indexes, leaf first. All numbers are
+//! fixed-width and little-endian, so the decoder can check lengths before it allocates. It then checks every index
+//! against its list.
 
 use std::collections::HashMap;
 use std::fmt;
 
-/// First four bytes of a table.
 const MAGIC: [u8; 4] = *b"BKS1";
-/// Most strings in a table.
+/// The maximum number of strings in a table.
 pub const STRINGS_MAX: usize = 262_144;
-/// Most bytes of one string; longer ones are cut when written.
+/// The maximum length of a string. Longer ones are truncated when they are encoded.
 pub const STRING_BYTES_MAX: usize = 16 * 1024;
-/// Most mappings in a table.
+/// The maximum number of mappings in a table.
 pub const MAPPINGS_MAX: usize = 65_536;
-/// Most locations in a table.
+/// The maximum number of locations in a table.
 pub const LOCATIONS_MAX: usize = 131_072;
-/// Most stacks in a table.
+/// The maximum number of stacks in a table.
 pub const STACKS_MAX: usize = 131_072;
-/// Most locations in one stack: 127 kernel and 640 user frames, with a reserve.
+/// The maximum depth of a stack. It covers 127 kernel frames and 640 user frames with a margin.
 pub const DEPTH_MAX: usize = 1024;
 
 const MAPPING_BYTES: usize = 32;
 const LOCATION_BYTES: usize = 25;
 const STACK_BYTES_MIN: usize = 11;
 
-/// Why a walk ended; the metric label is [`UnwindEnd::name`].
+/// The reason for which unwinding stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum UnwindEnd {
-    /// Walked to the thread's first frame.
+    /// Unwinding reached the thread's first frame.
     Complete = 0,
     /// The address is in no known mapping.
     NoMapping = 1,
-    /// The address is in a mapping but in no row.
+    /// The address is in a mapping, but no row of the unwind table covers it.
     Gap = 2,
-    /// A row this walker cannot follow (an expression).
+    /// The row has a DWARF expression that the unwinder does not support.
     Unsupported = 3,
     /// The stack could not be read.
     ReadFault = 4,
-    /// More frames than the limit.
+    /// The stack exceeds the maximum depth.
     Depth = 5,
-    /// A return address that cannot be one.
+    /// A return address is invalid.
     BadPc = 6,
-    /// Ended by following frame pointers.
+    /// Unwinding finished by following frame pointers.
     FramePointer = 7,
-    /// No table for this file (yet).
+    /// No unwind table is loaded for the file.
     NoTable = 8,
-    /// A kernel thread, or a task without user space.
+    /// The task is a kernel thread, or has no user space.
     KernelOnly = 9,
 }
 
@@ -66,7 +66,7 @@ impl UnwindEnd {
         UnwindEnd::KernelOnly,
     ];
 
-    /// Metric label.
+    /// Returns the value of the metric label.
     pub fn name(self) -> &'static str {
         match self {
             UnwindEnd::Complete => "complete",
@@ -82,31 +82,25 @@ impl UnwindEnd {
         }
     }
 
-    /// The reason with this number.
     pub fn from_number(number: u8) -> Option<UnwindEnd> {
         UnwindEnd::ALL.get(number as usize).copied()
     }
 }
 
-/// What a location is.
+/// The kind of code at a location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Kind {
     /// Native user code.
     User = 0,
-    /// Kernel code.
     Kernel = 1,
-    /// A Python frame.
     Python = 2,
-    /// Not a frame: the root of a stack that was cut, named `[truncated: REASON]`.
+    /// The artificial root of a truncated stack, named `[truncated: REASON]`.
     Truncated = 3,
     /// A Java method, or a stub of the JVM.
     Java = 4,
-    /// A JavaScript function.
     JavaScript = 5,
-    /// A PHP function.
     Php = 6,
-    /// A Ruby method or block.
     Ruby = 7,
 }
 
@@ -115,61 +109,54 @@ impl Kind {
         [Kind::User, Kind::Kernel, Kind::Python, Kind::Truncated, Kind::Java, Kind::JavaScript, Kind::Php, Kind::Ruby];
 }
 
-/// A mapped file. Strings are numbers into [`Table::strings`].
+/// A mapped file. Strings are indexes into [`Table::strings`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Mapping {
-    /// First address.
+    /// The first address.
     pub start: u64,
-    /// Address behind the last.
+    /// The end address (exclusive).
     pub limit: u64,
-    /// Offset in the file of `start`.
+    /// The file offset that corresponds to `start`.
     pub offset: u64,
-    /// String: path.
+    /// The string index of the path.
     pub file: u32,
-    /// String: build id, hexadecimal, or 0.
+    /// The string index of the hexadecimal build ID, or 0.
     pub build_id: u32,
 }
 
-/// One place in code.
+/// A location in code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Location {
-    /// Address in the process (kernel: 0 where only the name is known).
+    /// The address in the process. It is 0 for a kernel frame of which only the name is known.
     pub address: u64,
-    /// Number of a mapping + 1, or 0.
+    /// The index of the mapping plus 1, or 0 if there is none.
     pub mapping: u32,
-    /// String: function name, or 0.
+    /// The string index of the function name, or 0.
     pub function: u32,
-    /// String: source file, or 0.
+    /// The string index of the source file, or 0.
     pub file: u32,
-    /// Line, or 0.
+    /// The line number, or 0.
     pub line: u32,
-    /// What it is.
     pub kind: Kind,
 }
 
-/// One stack and how often it was seen.
+/// A stack and its number of samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stack {
-    /// Position in [`crate::Stacks::processes`]; see [`Table::process_indexes_valid`].
+    /// An index into [`crate::Stacks::processes`]; see [`Table::process_indexes_valid`].
     pub process: u32,
-    /// Samples.
     pub count: u32,
-    /// Why the walk ended.
     pub end: UnwindEnd,
-    /// Numbers of locations, leaf first.
+    /// Indexes into [`Table::locations`], leaf first.
     pub locations: Vec<u32>,
 }
 
-/// A table. String 0 is the empty one.
+/// A stack table. String 0 is the empty string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
-    /// Texts.
     pub strings: Vec<String>,
-    /// Mapped files.
     pub mappings: Vec<Mapping>,
-    /// Locations in code.
     pub locations: Vec<Location>,
-    /// Stacks.
     pub stacks: Vec<Stack>,
 }
 
@@ -179,22 +166,22 @@ impl Default for Table {
     }
 }
 
-/// Why bytes are not a table.
+/// An error in decoding a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// Not this layout.
+    /// The table does not start with [`MAGIC`].
     Magic,
-    /// Ends in the middle of this part.
+    /// The input ends inside the named section.
     Short(&'static str),
-    /// More of these than the cap allows.
+    /// A count exceeds its limit.
     TooMany { what: &'static str, count: u64, max: usize },
-    /// A text that is not UTF-8, or a first text that is not empty.
+    /// A string is not UTF-8, or string 0 is not empty.
     Text(u32),
-    /// A number that points behind its list.
+    /// An index is out of range.
     Pointer { what: &'static str, at: u32, number: u32 },
-    /// A number with no meaning (kind, end reason).
+    /// A location kind or end reason is unknown.
     Number { what: &'static str, number: u8 },
-    /// Bytes behind the end.
+    /// The table is followed by this many bytes.
     Trailing(usize),
 }
 
@@ -202,12 +189,14 @@ impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Malformed::Magic => write!(f, "stack table does not start with \"BKS1\""),
-            Malformed::Short(what) => write!(f, "stack table ends within its {what}"),
-            Malformed::TooMany { what, count, max } => write!(f, "stack table with {count} {what}; at most {max}"),
+            Malformed::Short(what) => write!(f, "stack table is truncated in its {what}"),
+            Malformed::TooMany { what, count, max } => {
+                write!(f, "stack table has {count} {what}; the maximum is {max}")
+            }
             Malformed::Text(n) => write!(f, "string {n} of a stack table is not valid"),
-            Malformed::Pointer { what, at, number } => write!(f, "{what} {number} of entry {at} does not exist"),
-            Malformed::Number { what, number } => write!(f, "{number} is no {what}"),
-            Malformed::Trailing(n) => write!(f, "{n} bytes behind a stack table"),
+            Malformed::Pointer { what, at, number } => write!(f, "{what} {at} has invalid index {number}"),
+            Malformed::Number { what, number } => write!(f, "stack table has unknown {what} {number}"),
+            Malformed::Trailing(n) => write!(f, "stack table has trailing data of length {n}"),
         }
     }
 }
@@ -215,7 +204,7 @@ impl fmt::Display for Malformed {
 impl std::error::Error for Malformed {}
 
 impl Table {
-    /// The wire form. A table above the caps of this module encodes, and is refused by [`Table::decode`].
+    /// Encodes the table without checking this module's limits. [`Table::decode`] rejects a table that exceeds them.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64 + self.strings.len() * 24 + self.locations.len() * LOCATION_BYTES);
         out.extend_from_slice(&MAGIC);
@@ -223,9 +212,9 @@ impl Table {
             out.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
         }
         for s in &self.strings {
-            let cut = &s[..s.floor_char_boundary(STRING_BYTES_MAX)];
-            out.extend_from_slice(&(cut.len() as u32).to_le_bytes());
-            out.extend_from_slice(cut.as_bytes());
+            let truncated = &s[..s.floor_char_boundary(STRING_BYTES_MAX)];
+            out.extend_from_slice(&(truncated.len() as u32).to_le_bytes());
+            out.extend_from_slice(truncated.as_bytes());
         }
         for m in &self.mappings {
             for word in [m.start, m.limit, m.offset] {
@@ -246,7 +235,7 @@ impl Table {
             out.extend_from_slice(&s.process.to_le_bytes());
             out.extend_from_slice(&s.count.to_le_bytes());
             out.push(s.end as u8);
-            // Deeper than u16 is far above DEPTH_MAX: the reader refuses it either way.
+            // A depth that overflows u16 is far above `DEPTH_MAX`, so the decoder rejects it either way.
             out.extend_from_slice(&u16::try_from(s.locations.len()).unwrap_or(u16::MAX).to_le_bytes());
             for l in &s.locations {
                 out.extend_from_slice(&l.to_le_bytes());
@@ -255,7 +244,7 @@ impl Table {
         out
     }
 
-    /// Reads the wire form; every number in the result points at something.
+    /// Decodes a table, and checks that its string, mapping and location indexes are in range.
     pub fn decode(bytes: &[u8]) -> Result<Table, Malformed> {
         let mut r = Reader { rest: bytes };
         if r.take::<4>("magic")? != MAGIC {
@@ -317,9 +306,9 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn take<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], Malformed> {
-        let (now, later) = self.rest.split_first_chunk::<N>().ok_or(Malformed::Short(what))?;
-        self.rest = later;
-        Ok(*now)
+        let (head, tail) = self.rest.split_first_chunk::<N>().ok_or(Malformed::Short(what))?;
+        self.rest = tail;
+        Ok(*head)
     }
 
     fn u32(&mut self, what: &'static str) -> Result<u32, Malformed> {
@@ -338,25 +327,25 @@ impl Reader<'_> {
         Ok(count as usize)
     }
 
-    /// `count` entries of at least `least` bytes each: memory is taken only if that many bytes are there.
+    /// Reads `count` entries of at least `min_bytes` each. It allocates only if the input is long enough.
     fn list<T>(
         &mut self,
         what: &'static str,
         count: usize,
-        least: usize,
-        mut one: impl FnMut(&mut Self, u32) -> Result<T, Malformed>,
+        min_bytes: usize,
+        mut read_entry: impl FnMut(&mut Self, u32) -> Result<T, Malformed>,
     ) -> Result<Vec<T>, Malformed> {
-        if count.saturating_mul(least) > self.rest.len() {
+        if count.saturating_mul(min_bytes) > self.rest.len() {
             return Err(Malformed::Short(what));
         }
-        (0..count as u32).map(|at| one(self, at)).collect()
+        (0..count as u32).map(|at| read_entry(self, at)).collect()
     }
 
     fn string(&mut self, at: u32) -> Result<String, Malformed> {
-        let len = self.count("bytes of a string", STRING_BYTES_MAX)?;
-        let (now, later) = self.rest.split_at_checked(len).ok_or(Malformed::Short("strings"))?;
-        self.rest = later;
-        std::str::from_utf8(now).map(str::to_owned).map_err(|_| Malformed::Text(at))
+        let len = self.count("bytes in a string", STRING_BYTES_MAX)?;
+        let (head, tail) = self.rest.split_at_checked(len).ok_or(Malformed::Short("strings"))?;
+        self.rest = tail;
+        std::str::from_utf8(head).map(str::to_owned).map_err(|_| Malformed::Text(at))
     }
 
     fn mapping(&mut self, _: u32) -> Result<Mapping, Malformed> {
@@ -394,7 +383,7 @@ impl Reader<'_> {
     }
 }
 
-/// Gives each text one number; number 0 is the empty text.
+/// Interns strings. Index 0 is the empty string.
 #[derive(Debug)]
 pub struct StringTable {
     list: Vec<String>,
@@ -408,7 +397,7 @@ impl Default for StringTable {
 }
 
 impl StringTable {
-    /// The number of `text`; 0 once the table is full ([`STRINGS_MAX`]).
+    /// Returns the index of `text`, or 0 if it is new and the table is full ([`STRINGS_MAX`]).
     pub fn number(&mut self, text: &str) -> u32 {
         if let Some(&n) = self.numbers.get(text) {
             return n;

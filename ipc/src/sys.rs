@@ -1,7 +1,8 @@
-//! The one call of this crate that no crate wraps: `getsockopt(SO_PEERGROUPS)`, whose answer has no fixed length.
+//! Wraps `getsockopt(SO_PEERGROUPS)`, which returns a list of variable length.
 //!
-//! Why unsafe: nix offers `PeerCredentials` (a fixed struct) but nothing for a list of groups. The kernel is given how many bytes the buffer holds
-//! and returns how many it needs; the buffer is plain `u32`s, owned here, alive over the call.
+//! This needs `unsafe` because nix offers `PeerCredentials` (a fixed struct) but nothing for a list of groups. The
+//! kernel receives the size of the buffer and returns the size it needs. The buffer holds plain `u32`s and outlives the
+//! call.
 
 #![allow(unsafe_code)]
 
@@ -9,17 +10,18 @@ use nix::libc;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Groups requested at first; one retry with the size the kernel names.
-const GROUPS_FIRST: usize = 64;
+/// The initial size of the buffer, in groups. If it is too small, the call is retried with the required size.
+const INITIAL_GROUPS: usize = 64;
 
-/// Supplementary groups of the peer of a connected Unix socket; at most `max`.
+/// Returns the supplementary groups of a Unix socket's peer. Fails if there are more than `max`.
 pub(crate) fn peer_groups(socket: BorrowedFd<'_>, max: usize) -> io::Result<Vec<u32>> {
-    let mut groups = vec![0u32; GROUPS_FIRST.min(max)];
+    let mut groups = vec![0u32; INITIAL_GROUPS.min(max)];
     loop {
         let capacity = groups.len() * size_of::<u32>();
         let mut bytes = libc::socklen_t::try_from(capacity).map_err(|_| io::ErrorKind::InvalidInput)?;
-        // SAFETY: the pointer leads to `capacity` bytes of an owned buffer, the kernel writes at most `bytes` (= capacity) of them
-        // and then sets `bytes`; any bit pattern is a valid u32; the descriptor is borrowed, hence open.
+        // SAFETY: the pointer points to `capacity` bytes of an owned buffer, the kernel writes at most `bytes` (=
+        // capacity) of them and then sets `bytes`; any bit pattern is a valid u32; the descriptor is borrowed, hence
+        // open.
         let rc = unsafe {
             libc::getsockopt(
                 socket.as_raw_fd(),

@@ -1,14 +1,14 @@
-//! Where the lines of a log file end. Both sides cut bytes by this rule, so that each piece can be decoded alone.
+//! Finds the line ends of a log file. Both sides split bytes by this rule, so that each chunk can be decoded alone.
 
 use serde::{Deserialize, Serialize};
 
-/// What the probe knows about a file's text.
+/// The decoding state of a file's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Text {
     /// The file begins with this byte order mark.
     pub mark: Option<Mark>,
-    /// The text before this offset was sent as a line; a newline there ends no further one.
+    /// The text before this offset was sent as a line, so a newline at the offset does not end another one.
     pub flushed_at: Option<u64>,
 }
 
@@ -29,7 +29,7 @@ pub enum Mark {
 }
 
 impl Mark {
-    /// The one that a file begins with.
+    /// Returns the mark at the start of `bytes`.
     pub fn of(bytes: &[u8]) -> Option<Mark> {
         match bytes {
             [0xef, 0xbb, 0xbf, ..] => Some(Mark::Utf8),
@@ -40,12 +40,11 @@ impl Mark {
     }
 }
 
-/// Of UTF-16.
+/// The byte order of UTF-16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ByteOrder {
-    /// As Windows writes it.
+    /// The low byte comes first, as on Windows.
     Little,
-    /// The high byte first.
     Big,
 }
 
@@ -59,7 +58,8 @@ impl ByteOrder {
     }
 }
 
-/// Length of the whole lines in `bytes`, which begin at `offset` of their file. None: there is no newline.
+/// Returns the length of the complete lines in `bytes`, which begin at `offset` in their file, or `None` if there is no
+/// newline.
 pub fn whole_lines(utf16: Option<ByteOrder>, offset: u64, bytes: &[u8]) -> Option<usize> {
     let Some(order) = utf16 else { return bytes.iter().rposition(|b| *b == b'\n').map(|at| at + 1) };
     let misalignment = (offset % 2) as usize;
@@ -67,9 +67,11 @@ pub fn whole_lines(utf16: Option<ByteOrder>, offset: u64, bytes: &[u8]) -> Optio
     units.iter().rposition(|unit| *unit == order.newline()).map(|at| misalignment + 2 * at + 2)
 }
 
-/// `7.log` of `7.log`, `7.log.20260101-101010` and `7.log.20260101-101010.gz`; `None` for a file that is no container log.
+/// Returns `7.log` for `7.log`, `7.log.20260101-101010` and `7.log.20260101-101010.gz`, and `None` for a file that is
+/// not a container log.
 ///
-/// The probe selects files by this rule and the gateway labels them by it. The number is a restart count of at most ten digits.
+/// The probe selects files by this rule and the gateway labels them by it. The number is a restart count of at most ten
+/// digits.
 pub fn container_log_base(name: &[u8]) -> Option<&[u8]> {
     let digits = name.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let rest = name[digits..].strip_prefix(b".log")?;

@@ -1,4 +1,4 @@
-//! The reader of the socket against bytes of every kind: whole frames in pieces, cut ones, altered ones, and invalid data.
+//! Tests the decoders with fragmented, truncated, altered and random input.
 
 use ipc::stacks::{Kind, Location, Mapping, Stack, StringTable, Table, UnwindEnd};
 use ipc::*;
@@ -59,16 +59,16 @@ fn table() -> Table {
 fn wire() -> Vec<u8> {
     let mut out = Vec::new();
     for (seq, message, bulk) in samples() {
-        write_frame(&mut out, seq, &message, &bulk).expect("samples fit");
+        write_frame(&mut out, seq, &message, &bulk).expect("the samples are within the limits");
     }
     out
 }
 
-/// Feeds `bytes` in pieces of `piece`; frames until the end or the first error.
-fn read(bytes: &[u8], piece: usize) -> (Vec<Frame>, Option<Malformed>, Decoder) {
+/// Feeds `bytes` in chunks of `chunk_bytes`, and returns the frames up to the end or the first error.
+fn read(bytes: &[u8], chunk_bytes: usize) -> (Vec<Frame>, Option<Malformed>, Decoder) {
     let mut decoder = Decoder::new();
     let mut frames = Vec::new();
-    for mut part in bytes.chunks(piece.max(1)) {
+    for mut part in bytes.chunks(chunk_bytes.max(1)) {
         loop {
             match decoder.feed(&mut part) {
                 Ok(Some(frame)) => frames.push(frame),
@@ -81,10 +81,10 @@ fn read(bytes: &[u8], piece: usize) -> (Vec<Frame>, Option<Malformed>, Decoder) 
 }
 
 #[test]
-fn every_message_comes_out_as_it_went_in_whatever_the_pieces() {
+fn every_message_round_trips_at_any_chunk_size() {
     let wire = wire();
-    for piece in [1, 7, 24, 1000, wire.len()] {
-        let (frames, error, decoder) = read(&wire, piece);
+    for chunk_bytes in [1, 7, 24, 1000, wire.len()] {
+        let (frames, error, decoder) = read(&wire, chunk_bytes);
         assert_eq!(error, None);
         assert!(decoder.at_boundary());
         let got: Vec<_> = frames.into_iter().map(|f| (f.seq, f.message, f.bulk)).collect();
@@ -94,7 +94,8 @@ fn every_message_comes_out_as_it_went_in_whatever_the_pieces() {
 
 #[test]
 fn the_header_has_the_documented_layout() {
-    let head = encode_head(0x0102, &Message::LogBytes(LogBytes { file: 1, offset: 2 }), 5).expect("small");
+    let head = encode_head(0x0102, &Message::LogBytes(LogBytes { file: 1, offset: 2 }), 5)
+        .expect("the frame is within the limits");
     assert_eq!(&head[..8], b"BKD1\x03\x01\0\0");
     assert_eq!(head[8..12], (head.len() as u32 - 24).to_le_bytes());
     assert_eq!(&head[12..24], &[5, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0]);
@@ -104,7 +105,8 @@ fn the_header_has_the_documented_layout() {
 #[test]
 fn an_unknown_field_is_skipped() {
     let control = b"\x83\xa4file\x01\xa3new\x93\x01\xc0\xa1x\xa6offset\x02";
-    let mut frame = encode_head(9, &Message::LogBytes(LogBytes { file: 0, offset: 0 }), 0).expect("small");
+    let mut frame =
+        encode_head(9, &Message::LogBytes(LogBytes { file: 0, offset: 0 }), 0).expect("the frame is within the limits");
     frame.truncate(24);
     frame[8..12].copy_from_slice(&(control.len() as u32).to_le_bytes());
     frame.extend_from_slice(control);
@@ -113,16 +115,17 @@ fn an_unknown_field_is_skipped() {
     assert_eq!(frames[0].message, Message::LogBytes(LogBytes { file: 1, offset: 2 }));
 }
 
-/// A header with one field changed, without anything behind it.
+/// Decodes only a header, after applying `change` to it.
 fn header(change: impl FnOnce(&mut Vec<u8>)) -> Option<Malformed> {
-    let mut h = encode_head(1, &Message::LogBytes(LogBytes { file: 1, offset: 2 }), 5).expect("small");
+    let mut h =
+        encode_head(1, &Message::LogBytes(LogBytes { file: 1, offset: 2 }), 5).expect("the frame is within the limits");
     h.truncate(24);
     change(&mut h);
     read(&h, 24).1
 }
 
 #[test]
-fn a_header_is_refused_before_any_memory_is_taken_for_it() {
+fn an_invalid_header_is_rejected_before_allocation() {
     assert_eq!(header(|_| {}), None);
     assert_eq!(header(|h| h[0] = b'X'), Some(Malformed::Magic(*b"XKD1")));
     assert_eq!(header(|h| h[4] = 7), Some(Malformed::Kind(7)));
@@ -149,7 +152,7 @@ fn a_frame_above_the_limits_is_not_written() {
     assert!(encode_head(0, &Message::Hello(Hello::default()), 1).is_err());
 }
 
-/// A frame of kind 6 (every field of Status has a default) with this control part.
+/// Decodes a Status frame with this control part. Every field of Status has a default.
 fn status(control: &[u8]) -> Result<Message, Malformed> {
     let mut frame = b"BKD1\x06\x01\0\0".to_vec();
     frame.extend_from_slice(&(control.len() as u32).to_le_bytes());
@@ -163,15 +166,15 @@ fn status(control: &[u8]) -> Result<Message, Malformed> {
 }
 
 #[test]
-fn a_control_part_is_one_map_of_small_depth_and_nothing_behind_it() {
+fn a_control_part_is_exactly_one_map_of_limited_depth() {
     assert!(status(b"\x80").is_ok());
     let why = |c: &[u8]| match status(c) {
         Err(Malformed::Control { why, .. }) => why,
         other => panic!("{other:?}"),
     };
-    assert_eq!(why(b""), "it is no MessagePack map");
-    assert_eq!(why(b"\x90"), "it is no MessagePack map");
-    assert_eq!(why(b"\x80\x80"), "1 bytes behind its end");
+    assert_eq!(why(b""), "expected a MessagePack map");
+    assert_eq!(why(b"\x90"), "expected a MessagePack map");
+    assert_eq!(why(b"\x80\x80"), "trailing data of length 1");
     let nested = |levels: usize| {
         let mut c = b"\x81\xa1x".to_vec();
         c.extend(std::iter::repeat_n(0x91, levels));
@@ -181,12 +184,12 @@ fn a_control_part_is_one_map_of_small_depth_and_nothing_behind_it() {
     assert!(status(&nested(CONTROL_DEPTH_MAX - 2)).is_ok());
     assert!(why(&nested(CONTROL_DEPTH_MAX)).contains("depth"), "{}", why(&nested(CONTROL_DEPTH_MAX)));
     assert!(why(&nested(60_000)).contains("depth"));
-    // A list that claims it has four thousand million entries.
+    // This list declares four billion entries.
     assert!(status(b"\x81\xa4lost\xdd\xff\xff\xff\xff").is_err());
 }
 
 #[test]
-fn a_broken_decoder_stays_broken() {
+fn a_decoding_error_is_permanent() {
     let mut bytes = wire();
     bytes[0] = 0;
     let (frames, error, mut decoder) = read(&bytes, 24);
@@ -196,7 +199,7 @@ fn a_broken_decoder_stays_broken() {
 }
 
 #[test]
-fn a_table_survives_and_a_cut_one_never_does() {
+fn a_table_round_trips_and_a_truncated_one_is_rejected() {
     let bytes = table().encode();
     assert_eq!(Table::decode(&bytes), Ok(table()));
     assert!(table().process_indexes_valid(1));
@@ -209,56 +212,56 @@ fn a_table_survives_and_a_cut_one_never_does() {
 }
 
 #[test]
-fn every_number_of_a_table_points_at_something() {
+fn an_index_out_of_range_is_rejected() {
     let broken = |change: fn(&mut Table)| {
         let mut t = table();
         change(&mut t);
-        Table::decode(&t.encode()).expect_err("must be refused").to_string()
+        Table::decode(&t.encode()).expect_err("the table must be rejected").to_string()
     };
-    assert_eq!(broken(|t| t.stacks[0].locations[1] = 2), "location of stack 2 of entry 0 does not exist");
-    assert_eq!(broken(|t| t.locations[0].mapping = 2), "mapping of location 2 of entry 0 does not exist");
-    assert_eq!(broken(|t| t.locations[0].function = 9), "function of location 9 of entry 0 does not exist");
-    assert_eq!(broken(|t| t.locations[1].file = 4), "file of location 4 of entry 1 does not exist");
-    assert_eq!(broken(|t| t.mappings[0].build_id = 4), "build id of mapping 4 of entry 0 does not exist");
-    assert_eq!(broken(|t| t.mappings[0].file = 4), "file of mapping 4 of entry 0 does not exist");
+    assert_eq!(broken(|t| t.stacks[0].locations[1] = 2), "location of stack 0 has invalid index 2");
+    assert_eq!(broken(|t| t.locations[0].mapping = 2), "mapping of location 0 has invalid index 2");
+    assert_eq!(broken(|t| t.locations[0].function = 9), "function of location 0 has invalid index 9");
+    assert_eq!(broken(|t| t.locations[1].file = 4), "file of location 1 has invalid index 4");
+    assert_eq!(broken(|t| t.mappings[0].build_id = 4), "build id of mapping 0 has invalid index 4");
+    assert_eq!(broken(|t| t.mappings[0].file = 4), "file of mapping 0 has invalid index 4");
     assert_eq!(broken(|t| t.strings[0] = "x".into()), "string 0 of a stack table is not valid");
     assert!(broken(|t| t.stacks[0].locations = vec![0; 1025]).contains("1025 locations in a stack"));
 }
 
 #[test]
-fn a_long_name_is_cut_at_a_character() {
+fn a_long_name_is_truncated_at_a_character_boundary() {
     let mut t = table();
     t.strings[2] = "é".repeat(20_000);
-    let back = Table::decode(&t.encode()).expect("cut, not refused");
+    let back = Table::decode(&t.encode()).expect("a long string is truncated when it is encoded");
     assert_eq!(back.strings[2], "é".repeat(stacks::STRING_BYTES_MAX / 2));
 }
 
 proptest! {
     #[test]
-    fn any_bytes_are_read_or_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400), piece in 1usize..50) {
-        let _ = read(&bytes, piece);
+    fn random_input_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400), chunk_bytes in 1usize..50) {
+        let _ = read(&bytes, chunk_bytes);
         let _ = Table::decode(&bytes);
         let _ = status(&[b"\x81\xa4lost", &bytes[..]].concat());
     }
 
     #[test]
-    fn altered_frames_are_read_or_refused_and_the_size_of_a_piece_changes_nothing(
+    fn altered_frames_decode_identically_at_any_chunk_size(
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..4),
-        piece in 1usize..200,
+        chunk_bytes in 1usize..200,
     ) {
         let mut bytes = wire();
         for (at, value) in changes {
             let i = at.index(bytes.len());
             bytes[i] = value;
         }
-        let (a, b) = (read(&bytes, piece), read(&bytes, bytes.len()));
+        let (a, b) = (read(&bytes, chunk_bytes), read(&bytes, bytes.len()));
         prop_assert_eq!(&a.0, &b.0);
         prop_assert_eq!(&a.1, &b.1);
         prop_assert_eq!(a.2.at_boundary(), b.2.at_boundary());
     }
 
     #[test]
-    fn altered_tables_are_refused_or_point_inside(
+    fn altered_tables_are_rejected_or_have_valid_indexes(
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..6),
     ) {
         let mut bytes = table().encode();
