@@ -1,10 +1,11 @@
-//! Group commit: one write and one sync, and only then the acknowledgement.
+//! Implements group commit: one write and one sync precede every acknowledgement.
 //!
-//! Invariants: a segment is never written again after a failed write or sync. Its unacknowledged frames go to the next segment under the same
-//! sequence numbers, whose header records where the failed one ends. Two failures in a row close the intake; reading and deletion continue.
+//! Invariants: a segment is never written again after a failed write or sync. Its unacknowledged frames go to the next
+//! segment under the same sequence numbers, whose header records where the failed one ends. Two failures in a row close
+//! the intake; reading and deletion continue.
 //!
-//! Rolling, snapshots and deletion run on the same thread between groups. A panic here ends the process, since memory would be ahead of
-//! the disk.
+//! Rolling, snapshots and deletion run on the same thread between groups. A panic here aborts the process, since the
+//! state in memory would be ahead of the disk.
 
 use crate::disk::DiskFile;
 use crate::group::{Group, RunningTotals, SegmentRef};
@@ -20,15 +21,16 @@ use std::sync::atomic::Ordering::*;
 
 /// Rolling by age stops while this many segments are held, so that segment headers stay small in a year-long outage.
 pub(crate) const AGED_SEGMENTS_MAX: usize = 1_024;
-/// Written groups kept for the next groups.
+/// The maximum number of group buffers that are kept for reuse.
 const SPARES_MAX: usize = 2;
-/// Ranges of refused numbers remembered; the oldest are forgotten first, when no sender can still be waiting for them.
+/// The maximum number of refused ranges that are remembered. The oldest is dropped first; no sender can still be
+/// waiting for it.
 const REFUSED_MAX: usize = 4_096;
-/// Name of the file that holds the reserve.
+/// The name of the reserve file.
 pub(crate) const RESERVE: &str = "reserve";
 
-/// Proof that everything below `seq` is synced or refused; required for an acknowledgement. It is created in one place, after the sync of data and
-/// directory.
+/// Proof that everything below `seq` is synced or refused; required for an acknowledgement. It is created in one place,
+/// after the sync of data and directory.
 #[derive(Debug)]
 #[must_use = "acknowledgements are issued from this value"]
 pub struct Synced {
@@ -44,29 +46,28 @@ impl Synced {
     pub fn below(&self) -> u64 {
         self.seq
     }
-    /// Frames in this group.
+    /// The number of frames in this group.
     pub fn frames(&self) -> u64 {
         self.frames
     }
-    /// Bytes written for this group.
+    /// The number of bytes written for this group.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
-    /// Whether the disk was touched at all.
+    /// Whether anything was written to the disk.
     pub fn wrote(&self) -> bool {
         self.wrote
     }
 }
 
-/// The group could not be made durable; its frames are refused and intake is closed. Cursors stay in memory.
+/// The group could not be made durable. Its frames are refused and the intake is closed. Cursors stay in memory.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "log {log} cannot be written: {why}: what is held can still be read and sent; intake opens again once the disk takes data"
+    "cannot write to the {log} WAL: {why}; the backlog is still delivered, and intake reopens when the disk \
+    accepts writes"
 )]
 pub struct CommitFailed {
-    /// Which log.
     pub log: String,
-    /// What happened.
     pub why: String,
 }
 
@@ -75,32 +76,32 @@ pub(crate) struct Committer {
     pub(crate) nonce: Box<dyn FnMut() -> u64 + Send>,
     pub(crate) file: Option<Arc<dyn DiskFile>>,
     pub(crate) place: SegmentRef,
-    /// What is written and synced of the current segment.
+    /// The offset up to which the current segment is written and synced.
     pub(crate) end: u64,
     pub(crate) opened_at: u64,
     pub(crate) holds_frames: bool,
     pub(crate) newest: u64,
     pub(crate) dir_dirty: bool,
-    /// A segment's removal is not yet synced.
+    /// Whether the removal of a segment is not yet synced.
     pub(crate) removal_pending: bool,
-    /// Segments whose snapshot is synced, ascending.
+    /// The segments whose snapshot is synced, in ascending order.
     pub(crate) with_snapshot: Vec<u64>,
-    /// This start's destinations are registered: deletion may begin.
+    /// Whether the destinations have been registered since the start. Nothing is deleted before that.
     pub(crate) ready: bool,
-    /// Unknown destinations start at the oldest frame.
-    pub(crate) oldest_for_all: bool,
-    /// Two failures in a row: nothing is written until `reopen`.
-    pub(crate) dead: Option<String>,
-    /// Where the synced frames ended when the log failed. The refused ones after it may come back with `reopen`.
+    /// Whether unknown destinations start at the oldest frame, because some of the state was unreadable.
+    pub(crate) start_unknown_at_oldest: bool,
+    /// The error after two consecutive failures. While it is set, nothing is written until `reopen`.
+    pub(crate) write_error: Option<String>,
+    /// The end of the synced frames when the WAL failed. `reopen` may recover refused frames after it.
     pub(crate) failed_at: Option<Cursor>,
-    /// A later version's segment: nothing is ever written or deleted.
+    /// Whether a later version wrote one of the segments. If so, nothing is written or deleted.
     pub(crate) frozen: bool,
-    /// A delivered segment could not be removed: rolling would free nothing.
+    /// Whether removing a delivered segment failed, in which case rolling would free nothing.
     pub(crate) delete_failed: bool,
-    /// The disk is full: the reserve is in use.
+    /// Whether the reserve was released because the disk is full.
     pub(crate) reserve_used: bool,
     pub(crate) reserve_bytes: u64,
-    /// State records to be written with the next group: kind, payload.
+    /// The kind and payload of each state record that is written with the next group.
     pub(crate) state_records: Vec<(u8, Vec<u8>)>,
     pub(crate) stale_segments: Vec<u64>,
 }
@@ -110,7 +111,7 @@ struct PendingCommit {
     group: Group,
     totals: RunningTotals,
     cursors: Vec<(u64, Cursor)>,
-    /// A new segment begins with it.
+    /// The segment that this group begins, if any.
     begun: Option<Segment>,
 }
 
@@ -135,7 +136,7 @@ impl Inner {
         result
     }
 
-    /// Commits the group; deletes no segment.
+    /// Commits the group without deleting segments.
     pub(crate) fn commit_locked(&self, c: &mut Committer, now: u64) -> Result<Synced, CommitFailed> {
         self.check_writable(c)?;
         let roll = self.roll_due(c, now);
@@ -143,32 +144,33 @@ impl Inner {
     }
 
     pub(crate) fn check_writable(&self, c: &Committer) -> Result<(), CommitFailed> {
-        c.dead.clone().map_or(Ok(()), |why| Err(CommitFailed { log: self.name.clone(), why }))
+        c.write_error.clone().map_or(Ok(()), |why| Err(CommitFailed { log: self.name.clone(), why }))
     }
 
     fn roll_due(&self, c: &Committer, now: u64) -> bool {
         let aged = now.saturating_sub(c.opened_at) >= crate::log::ROLL_AGE_NS
-            && lock(&self.shown).segments.len() < AGED_SEGMENTS_MAX;
+            && lock(&self.visible).segments.len() < AGED_SEGMENTS_MAX;
         c.holds_frames && (c.end >= self.segment_bytes || aged)
     }
 
     pub(crate) fn write_group(&self, c: &mut Committer, now: u64, roll: bool) -> Result<Synced, CommitFailed> {
-        let load = match self.load(c, now, roll, None) {
+        let pending = match self.take_group(c, now, roll, None) {
             Ok(None) => {
                 let seq = self.synced_seq.load(Acquire);
                 return Ok(Synced { seq, frames: 0, bytes: 0, wrote: false, _only_here: () });
             }
-            Ok(Some(load)) => load,
+            Ok(Some(pending)) => pending,
             Err(e) => return self.failed(c, None, e, now),
         };
-        match self.write_and_sync(c, &load) {
-            Ok(()) => Ok(self.publish(c, load, now)),
-            Err(e) => self.failed(c, Some(load), e, now),
+        match self.write_and_sync(c, &pending) {
+            Ok(()) => Ok(self.publish(c, pending, now)),
+            Err(e) => self.failed(c, Some(pending), e, now),
         }
     }
 
-    /// Takes the group. `None`: nothing is due. `failed` is a group whose segment failed; it goes first.
-    fn load(
+    /// Takes the open group, or returns `None` if there is nothing to write. `failed` is a group whose segment failed;
+    /// its frames go first.
+    fn take_group(
         &self,
         c: &mut Committer,
         now: u64,
@@ -216,7 +218,7 @@ impl Inner {
     fn begin(&self, c: &mut Committer) -> io::Result<SegmentRef> {
         c.newest += 1;
         let file = self.disk.create(&segment::name(c.newest))?;
-        let (previous, previous_end) = lock(&self.shown).segments.last().map_or((0, 0), |s| (s.n, s.end));
+        let (previous, previous_end) = lock(&self.visible).segments.last().map_or((0, 0), |s| (s.n, s.end));
         c.file = Some(file);
         c.dir_dirty = true;
         c.place = SegmentRef { segment: c.newest, nonce: (c.nonce)(), previous, previous_end };
@@ -224,7 +226,8 @@ impl Inner {
         Ok(c.place)
     }
 
-    /// A group that begins with segment header and snapshot. The snapshot holds only marks of synced frames.
+    /// Returns a group that begins with the segment header and a snapshot. The snapshot holds only the watermarks of
+    /// synced frames.
     fn add_segment_header(
         &self,
         intake: &mut AppendState,
@@ -233,24 +236,26 @@ impl Inner {
         now: u64,
         begun: &mut Option<Segment>,
     ) -> Group {
-        let mut shown = lock(&self.shown);
-        state::prune(&mut shown.marks, now);
+        let mut visible = lock(&self.visible);
+        state::prune(&mut visible.marks, now);
         state::prune(&mut intake.marks, now);
-        let (buf, segment) = segment_header(self, place, &shown.segments, intake.totals.next_seq, shown.totals, now);
+        let (buf, segment) =
+            segment_header(self, place, &visible.segments, intake.totals.next_seq, visible.totals, now);
         *begun = Some(segment);
         let mut group = Group::new(*place, 0, 0, buf);
-        // Sequence numbers are never reused, so the next one comes from the intake; the counts cover synced frames only.
-        let totals = RunningTotals { next_seq: intake.totals.next_seq, ..shown.totals };
-        let payload = state::snapshot(&totals, &registry.by_uid, &shown.marks);
-        group.push_state(kind::SNAPSHOT, &payload, self.epoch, &shown.totals, now);
+        // Sequence numbers are never reused, so the next one comes from the intake; the counts cover synced frames
+        // only.
+        let totals = RunningTotals { next_seq: intake.totals.next_seq, ..visible.totals };
+        let payload = state::snapshot(&totals, &registry.by_uid, &visible.marks);
+        group.push_state(kind::SNAPSHOT, &payload, self.epoch, &visible.totals, now);
         group.records_at = group.buf.len();
         group
     }
 
-    /// One write, one sync; the directory too, if a name is new.
-    fn write_and_sync(&self, c: &mut Committer, load: &PendingCommit) -> io::Result<()> {
+    /// Writes and syncs the group, and syncs the directory if the segment is new.
+    fn write_and_sync(&self, c: &mut Committer, pending: &PendingCommit) -> io::Result<()> {
         let file = c.file.as_ref().ok_or_else(|| io::Error::other("no segment is open"))?;
-        file.write_all_at(&load.group.buf, load.group.base)?;
+        file.write_all_at(&pending.group.buf, pending.group.base)?;
         file.sync_data()?;
         if c.dir_dirty {
             self.disk.sync_dir()?;
@@ -264,8 +269,8 @@ impl Inner {
     }
 
     /// Makes a synced group visible to readers and creates its [`Synced`].
-    fn publish(&self, c: &mut Committer, load: PendingCommit, now: u64) -> Synced {
-        let PendingCommit { group, totals, cursors, begun } = load;
+    fn publish(&self, c: &mut Committer, pending: PendingCommit, now: u64) -> Synced {
+        let PendingCommit { group, totals, cursors, begun } = pending;
         c.end = group.end();
         c.state_records.clear();
         if begun.is_some() {
@@ -274,11 +279,11 @@ impl Inner {
             c.with_snapshot.push(c.place.segment);
         }
         if group.frames > 0 && !c.holds_frames {
-            // Age counts from the first frame: a segment that waited empty is not old.
+            // Age counts from the first frame, so the time that a segment was empty does not count.
             (c.opened_at, c.holds_frames) = (now, true);
         }
         let before = self.synced_seq.load(Acquire);
-        assert!(totals.next_seq >= before, "{}: the synced end would go back from {before}", self.name);
+        assert!(totals.next_seq >= before, "{}: the synced sequence number would decrease from {before}", self.name);
         let mut registry = lock(&self.registry);
         registry.leaving.clear();
         for (uid, cursor) in cursors {
@@ -290,25 +295,25 @@ impl Inner {
             }
         }
         drop(registry);
-        let mut shown = lock(&self.shown);
-        shown.rolls += u64::from(begun.is_some());
-        shown.commits += 1;
-        shown.segments.extend(begun);
+        let mut visible = lock(&self.visible);
+        visible.rolls += u64::from(begun.is_some());
+        visible.commits += 1;
+        visible.segments.extend(begun);
         for seen in &group.seen {
-            seen.apply(&mut shown.marks);
+            seen.apply(&mut visible.marks);
         }
-        shown.totals = totals;
-        if let Some(s) = shown.segments.last_mut() {
+        visible.totals = totals;
+        if let Some(s) = visible.segments.last_mut() {
             (s.end, s.file_bytes, s.upper) = (c.end, c.end, totals.next_seq);
             s.points.extend_from_slice(&group.points);
             s.last_time = now;
         }
         let (frames, bytes) = (group.frames, group.buf.len() as u64);
-        let spares = shown.publish(group, totals.next_seq, self.tail_bytes);
-        self.space.set_used(&self.name, shown.bytes());
-        // Before the lock is released: a reader of a frame may check immediately whether it is synced.
+        let spares = visible.publish(group, totals.next_seq, self.tail_bytes);
+        self.space.set_used(&self.name, visible.bytes());
+        // This must precede the unlock, because a reader of a frame may check immediately whether it is synced.
         self.synced_seq.store(totals.next_seq, Release);
-        drop(shown);
+        drop(visible);
         if !spares.is_empty() {
             let mut intake = lock(&self.intake);
             intake.spares.extend(spares);
@@ -321,83 +326,89 @@ impl Inner {
     fn failed(
         &self,
         c: &mut Committer,
-        load: Option<PendingCommit>,
+        pending: Option<PendingCommit>,
         error: io::Error,
         now: u64,
     ) -> Result<Synced, CommitFailed> {
-        tracing::warn!(log = self.name, segment = segment::name(c.newest), %error, "a write or sync failed: the segment ends here");
-        self.end_segment(c, load.as_ref());
+        tracing::warn!(
+            log = self.name,
+            segment = segment::name(c.newest),
+            %error,
+            "a write or sync failed; retrying in a new segment"
+        );
+        self.end_segment(c, pending.as_ref());
         let full = is_full(&error);
         if full {
             self.release_reserve(c);
         }
-        let again = self.load(c, now, true, load.as_ref().map(|l| &l.group));
-        let second = match again {
-            Ok(Some(again)) => match self.write_and_sync(c, &again) {
+        let retry = self.take_group(c, now, true, pending.as_ref().map(|l| &l.group));
+        let second_error = match retry {
+            Ok(Some(retry)) => match self.write_and_sync(c, &retry) {
                 Ok(()) => {
-                    let synced = self.publish(c, again, now);
+                    let synced = self.publish(c, retry, now);
                     if full {
                         self.close(c, format!("the disk is full ({error})"), false);
                     }
                     return Ok(synced);
                 }
                 Err(e) => {
-                    self.end_segment(c, Some(&again));
+                    self.end_segment(c, Some(&retry));
                     e
                 }
             },
             Ok(None) => io::Error::other("nothing to write"),
             Err(e) => e,
         };
-        let why = format!("two writes in a row failed ({error}; then {second})");
+        let why = format!("two consecutive writes failed ({error}; then {second_error})");
         self.close(c, why.clone(), true);
         Err(CommitFailed { log: self.name.clone(), why })
     }
 
-    /// Fixes the end of the current segment, and lists a new one that was never visible to readers.
-    fn end_segment(&self, c: &mut Committer, load: Option<&PendingCommit>) {
-        let mut shown = lock(&self.shown);
-        shown.failures += 1;
+    /// Finalises the current segment after a failure. A new segment that readers never saw is listed as empty.
+    fn end_segment(&self, c: &mut Committer, pending: Option<&PendingCommit>) {
+        let mut visible = lock(&self.visible);
+        visible.failures += 1;
         let file_bytes = c.file.as_ref().and_then(|f| f.len().ok()).unwrap_or(c.end);
-        if shown.segments.last().is_none_or(|s| s.n != c.place.segment)
-            && let Some(begun) = load.and_then(|l| l.begun.clone())
+        if visible.segments.last().is_none_or(|s| s.n != c.place.segment)
+            && let Some(begun) = pending.and_then(|l| l.begun.clone())
         {
-            shown.segments.push(Segment { end: 0, upper: begun.first_seq, ..begun });
+            visible.segments.push(Segment { end: 0, upper: begun.first_seq, ..begun });
         }
-        if let Some(s) = shown.segments.last_mut().filter(|s| s.n == c.place.segment) {
+        if let Some(s) = visible.segments.last_mut().filter(|s| s.n == c.place.segment) {
             s.file_bytes = file_bytes;
         }
-        let bytes = shown.bytes();
+        let bytes = visible.bytes();
         self.space.set_used(&self.name, bytes);
     }
 
-    /// Closes the intake: unsynced frames are refused and watermarks revert to the synced ones. Sequence numbers never go back.
-    pub(crate) fn close(&self, c: &mut Committer, why: String, dead: bool) {
+    /// Closes the intake. If `is_write_failure`, unsynced frames are refused and watermarks revert to the synced ones.
+    /// Sequence numbers never decrease.
+    pub(crate) fn close(&self, c: &mut Committer, why: String, is_write_failure: bool) {
         tracing::error!(log = self.name, why, "intake is closed");
         let mut intake = lock(&self.intake);
         let mut registry = lock(&self.registry);
-        let mut shown = lock(&self.shown);
-        let (from, next) = (shown.totals.next_seq, intake.totals.next_seq);
-        if dead {
-            // A destination that was registered behind frames that are now refused would miscount its backlog.
-            let end = *c.failed_at.insert(Cursor::at(shown.totals));
+        let mut visible = lock(&self.visible);
+        let (from, next) = (visible.totals.next_seq, intake.totals.next_seq);
+        if is_write_failure {
+            // A destination that was registered after frames that are now refused would miscount its backlog.
+            let end = *c.failed_at.insert(Cursor::at(visible.totals));
             registry.by_uid.values_mut().filter(|d| d.cursor.seq > from).for_each(|d| d.cursor = end);
         }
-        if from < next && dead {
-            shown.refused.push((from, next));
-            if shown.refused.len() > REFUSED_MAX {
-                shown.refused.remove(0);
+        if from < next && is_write_failure {
+            visible.refused.push((from, next));
+            if visible.refused.len() > REFUSED_MAX {
+                visible.refused.remove(0);
             }
-            shown.totals.next_seq = next;
+            visible.totals.next_seq = next;
             self.synced_seq.store(next, Release);
         }
-        if dead {
-            intake.marks = shown.marks.clone();
-            intake.totals = shown.totals;
+        if is_write_failure {
+            intake.marks = visible.marks.clone();
+            intake.totals = visible.totals;
             intake.group = Group::new(c.place, c.end, c.end, BytesMut::new());
-            c.dead = Some(why.clone());
+            c.write_error = Some(why.clone());
         }
-        shown.closed = Some(why.clone());
+        visible.closed = Some(why.clone());
         intake.closed = Some(why);
     }
 }
@@ -406,7 +417,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// The first bytes of a segment and its entry in the table.
+/// Returns the encoded header of a new segment and its entry in the segment table.
 pub(crate) fn segment_header(
     inner: &Inner,
     place: &SegmentRef,
@@ -460,8 +471,8 @@ impl Log {
         written.map(drop)
     }
 
-    /// Whether commits reach the disk at the moment.
+    /// Whether commits can currently be written to the disk.
     pub fn is_writable(&self) -> bool {
-        lock(&self.0.committer).dead.is_none()
+        lock(&self.0.committer).write_error.is_none()
     }
 }

@@ -1,7 +1,7 @@
 //! Finds where a backlog must be cut to keep it within a size or an age.
 //!
-//! Results are exact to the frame. Positions that are known without the disk (segment starts, and one frame in each MiB
-//! that this process wrote) bring a search near the cut, and only the frames from there on are read.
+//! Results are exact to the frame. A search starts from positions that are known in memory (segment starts, and one
+//! frame in each MiB that this process wrote), and reads only the frames after them.
 //!
 //! Limitation: a cut is one sequence number, so a frame that is older than its predecessor is kept as long as that one.
 
@@ -9,7 +9,7 @@ use crate::group::RunningTotals;
 use crate::log::{Log, lock};
 use crate::reader::{ReadError, Reader};
 
-/// Payload that a search reads at a time.
+/// The amount of payload that a search reads at a time.
 const READ_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy)]
@@ -19,19 +19,20 @@ struct Position {
     appended_at: u64,
 }
 
-/// Cuts the backlogs of several logs at one point in time, so that together they keep their newest `bytes` of payload.
+/// Cuts the backlogs of several WALs at one point in time, so that together they keep their newest `bytes` of payload.
 ///
-/// Each backlog is a log and the sequence number at which it begins. Returns the first number that each one keeps.
+/// Each backlog is a WAL and the sequence number at which it begins. Returns the first sequence number that each one
+/// keeps.
 pub fn keep_newest(backlogs: &[(&Log, u64)], bytes: u64) -> Result<Vec<u64>, ReadError> {
-    let outlines: Vec<Outline> = backlogs.iter().map(|(log, from)| Outline::of(log, *from)).collect();
-    let mut times: Vec<u64> = outlines.iter().flat_map(|outline| &outline.known).map(|p| p.appended_at).collect();
+    let positions: Vec<KnownPositions> = backlogs.iter().map(|(log, from)| KnownPositions::of(log, *from)).collect();
+    let mut times: Vec<u64> = positions.iter().flat_map(|backlog| &backlog.known).map(|p| p.appended_at).collect();
     times.sort_unstable();
     // If the frames since a time exceed the limit by themselves, the older ones are dropped without being read.
-    let exceeds = |time: &u64| outlines.iter().map(|outline| outline.bytes_since(*time)).sum::<u64>() > bytes;
+    let exceeds = |time: &u64| positions.iter().map(|backlog| backlog.bytes_since(*time)).sum::<u64>() > bytes;
     let dropped_before = times[..times.partition_point(exceeds)].last().copied().unwrap_or(0);
     let mut scans = Vec::new();
-    for ((log, from), outline) in backlogs.iter().zip(&outlines) {
-        scans.push(Scan::new(log, outline.last_before(dropped_before).unwrap_or(*from), outline.end)?);
+    for ((log, from), backlog) in backlogs.iter().zip(&positions) {
+        scans.push(Scan::new(log, backlog.last_before(dropped_before).unwrap_or(*from), backlog.end)?);
     }
     while scans.iter().map(Scan::bytes_left).sum::<u64>() > bytes {
         let heads = scans.iter_mut().filter_map(|scan| Some((scan.head()?.appended_at, scan)));
@@ -42,22 +43,23 @@ pub fn keep_newest(backlogs: &[(&Log, u64)], bytes: u64) -> Result<Vec<u64>, Rea
 }
 
 impl Log {
-    /// The lowest sequence number from which at most `bytes` of payload are stored.
+    /// Returns the lowest sequence number from which at most `bytes` of payload are stored.
     pub fn newest(&self, bytes: u64) -> Result<u64, ReadError> {
         Ok(keep_newest(&[(self, 0)], bytes)?[0])
     }
 
-    /// The first frame from `from` on that was received at or after `since` (Unix nanoseconds), or the end of the log.
+    /// Returns the first frame from `from` on that was received at or after `since` (Unix nanoseconds), or the end of
+    /// the WAL.
     pub fn first_since(&self, from: u64, since: u64) -> Result<u64, ReadError> {
-        let shown = lock(&self.0.shown);
-        // A segment's frames were received before the next segment was begun. The time of a lost header is 0, and a
-        // time that goes back shows that the clock was set; neither proves anything about the frames.
+        let visible = lock(&self.0.visible);
+        // A segment's frames were received before the next segment was created. A lost header has time 0, and a
+        // decreasing time means that the clock was changed. Neither proves anything about the frames.
         let expired =
-            shown.segments.windows(2).skip_while(|pair| pair[1].first_seq <= from).take_while(|pair| {
+            visible.segments.windows(2).skip_while(|pair| pair[1].first_seq <= from).take_while(|pair| {
                 (1..=pair[1].first_time).contains(&pair[0].first_time) && pair[1].first_time < since
             });
-        let (start, end) = (expired.last().map_or(from, |pair| pair[1].first_seq), shown.totals);
-        drop(shown);
+        let (start, end) = (expired.last().map_or(from, |pair| pair[1].first_seq), visible.totals);
+        drop(visible);
         let mut scan = Scan::new(self, start, end)?;
         while scan.head().is_some_and(|head| head.appended_at < since) {
             scan.advance()?;
@@ -66,31 +68,31 @@ impl Log {
     }
 }
 
-/// The positions of a backlog that are known without the disk. Their times are adjusted so that they never go back.
-struct Outline {
+/// The positions of a backlog that are known in memory. Their times are adjusted so that they never decrease.
+struct KnownPositions {
     known: Vec<Position>,
     end: RunningTotals,
 }
 
-impl Outline {
-    fn of(log: &Log, from: u64) -> Outline {
-        let shown = lock(&log.0.shown);
+impl KnownPositions {
+    fn of(log: &Log, from: u64) -> KnownPositions {
+        let visible = lock(&log.0.visible);
         let (mut known, mut latest) = (Vec::new(), 0);
-        for segment in shown.segments.iter().filter(|segment| segment.upper > from) {
-            // A segment may be begun long before its first frame, or after it if that was copied by a recovery.
+        for segment in visible.segments.iter().filter(|segment| segment.upper > from) {
+            // A segment may be created long before its first frame, or after it if recovery copied that frame.
             let start = (segment.first_seq, segment.bytes_before, segment.first_time);
             let points = segment.points.iter().map(|p| (p.seq, p.bytes_before, p.appended_at));
             for (seq, bytes_before, time) in points.chain(segment.points.is_empty().then_some(start)) {
-                if (from..shown.totals.next_seq).contains(&seq) {
+                if (from..visible.totals.next_seq).contains(&seq) {
                     latest = time.max(latest);
                     known.push(Position { seq, bytes_before, appended_at: latest });
                 }
             }
         }
-        Outline { known, end: shown.totals }
+        KnownPositions { known, end: visible.totals }
     }
 
-    /// A lower bound of the payload that was appended at or after `time`.
+    /// Returns a lower bound of the payload bytes that were appended at or after `time`.
     fn bytes_since(&self, time: u64) -> u64 {
         let first = self.known.get(self.known.partition_point(|p| p.appended_at < time));
         first.map_or(0, |p| self.end.bytes.saturating_sub(p.bytes_before))
@@ -101,10 +103,10 @@ impl Outline {
     }
 }
 
-/// Steps through the readable frames of a log, up to the end that it had when the search began.
+/// Steps through the readable frames of a WAL, up to the end that it had when the search began.
 struct Scan {
     reader: Reader,
-    /// The frames that were read and not yet passed, the next one last. It is empty only at the end.
+    /// The frames that were read and not yet consumed, in reverse order. It is empty only at the end.
     ahead: Vec<Position>,
     end: RunningTotals,
 }

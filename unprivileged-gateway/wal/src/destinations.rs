@@ -1,8 +1,8 @@
 //! Registers, renames and removes destinations.
 //!
-//! Every change is written twice, and synced before or together with the next frame. `from: now|oldest` is applied at
-//! the first entry and never again; if any of the state was unreadable, an unknown destination starts at the oldest
-//! frame, because it may not be unknown at all. A destination is never removed for being idle.
+//! Every change is written twice, and synced before or together with the next frame. `from: now|oldest` applies only to
+//! the first registration. If any of the state was unreadable, an unknown destination starts at the oldest frame,
+//! because its registration may have been lost. A destination is never removed for being idle.
 
 use crate::commit::{AbortOnPanic, CommitFailed, Committer};
 use crate::log::{Inner, Log, lock};
@@ -12,9 +12,9 @@ use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, From
 /// The backlog dropped when a destination is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct DroppedBacklog {
-    /// Records that were waiting for it.
+    /// The number of undelivered records.
     pub items: u64,
-    /// Their payload bytes.
+    /// The payload bytes of those records.
     pub bytes: u64,
 }
 
@@ -23,16 +23,17 @@ pub struct DroppedBacklog {
 pub struct Registration {
     /// The destinations that were removed because of `on_remove: discard`, with their backlogs.
     pub discarded: Vec<(DestinationId, DroppedBacklog)>,
-    /// Why the disk did not accept the registration. It then applies in memory, and the intake is closed. The first
-    /// commit after [`Log::reopen`] writes it.
+    /// The error if the registration could not be written. It then applies in memory, and the intake is closed. The
+    /// first commit after [`Log::reopen`] writes it.
     pub unsaved: Option<CommitFailed>,
 }
 
 impl Log {
-    /// Makes the list match the configuration and syncs it. Destinations that are no longer named stay registered,
-    /// unless their last registration had `on_remove: discard`. Nothing is deleted before the first call.
+    /// Makes the registered destinations match the configuration, and syncs them. A destination that is no longer
+    /// configured stays registered, unless it was last registered with `on_remove: discard`. No segment is deleted
+    /// before the first call.
     ///
-    /// Fails only for a log that a later version has written.
+    /// Fails only for a WAL that a later version has written.
     pub fn register(&self, wanted: &[Destination], now: u64) -> Result<Registration, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
@@ -40,15 +41,16 @@ impl Log {
         if c.frozen {
             inner.check_writable(&c)?;
         }
-        // A registration at "now" must not skip appended frames: both are written in one group.
+        // A registration at "now" must not skip appended frames, so both are written in one group.
         let discarded = inner.register_destination(&mut c, wanted, now);
         let unsaved = inner.commit_locked(&mut c, now).err();
         c.ready = true;
         Ok(Registration { discarded, unsaved })
     }
 
-    /// Adds destinations that are not configured here; the next commit writes them. Registered ones are unchanged. The
-    /// others are kept like one that has left the configuration, until they are configured or an operator forgets them.
+    /// Adds destinations that are not configured here; the next commit writes them. Registered ones are unchanged. New
+    /// ones are kept, like those removed from the configuration, until they are configured or an operator runs `wal
+    /// forget`.
     pub fn inherit(&self, ids: &[DestinationId], now: u64) {
         let inner = &*self.0;
         let mut c = lock(&inner.committer);
@@ -59,7 +61,7 @@ impl Log {
         }
     }
 
-    /// Inherits the destinations of another node whose frames are about to arrive, synced before it returns.
+    /// Inherits the destinations of another node whose frames are about to arrive, and syncs them.
     pub fn adopt(&self, ids: &[DestinationId], now: u64) -> Result<(), CommitFailed> {
         if ids.iter().all(|id| self.cursor(id).is_some()) {
             return Ok(());
@@ -71,7 +73,7 @@ impl Log {
         inner.commit_locked(&mut lock(&inner.committer), now).map(|_| ())
     }
 
-    /// Removes a destination and drops its backlog, synced before it returns. Does nothing for an unknown one. After an
+    /// Removes a destination, drops its backlog and syncs the change. Does nothing for an unknown destination. After an
     /// error the destination is still registered.
     pub fn forget(&self, d: &DestinationId, now: u64) -> Result<DroppedBacklog, CommitFailed> {
         let _guard = AbortOnPanic;
@@ -114,18 +116,18 @@ impl Inner {
                 (None, None) => self.add(c, d, now, true),
             }
         }
-        let mut gone = Vec::new();
+        let mut discarded = Vec::new();
         for r in lock(&self.registry).by_uid.values_mut() {
             r.configured = ids.contains(&r.id());
             if !r.configured && r.on_remove == OnRemove::Discard {
-                gone.push((r.id(), r.uid));
+                discarded.push((r.id(), r.uid));
             }
         }
-        gone.into_iter().map(|(id, uid)| (id, self.delete_destination(c, uid))).collect()
+        discarded.into_iter().map(|(id, uid)| (id, self.delete_destination(c, uid))).collect()
     }
 
     fn add(&self, c: &mut Committer, d: &Destination, now: u64, configured: bool) {
-        let cursor = if d.from == From::Oldest || c.oldest_for_all { self.oldest(c) } else { self.newest(c) };
+        let cursor = if d.from == From::Oldest || c.start_unknown_at_oldest { self.oldest(c) } else { self.newest(c) };
         let new = RegisteredDestination {
             uid: (c.nonce)(),
             kind: d.kind.clone(),
@@ -136,31 +138,31 @@ impl Inner {
             synced: None,
             configured,
         };
-        note(c, DestinationOp::Add, &new, (0, 0));
+        queue_record(c, DestinationOp::Add, &new, (0, 0));
         lock(&self.registry).by_uid.insert(new.uid, new);
     }
 
-    /// A new name, or another `on_remove`, with the current cursor.
+    /// Records a new name or `on_remove` setting, together with the current cursor.
     fn change(&self, c: &mut Committer, uid: u64, d: &Destination) {
         if let Some(r) = lock(&self.registry).by_uid.get_mut(&uid) {
             (r.kind, r.name, r.on_remove) = (d.kind.clone(), d.name.clone(), d.on_remove);
-            note(c, DestinationOp::Change, r, (0, 0));
+            queue_record(c, DestinationOp::Change, r, (0, 0));
         }
     }
 
     fn delete_destination(&self, c: &mut Committer, uid: u64) -> DroppedBacklog {
         let mut registry = lock(&self.registry);
         let Some(r) = registry.by_uid.remove(&uid) else { return DroppedBacklog::default() };
-        let waiting = lock(&self.shown).waiting(&r.cursor);
-        note(c, DestinationOp::Delete, &r, (waiting.items, waiting.bytes));
+        let waiting = lock(&self.visible).waiting(&r.cursor);
+        queue_record(c, DestinationOp::Delete, &r, (waiting.items, waiting.bytes));
         registry.leaving.push(r);
         DroppedBacklog { items: waiting.items, bytes: waiting.bytes }
     }
 
     fn oldest(&self, c: &Committer) -> Cursor {
-        let shown = lock(&self.shown);
-        let oldest = shown.segments.iter().find(|s| s.upper > s.first_seq);
-        oldest.map_or(c.failed_at.unwrap_or(Cursor::at(shown.totals)), |s| Cursor {
+        let visible = lock(&self.visible);
+        let oldest = visible.segments.iter().find(|s| s.upper > s.first_seq);
+        oldest.map_or(c.failed_at.unwrap_or(Cursor::at(visible.totals)), |s| Cursor {
             seq: s.first_seq,
             items: s.items_before,
             bytes: s.bytes_before,
@@ -174,7 +176,7 @@ impl Inner {
 }
 
 /// Queues the record twice, so that one bad sector cannot lose a destination.
-fn note(c: &mut Committer, op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) {
+fn queue_record(c: &mut Committer, op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) {
     let payload = state::destination_payload(op, d, dropped);
     c.state_records.push((kind::DESTINATION, payload.clone()));
     c.state_records.push((kind::DESTINATION, payload));

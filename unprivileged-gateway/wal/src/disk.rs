@@ -1,7 +1,7 @@
-//! The WAL's interface to the disk: one flat folder, and files that are read, written and synced.
+//! The WAL's interface to the disk: one flat directory of files that are read, written and synced.
 //!
-//! [`RealDisk`] uses the operating system; tests use a simulated one. Nothing is durable before `sync_data` (bytes) and `sync_dir`
-//! (names).
+//! [`RealDisk`] uses the operating system; tests use a simulated one. Nothing is durable before `sync_data` (bytes) and
+//! `sync_dir` (names).
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,37 +9,35 @@ use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// One flat folder of files.
+/// A flat directory of files.
 pub trait Disk: Send + Sync + 'static {
-    /// Names of all files in the folder, in no order.
+    /// Returns the names of all files, in no particular order.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// A new, empty file; an existing one is truncated. The name is durable after [`Disk::sync_dir`] only.
+    /// Creates an empty file, truncating an existing one. The name is durable only after [`Disk::sync_dir`].
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// An existing file, for reading and writing.
+    /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Whether a file of this name exists.
     fn contains(&self, name: &str) -> io::Result<bool> {
         Ok(self.list()?.iter().any(|known| known == name))
     }
-    /// Atomic replacement, durable after [`Disk::sync_dir`].
+    /// Renames a file atomically. The change is durable after [`Disk::sync_dir`].
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file, durable after [`Disk::sync_dir`].
+    /// Removes a file. The change is durable after [`Disk::sync_dir`].
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes names durable: creations, renames, removals.
+    /// Makes all earlier creations, renames and removals durable.
     fn sync_dir(&self) -> io::Result<()>;
 }
 
 /// An open file of a [`Disk`].
 pub trait DiskFile: Send + Sync {
-    /// Reads at most `into.len()` bytes; fewer only at the end of the file.
+    /// Fills `into`, or reads fewer bytes at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Writes all of it, or reports an error after an unknown part of it was written.
+    /// Writes all bytes. After an error, an unknown part of them has been written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// `fdatasync`. After an error the kernel may have discarded the bytes, so it is never retried on the same file.
+    /// Calls `fdatasync`. After an error the kernel may have discarded the bytes, so it is never retried on the same
+    /// file.
     fn sync_data(&self) -> io::Result<()>;
-    /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Whether the file holds nothing.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -47,17 +45,17 @@ pub trait DiskFile: Send + Sync {
     fn allocate(&self, len: u64) -> io::Result<()>;
 }
 
-/// A folder of the operating system.
+/// A directory in the file system.
 #[derive(Clone, Debug)]
 pub struct RealDisk {
     pub(crate) path: PathBuf,
 }
 
 impl RealDisk {
-    /// Opens the folder, creating it (and syncing its parent) when it is missing.
+    /// Opens the directory. If it is missing, creates it and syncs its parent.
     pub fn open(path: &Path) -> io::Result<RealDisk> {
         if !path.is_dir() {
-            // The folder holds third-party telemetry, so only its owner may read it. An existing folder keeps its mode.
+            // The directory holds third-party telemetry, so only its owner may read it. An existing one keeps its mode.
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
             if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
                 File::open(parent)?.sync_all()?;
@@ -66,7 +64,6 @@ impl RealDisk {
         Ok(RealDisk { path: path.into() })
     }
 
-    /// The folder.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -91,7 +88,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        // The folder is missing if the disk was full at the start, or if it was removed since.
+        // The directory is missing if the disk was full at the start, or if it was removed since.
         RealDisk::open(&self.path)?;
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(self.path.join(name))?;
         Ok(Arc::new(RealFile { file }))
@@ -99,7 +96,7 @@ impl Disk for RealDisk {
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.path.join(name);
-        // A folder that was mounted read-only can still be read and sent from.
+        // The backlog in a read-only directory can still be delivered.
         let file = OpenOptions::new().read(true).write(true).open(&path).or_else(|_| File::open(&path))?;
         Ok(Arc::new(RealFile { file }))
     }
@@ -162,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_real_folder_reads_back_what_was_written() {
+    fn a_real_directory_reads_back_what_was_written() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(&dir.path().join("logs")).unwrap();
         let file = disk.create("a").unwrap();

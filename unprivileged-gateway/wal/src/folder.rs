@@ -1,10 +1,10 @@
-//! The storage folder and its lock.
+//! Opens and locks the storage directory.
 //!
-//! `lock` is held by `flock` and names its holder's pid, `identity` is a random 128-bit node id drawn once, `epoch`
-//! counts starts. Identity and epoch are replaced atomically and synced before anything is accepted. On a full disk
-//! only the identity is required: the pid and the count of starts are then left out.
+//! `lock` is held with `flock` and contains its holder's PID. `identity` is a random 128-bit node ID that is generated
+//! once, and `epoch` counts starts. Both are replaced atomically and synced before anything is accepted. On a full disk
+//! only the identity is required, so the PID and the epoch may not be written.
 //!
-//! Limitation: `flock` does not reach across machines, so a folder on a shared file system must have one user only.
+//! Limitation: `flock` does not work across machines, so only one gateway may use a directory on a shared file system.
 
 use crate::commit::is_full;
 use crate::disk::RealDisk;
@@ -18,50 +18,40 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Why a folder cannot be used. Nothing was changed in it.
+/// The reason why a storage directory cannot be used. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     /// Another process holds the lock.
-    #[error("storage folder {} is in use by process {}: stop it or choose another storage.path", path.display(),
+    #[error("storage directory {} is in use by process {}; stop it or choose another storage.path", path.display(),
         holder_pid.map_or("(unknown)".to_string(), |p| p.to_string()))]
     InUse {
-        /// The folder.
         path: PathBuf,
-        /// As written in the lock file.
+        /// The PID in the lock file.
         holder_pid: Option<u32>,
     },
-    /// The folder cannot be created or written.
-    #[error("storage folder {} cannot be written: {source}: check owner and permissions, or choose another storage.path", path.display())]
+    /// The directory cannot be created or written.
+    #[error("cannot write to storage directory {}: {source}; check its owner and permissions, or choose another \
+        storage.path", path.display())]
     Unwritable {
-        /// The folder or the file in it.
+        /// The directory, or a file in it.
         path: PathBuf,
-        /// The system's error.
         source: io::Error,
     },
-    /// A new folder cannot be created for lack of space.
-    #[error("storage folder {} cannot be created: {source}: free space or change storage.path", path.display())]
+    /// A new directory cannot be created for lack of space.
+    #[error("cannot create storage directory {}: {source}; free space or change storage.path", path.display())]
     Full {
-        /// The folder or the file in it.
+        /// The directory, or a file in it.
         path: PathBuf,
-        /// The system's error.
         source: io::Error,
     },
     /// The file system does not survive a reboot.
-    #[error("storage folder {} is on {fs}, which does not survive a reboot: use a persistent disk, or allow volatile storage", path.display())]
-    Volatile {
-        /// The folder.
-        path: PathBuf,
-        /// Name of the file system.
-        fs: &'static str,
-    },
-    /// A file of the folder is not what this program wrote.
-    #[error("{} is damaged ({what}): restore it from a copy, or move the folder aside to start with an empty one", path.display())]
-    Corrupt {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        what: &'static str,
-    },
+    #[error("storage directory {} is on {fs}, which does not survive a reboot; set storage.path to a directory on a \
+        persistent disk", path.display())]
+    Volatile { path: PathBuf, fs: &'static str },
+    /// A file in the directory is damaged.
+    #[error("{} is damaged ({what}); restore it from a backup, or move the directory aside to start with an empty \
+        one", path.display())]
+    Corrupt { path: PathBuf, what: &'static str },
 }
 
 impl FolderError {
@@ -71,19 +61,18 @@ impl FolderError {
     }
 }
 
-/// Ignores the failure of a write that a start on a full disk can do without.
+/// Ignores a full disk, for writes that are not required to start.
 fn unless_full(written: io::Result<()>) -> io::Result<()> {
     written.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
 }
 
-/// How a folder may be opened.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FolderOptions {
-    /// Accept tmpfs and ramfs (tests, demonstrations).
+    /// Whether tmpfs and ramfs are accepted, as in tests and demonstrations.
     pub allow_volatile: bool,
 }
 
-/// The locked storage folder. The lock is released when it is dropped.
+/// The locked storage directory. The lock is released when it is dropped.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -96,12 +85,13 @@ pub(crate) const IDENTITY_MAGIC: [u8; 4] = *b"BHid";
 pub(crate) const EPOCH_MAGIC: [u8; 4] = *b"BHep";
 
 impl Folder {
-    /// Locks the folder (creating it), reads or draws the identity, counts the start. Refuses volatile file systems.
+    /// Creates and locks the directory, reads or generates the identity, and increments the epoch. Rejects volatile
+    /// file systems.
     pub fn open(path: &Path, random: &mut dyn FnMut() -> u64) -> Result<Folder, FolderError> {
         Folder::open_with(path, FolderOptions::default(), random)
     }
 
-    /// The same, with options.
+    /// Like [`Folder::open`], but with options.
     pub fn open_with(
         path: &Path,
         options: FolderOptions,
@@ -123,7 +113,7 @@ impl Folder {
                 NodeId(id)
             }
         };
-        // A lost counter is harmless: uniqueness comes from the random half.
+        // A lost counter is harmless, because the random half makes the epoch unique.
         let last = load(path, "epoch", EPOCH_MAGIC).unwrap_or_default().unwrap_or_default();
         let mut t = Take(&last);
         let epoch = Epoch { counter: t.u64().unwrap_or(0).saturating_add(1), random: random() };
@@ -134,11 +124,10 @@ impl Folder {
         Ok(Folder { path: path.into(), node, epoch, _lock: lock })
     }
 
-    /// The folder.
     pub fn path(&self) -> &Path {
         &self.path
     }
-    /// The node id, generated once for this folder.
+    /// The node ID, which is generated once for this directory.
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -146,7 +135,7 @@ impl Folder {
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
-    /// The sub-folder of one log. On a full disk a new one is created later, with its first file.
+    /// Opens the subdirectory of one WAL. On a full disk a new one is created later, with its first file.
     pub fn disk(&self, log: &str) -> io::Result<RealDisk> {
         let path = self.path.join(log);
         unless_full(RealDisk::open(&path).map(drop)).map(|()| RealDisk { path })
@@ -161,7 +150,7 @@ fn take_lock(path: &Path) -> Result<Flock<File>, FolderError> {
     match Flock::lock(handle, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => {
             let pid = format!("{}\n", std::process::id());
-            // Overwriting needs no new block. If it fails all the same, the previous holder's pid must not stay.
+            // Overwriting needs no new block. If it fails anyway, the previous holder's PID must be removed.
             let written = lock.write_all_at(pid.as_bytes(), 0);
             let length = if written.is_ok() { pid.len() as u64 } else { 0 };
             unless_full(lock.set_len(length).and(written)).map_err(unwritable)?;
@@ -178,7 +167,7 @@ fn take_lock(path: &Path) -> Result<Flock<File>, FolderError> {
 
 /// The name of the file system, if it is memory-backed.
 fn volatile(path: &Path) -> Option<&'static str> {
-    // linux/magic.h; ramfs has no constant in nix.
+    // The value is from linux/magic.h, because nix has no constant for ramfs.
     const RAMFS_MAGIC: u64 = 0x8584_58f6;
     let kind = statfs::statfs(path).ok()?.filesystem_type();
     if kind == statfs::TMPFS_MAGIC {
@@ -187,7 +176,7 @@ fn volatile(path: &Path) -> Option<&'static str> {
     (kind.0 as u64 == RAMFS_MAGIC).then_some("ramfs")
 }
 
-/// magic, 16 bytes, CRC32C. `None`: not there yet.
+/// Reads a file that consists of `magic`, 16 bytes and a CRC32C. Returns `None` if it does not exist.
 pub(crate) fn load(path: &Path, name: &'static str, magic: [u8; 4]) -> Result<Option<[u8; 16]>, FolderError> {
     let path = path.join(name);
     let b = match std::fs::read(&path) {
@@ -198,7 +187,7 @@ pub(crate) fn load(path: &Path, name: &'static str, magic: [u8; 4]) -> Result<Op
     let whole = b.len() == 24 && b[..4] == magic && crc32c::crc32c(&b[..20]).to_le_bytes() == b[20..];
     match b.get(4..20).and_then(|v| v.try_into().ok()).filter(|_| whole) {
         Some(v) => Ok(Some(v)),
-        None => Err(FolderError::Corrupt { path, what: "wrong length, first bytes or checksum" }),
+        None => Err(FolderError::Corrupt { path, what: "invalid length, magic number or checksum" }),
     }
 }
 
@@ -228,19 +217,24 @@ mod tests {
     }
 
     #[test]
-    fn a_new_folder_is_accessible_to_its_owner_only() {
+    fn a_new_directory_is_accessible_to_its_owner_only() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
         let folder = open(&path).unwrap();
         folder.disk("logs").unwrap();
-        for made in [path.clone(), path.join("logs")] {
-            assert_eq!(std::fs::metadata(&made).unwrap().permissions().mode() & 0o777, 0o700, "{}", made.display());
+        for created in [path.clone(), path.join("logs")] {
+            assert_eq!(
+                std::fs::metadata(&created).unwrap().permissions().mode() & 0o777,
+                0o700,
+                "{}",
+                created.display()
+            );
         }
     }
 
     #[test]
-    fn a_second_opener_learns_who_holds_the_folder() {
+    fn opening_a_locked_directory_reports_the_holder() {
         let dir = tempfile::tempdir().unwrap();
         let first = open(dir.path()).unwrap();
         let second = open(dir.path()).unwrap_err();
@@ -253,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_identity_is_named_and_a_damaged_epoch_is_drawn_again() {
+    fn a_damaged_identity_is_reported_and_a_damaged_epoch_is_regenerated() {
         let dir = tempfile::tempdir().unwrap();
         drop(open(dir.path()).unwrap());
         std::fs::write(dir.path().join("epoch"), b"").unwrap();
@@ -264,16 +258,16 @@ mod tests {
     }
 
     #[test]
-    fn an_unwritable_path_is_named() {
+    fn an_unwritable_path_is_reported() {
         let e = open(Path::new("/proc/nowhere/storage")).unwrap_err();
         assert!(matches!(e, FolderError::Unwritable { .. }) && e.to_string().contains("/proc/nowhere"), "{e}");
     }
 
     #[test]
-    fn a_memory_backed_file_system_is_refused() {
+    fn a_memory_backed_file_system_is_rejected() {
         let shm = Path::new("/dev/shm");
         if volatile(shm).is_none() {
-            eprintln!("skipped: /dev/shm is no tmpfs here");
+            eprintln!("skipped: /dev/shm is not a tmpfs here");
             return;
         }
         let dir = tempfile::tempdir_in(shm).unwrap();

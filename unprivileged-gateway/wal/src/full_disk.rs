@@ -1,4 +1,4 @@
-//! Keeps a WAL delivering and freeing space on a disk where no segment can be begun.
+//! Keeps a WAL delivering and freeing space on a disk where no segment can be created.
 //!
 //! Nothing here needs a free block. The tail is synced where it is instead of being copied. The position that every
 //! destination has passed is saved as the name of an empty file, the progress marker, and delivered segments are
@@ -43,11 +43,12 @@ impl Inner {
     /// Makes the tail durable in its own segment, so that readers may see it.
     ///
     /// The bytes are written again before the sync, because after a failed sync they may be in the page cache only.
-    pub(crate) fn sync_tail_in_place(&self, image: &mut RecoveredLog) -> io::Result<()> {
-        let tail_end =
-            |n: u64| image.tail.iter().filter(|t| t.segment == n).map(|t| t.at + t.header.record_bytes() as u64).max();
-        let ends: Vec<u64> = image.segments.iter().map(|s| tail_end(s.n).unwrap_or(0).max(s.end)).collect();
-        for (s, end) in image.segments.iter().zip(&ends).filter(|(s, end)| s.end < **end) {
+    pub(crate) fn sync_tail_in_place(&self, recovered: &mut RecoveredLog) -> io::Result<()> {
+        let tail_end = |n: u64| {
+            recovered.tail.iter().filter(|t| t.segment == n).map(|t| t.at + t.header.record_bytes() as u64).max()
+        };
+        let ends: Vec<u64> = recovered.segments.iter().map(|s| tail_end(s.n).unwrap_or(0).max(s.end)).collect();
+        for (s, end) in recovered.segments.iter().zip(&ends).filter(|(s, end)| s.end < **end) {
             let file = self.disk.open(&segment::name(s.n))?;
             for at in (s.end..*end).step_by(COPY_BYTES) {
                 let mut bytes = vec![0; (end - at).min(COPY_BYTES as u64) as usize];
@@ -57,16 +58,16 @@ impl Inner {
             file.sync_data()?;
         }
         self.disk.sync_dir()?;
-        image.segments.iter_mut().zip(ends).for_each(|(s, end)| s.end = end);
-        image.tail.clear();
+        recovered.segments.iter_mut().zip(ends).for_each(|(s, end)| s.end = end);
+        recovered.tail.clear();
         Ok(())
     }
 
     /// Saves the destinations' progress as a marker, and deletes the segments that they have passed.
-    pub(crate) fn delete_delivered(&self, c: &mut Committer, image: &mut RecoveredLog) {
+    pub(crate) fn delete_delivered(&self, c: &mut Committer, recovered: &mut RecoveredLog) {
         let needed = oldest_needed(lock(&self.registry).by_uid.values(), &self.evictable);
-        let passed = needed.or(c.failed_at).unwrap_or_else(|| Cursor::at(lock(&self.shown).totals));
-        let marker = marker_name(image.newest, &passed);
+        let passed = needed.or(c.failed_at).unwrap_or_else(|| Cursor::at(lock(&self.visible).totals));
+        let marker = marker_name(recovered.newest, &passed);
         let saved = self.save_marker(&marker);
         // Some file systems need space even for an empty file, and only the deletion provides it. A crash before the
         // second attempt loses nothing, but the next start reports the deleted records as damaged.
@@ -74,11 +75,11 @@ impl Inner {
             return;
         }
         let mut with_snapshot =
-            image.segments.iter().rev().filter(|s| s.end > 0 && s.nonce.is_some() && Some(s.n) <= image.base);
+            recovered.segments.iter().rev().filter(|s| s.end > 0 && s.nonce.is_some() && Some(s.n) <= recovered.base);
         let keep = with_snapshot.nth(1).map_or(0, |s| s.n);
-        let delivered = image.segments.iter().take_while(|s| s.n < keep && s.upper <= passed.seq);
+        let delivered = recovered.segments.iter().take_while(|s| s.n < keep && s.upper <= passed.seq);
         let deleted = delivered.take_while(|s| self.remove_segment(c, s.n)).count();
-        image.segments.drain(..deleted);
+        recovered.segments.drain(..deleted);
         if saved.is_err() && deleted > 0 {
             let _ = self.save_marker(&marker);
         }

@@ -1,13 +1,14 @@
 //! The buffer of one group commit.
 //!
-//! A payload is copied and checksummed once. The next group fills while this one is written. After a failed write its records are
-//! encoded again, since checksums depend on the position. After the sync it stays in memory for readers that keep up.
+//! A payload is copied and checksummed once. The next group fills while this one is written. After a failed write its
+//! records are encoded again, since checksums depend on the position. After the sync it stays in memory for readers
+//! that keep up.
 
 use crate::origin::ReceivedRange;
 use crate::record::{self, Header, MARKER_BYTES, MARKER_EVERY_BYTES, MARKER_MAGIC, Marker, kind};
 use bytes::BytesMut;
 
-/// Interval at which a frame position is recorded in a segment.
+/// The interval at which frame positions are recorded in a segment.
 pub(crate) const POINT_EVERY_BYTES: u64 = 1 << 20;
 
 /// The segment that a group is meant for.
@@ -40,12 +41,12 @@ pub(crate) struct RunningTotals {
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub(crate) place: SegmentRef,
-    /// Offset in the segment of the first byte.
+    /// The segment offset of the first byte.
     pub(crate) base: u64,
     pub(crate) buf: BytesMut,
-    /// Where records begin; before it are segment header and snapshot of a new segment.
+    /// The index in `buf` of the first record after a new segment's header and snapshot.
     pub(crate) records_at: usize,
-    /// Offset of the segment that was synced when the group was begun.
+    /// The synced offset of the segment when the group was created.
     pub(crate) synced: u64,
     pub(crate) frames: u64,
     pub(crate) payload_bytes: u64,
@@ -59,7 +60,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// An empty group for `place`, whose first byte will be at `base`.
+    /// Creates an empty group for `place`, whose first byte will be at `base`.
     pub(crate) fn new(place: SegmentRef, base: u64, synced: u64, buf: BytesMut) -> Group {
         Group { place, base, synced, buf, ..Group::default() }
     }
@@ -70,20 +71,21 @@ impl Group {
         Group { last_point, ..Group::new(self.place, self.end(), self.synced, buf) }
     }
 
-    /// Offset behind the last byte.
+    /// The segment offset after the last byte.
     pub(crate) fn end(&self) -> u64 {
         self.base + self.buf.len() as u64
     }
 
-    /// Bytes that a frame of this size may add, markers included.
+    /// The maximum number of bytes that a frame of this size adds, including markers.
     pub(crate) fn cost(ext: usize, payload: usize) -> u64 {
         (2 * MARKER_BYTES + record::HEADER_BYTES + ext + payload) as u64
     }
 
-    /// A sync marker where one is due before a record of `coming` bytes: first of all, and every 64 KiB.
-    fn mark(&mut self, coming: usize, totals: &RunningTotals) {
+    /// Appends a sync marker if one is due before a record of `record_bytes`. One starts the group, and one follows
+    /// every 64 KiB.
+    fn mark(&mut self, record_bytes: usize, totals: &RunningTotals) {
         let at = self.end();
-        let due = self.last_marker.is_none_or(|m| at + coming as u64 - m > MARKER_EVERY_BYTES);
+        let due = self.last_marker.is_none_or(|m| at + record_bytes as u64 - m > MARKER_EVERY_BYTES);
         if !due {
             return;
         }
@@ -102,7 +104,6 @@ impl Group {
         self.buf.extend_from_slice(&marker.bytes());
     }
 
-    /// Appends a record.
     pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
         self.mark(record::HEADER_BYTES + ext.len() + payload, totals);
@@ -129,7 +130,7 @@ impl Group {
         record::write(&mut self.buf, (self.place.nonce, at), &header, ext, parts, rehash);
     }
 
-    /// Appends a state record; it consumes no seq.
+    /// Appends a state record; it does not consume a sequence number.
     pub(crate) fn push_state(
         &mut self,
         kind: u8,
@@ -159,8 +160,8 @@ impl Group {
         self.push(&header, &[], &[payload], totals, true);
     }
 
-    /// Copies frames and gaps of another group, with the same seq, epoch and hash. State records are not copied: the state in memory is newer and is
-    /// written instead.
+    /// Copies the frames and gaps of another group with their sequence numbers, epochs and hashes. State records are
+    /// not copied, because the newer state in memory is written instead.
     pub(crate) fn rewrite_from(&mut self, other: &Group) {
         let b = &other.buf;
         let mut at = other.records_at;
@@ -169,8 +170,8 @@ impl Group {
                 at += MARKER_BYTES;
                 continue;
             }
-            // Our own bytes, never read from a disk: what does not parse here is a broken invariant.
-            let header = record::peek(&b[at..]).expect("a group holds whole records and markers only");
+            // These bytes never left memory, so a parse failure is a bug.
+            let header = record::peek(&b[at..]).expect("a group holds complete records and markers only");
             let (body, next) = (at + header.payload_at(), at + header.record_bytes());
             if matches!(header.kind, kind::FRAME | kind::GAP) {
                 let totals =
@@ -182,7 +183,7 @@ impl Group {
         self.seen.extend(other.seen.iter().cloned());
     }
 
-    /// States in the group's first marker what is synced now: the end of the group before it.
+    /// Stores the current synced offset, which is the end of the previous group, in the group's first marker.
     pub(crate) fn state_synced(&mut self, synced: u64) {
         self.synced = synced;
         let Some(at) = self.first_marker else { return };

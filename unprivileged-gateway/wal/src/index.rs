@@ -1,7 +1,7 @@
-//! A disposable index in sled: offsets at every MiB, and times and counts of segments (ADR 13).
+//! A disposable index in sled. It holds an offset for every MiB, and the times and counts of segments (ADR 13).
 //!
-//! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch discards the
-//! index, which is rebuilt from the segments. Without it a reader scans up to one segment.
+//! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch
+//! discards the index, which is rebuilt from the segments. Without it a reader scans up to one segment.
 
 use crate::group::{FramePosition, POINT_EVERY_BYTES};
 use crate::log::{Log, lock};
@@ -16,44 +16,42 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::sync::{Arc, Mutex};
 
-/// sled's cache, bytes.
+/// The size of sled's cache.
 const CACHE_BYTES: u64 = 4 << 20;
 /// After this many rebuilds in one process the index stays disabled.
 const REBUILDS_MAX: u64 = 8;
 
-/// What is known about one segment without opening it.
+/// The statistics of one segment, which are available without opening it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentSummary {
-    /// Number of the file.
     pub segment: u64,
-    /// First seq.
     pub first_seq: u64,
-    /// Behind the last seq.
+    /// The sequence number after the last one in the segment.
     pub upper: u64,
-    /// Append time of the first frame, unix nanoseconds.
+    /// The append time of the first frame, in Unix nanoseconds.
     pub first_time: u64,
-    /// Of the last frame.
+    /// The append time of the last frame, in Unix nanoseconds.
     pub last_time: u64,
-    /// Frames that can be read.
+    /// The number of readable frames.
     pub frames: u64,
-    /// Records in them.
+    /// The number of records in the readable frames.
     pub items: u64,
-    /// Payload bytes of them.
+    /// The payload bytes of the readable frames.
     pub bytes: u64,
 }
 
-/// The index of all logs of a folder.
+/// The index of all WALs in a storage directory.
 pub struct Index {
     path: PathBuf,
     db: Mutex<Option<sled::Db>>,
     fresh: AtomicBool,
     rebuilds: AtomicU64,
-    /// (log, segment) -> offset up to which places are written.
+    /// The offset up to which positions are indexed, by WAL and segment.
     indexed_up_to: Mutex<BTreeMap<(String, u64), u64>>,
 }
 
 impl Index {
-    /// Opens the index, or creates a new one if it is missing or unusable. Never fails: at worst there is no index.
+    /// Opens the index, or creates a new one if it is missing or unusable. If that fails too, the index is disabled.
     pub fn open(path: &Path) -> Arc<Index> {
         let index = Index {
             path: path.into(),
@@ -71,22 +69,21 @@ impl Index {
         Arc::new(index)
     }
 
-    /// Readers of this log look places up here from now on.
+    /// Makes the readers of `log` use this index.
     pub fn attach(self: &Arc<Self>, log: &Log) {
         *lock(&log.0.index) = Some(self.clone());
     }
 
-    /// Whether it was begun empty, at the start or since.
+    /// Whether the index was created empty, at the start or since.
     pub fn is_fresh(&self) -> bool {
         self.fresh.load(Acquire)
     }
 
-    /// How often it was discarded in this process.
+    /// The number of times that this process has discarded the index.
     pub fn rebuilds(&self) -> u64 {
         self.rebuilds.load(Acquire)
     }
 
-    /// Whether there is an index at all.
     pub fn is_available(&self) -> bool {
         lock(&self.db).is_some()
     }
@@ -95,7 +92,9 @@ impl Index {
     pub fn discard(&self, why: &str) {
         let mut db = lock(&self.db);
         let n = self.rebuilds.fetch_add(1, AcqRel);
-        tracing::warn!(path = %self.path.display(), why, "the index is discarded and built again from the segments");
+        tracing::warn!(
+            path = %self.path.display(), why, "discarding the WAL index and rebuilding it from the segments"
+        );
         // sled's threads may still hold its files, and its destructor may panic too.
         let old = db.take();
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
@@ -105,11 +104,11 @@ impl Index {
         *db = if n < REBUILDS_MAX { open_db(&self.path) } else { None };
     }
 
-    /// Brings the index up to date with what is synced, reading at most one older segment. Returns how many are left to
-    /// read. To be called now and then, off the commit thread, after the log is ready.
+    /// Adds the synced frames to the index, reading at most one older segment. Returns the number of segments that
+    /// remain to be read. Call it periodically once the WAL is ready, but not on the commit thread.
     pub fn update(&self, log: &Log) -> usize {
         let name = log.0.name.clone();
-        let segments = lock(&log.0.shown).segments.clone();
+        let segments = lock(&log.0.visible).segments.clone();
         self.forget_deleted(&name, segments.first().map_or(0, |s| s.n));
         let mut left = 0_usize;
         for s in &segments {
@@ -127,18 +126,18 @@ impl Index {
         left.saturating_sub(1)
     }
 
-    /// What is known of the segments of a log, oldest first.
+    /// Returns the summaries of a WAL's segments, oldest first.
     pub fn segments(&self, log: &str) -> Vec<SegmentSummary> {
         let prefix = key(b's', log, &[]);
         let rows = self.with(|db| db.scan_prefix(&prefix).collect::<sled::Result<Vec<_>>>()).unwrap_or_default();
         rows.iter().filter_map(|(k, v)| read_summary(&prefix, k, v)).collect()
     }
 
-    /// A place at or before `seq` in a segment, unchecked.
+    /// Returns a position at or before `seq` in a segment. The caller must verify it.
     pub(crate) fn place(&self, log: &str, segment: u64, nonce: u64, seq: u64) -> Option<FramePosition> {
         let (first, last) = (key(b'p', log, &[segment, nonce, 0]), key(b'p', log, &[segment, nonce, seq]));
         let (k, v) = self.with(|db| db.range(first..=last).next_back().transpose())??;
-        let mut t = Take(unsealed(&k, &v)?);
+        let mut t = Take(verified_value(&k, &v)?);
         Some(FramePosition {
             seq: last_number(&k)?,
             offset: t.u64()?,
@@ -156,10 +155,10 @@ impl Index {
     }
 
     fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[FramePosition]) {
-        let fed = lock(&self.indexed_up_to).get(&(log.to_string(), s.n)).copied().unwrap_or(0);
+        let indexed_end = lock(&self.indexed_up_to).get(&(log.to_string(), s.n)).copied().unwrap_or(0);
         let mut batch = sled::Batch::default();
         let mut last = None;
-        for p in points.iter().filter(|p| p.offset >= fed) {
+        for p in points.iter().filter(|p| p.offset >= indexed_end) {
             let k = key(b'p', log, &[s.n, nonce, p.seq]);
             let mut v = Vec::new();
             for n in [p.offset, p.items_before, p.bytes_before, p.appended_at] {
@@ -175,7 +174,7 @@ impl Index {
         }
     }
 
-    /// Reads one segment from end to end.
+    /// Indexes a segment by reading all of it.
     fn walk(&self, log: &Log, name: &str, s: &Segment, nonce: u64) {
         let Ok(file) = log.0.disk.open(&segment::name(s.n)) else { return };
         let mut scanner = Scanner::new(file, s.n, nonce, s.data_at, s.end);
@@ -243,7 +242,7 @@ fn open_db(path: &Path) -> Option<sled::Db> {
     match catch_unwind(AssertUnwindSafe(|| config.mode(sled::Mode::LowSpace).open())) {
         Ok(Ok(db)) => Some(db),
         Ok(Err(error)) => {
-            tracing::warn!(path = %path.display(), %error, "the index does not open");
+            tracing::warn!(path = %path.display(), %error, "failed to open the WAL index");
             None
         }
         Err(_) => None,
@@ -251,11 +250,11 @@ fn open_db(path: &Path) -> Option<sled::Db> {
 }
 
 fn remove_files(path: &Path) {
-    let gone = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
-    if let Err(error) = gone
+    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    if let Err(error) = removed
         && path.exists()
     {
-        tracing::warn!(path = %path.display(), %error, "the old index cannot be removed");
+        tracing::warn!(path = %path.display(), %error, "failed to remove the old WAL index");
     }
 }
 
@@ -273,7 +272,8 @@ fn count(sum: &mut SegmentSummary, points: &mut Vec<FramePosition>, at: u64, h: 
     }
 }
 
-/// Kind, log name, a zero byte, big-endian numbers: byte order is numeric order.
+/// Builds a key from the kind, the WAL's name, a zero byte and the numbers. They are big-endian, so keys sort
+/// numerically.
 fn key(kind: u8, log: &str, numbers: &[u64]) -> Vec<u8> {
     let mut k = vec![kind];
     k.extend_from_slice(log.as_bytes());
@@ -288,21 +288,21 @@ fn last_number(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*key.last_chunk()?))
 }
 
-/// A value with a checksum over key and value: sled has none that survives its own recovery.
+/// Appends a checksum over key and value, because sled has none that survives its own recovery.
 fn with_checksum(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut v = value.to_vec();
     v.u32(crc32c::crc32c_append(crc32c::crc32c(key), value));
     v
 }
 
-fn unsealed<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
-    let (value, sum) = sealed.split_last_chunk::<4>()?;
+fn verified_value<'a>(key: &[u8], with_crc: &'a [u8]) -> Option<&'a [u8]> {
+    let (value, sum) = with_crc.split_last_chunk::<4>()?;
     (crc32c::crc32c_append(crc32c::crc32c(key), value).to_le_bytes() == *sum).then_some(value)
 }
 
 fn read_summary(prefix: &[u8], k: &[u8], v: &[u8]) -> Option<SegmentSummary> {
     let segment = u64::from_be_bytes(*k.strip_prefix(prefix)?.first_chunk()?);
-    let mut t = Take(unsealed(k, v)?);
+    let mut t = Take(verified_value(k, v)?);
     Some(SegmentSummary {
         segment,
         first_seq: t.u64()?,

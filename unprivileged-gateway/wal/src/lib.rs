@@ -1,7 +1,9 @@
-//! The write-ahead log (WAL): an acknowledged frame is on the disk and stays until every destination has passed it.
+//! The write-ahead log (WAL). An acknowledged frame is on the disk, and stays there until every destination has passed
+//! it.
 //!
-//! The types to know are [`Log`], one or more per signal in a locked [`Folder`], and the [`Disk`] trait beneath it. The format is in `docs/wire.md`;
-//! ADR 2 explains why it is our own. The caller supplies time (unix nanoseconds), nonces and threads.
+//! The main types are [`Log`], of which a locked [`Folder`] holds one or more per signal, and the [`Disk`] trait
+//! beneath it. The format is in `docs/wire.md`, and ADR 2 explains why it is a custom one. The caller supplies time
+//! (Unix nanoseconds), nonces and threads.
 //!
 //! | topic | modules |
 //! |---|---|

@@ -1,7 +1,8 @@
 //! The WAL of one signal.
 //!
-//! Invariants: `append` only fills the current [`crate::group`]; only the result of `commit` allows an acknowledgement; readers see
-//! nothing past the synced end. Locks are taken in the order committer, intake, registry, shown. Appends are serialised by one lock.
+//! Invariants: `append` only fills the current [`crate::group`]; only the result of `commit` allows an acknowledgement;
+//! readers see nothing past the synced end. Locks are taken in the order `committer`, `intake`, `registry`, `visible`.
+//! Appends are serialised by one lock.
 
 use crate::commit::{Committer, Synced};
 use crate::disk::Disk;
@@ -19,37 +20,37 @@ use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Appended and not yet committed: more than this is refused, whatever the disk is doing.
+/// The maximum size of the frames that are appended but not yet committed. Further frames are refused.
 pub const PENDING_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
 /// A segment that holds frames is rolled at this age.
 pub const ROLL_AGE_NS: u64 = 60 * 1_000_000_000;
-/// Recent commits kept in memory for readers, unless the options specify otherwise.
+/// The default of [`LogOptions::tail_bytes`].
 pub const TAIL_BYTES: usize = 8 << 20;
 
-/// Parameters of a log.
+/// The parameters of a WAL.
 pub struct LogOptions {
-    /// "logs", "traces", ..., "quarantine", or a shard of one: known to [`Space`].
+    /// The name under which [`Space`] knows the WAL: a signal, "quarantine", or a shard.
     pub name: String,
-    /// The node that owns the log.
+    /// The node that owns the WAL.
     pub node: NodeId,
-    /// The current start.
+    /// The epoch of the current start.
     pub epoch: Epoch,
-    /// The byte cap shared with the other logs.
+    /// The size limit that is shared with the other WALs.
     pub space: Arc<Space>,
     /// A segment is rolled when it is larger than this.
     pub segment_bytes: u64,
-    /// Fresh random numbers: segment nonces, destination uids.
+    /// Generates random numbers for segment nonces and destination UIDs.
     pub nonce: Box<dyn FnMut() -> u64 + Send>,
-    /// Recent commits kept in memory for readers.
+    /// The maximum size of the recent commits that are kept in memory for readers.
     pub tail_bytes: usize,
-    /// Delivered segments are kept this long while there is space, nanoseconds.
+    /// How long delivered segments are kept while there is space.
     pub retain_ns: u64,
-    /// Destination kinds whose segments are deleted under pressure although they have not read them.
+    /// The kinds of destination whose unread segments are deleted under pressure.
     pub evictable: Vec<String>,
 }
 
 impl LogOptions {
-    /// Defaults: sizes from the space, no retention, and an evictable local view.
+    /// Returns the default options: the segment size from `space`, no retention, and an evictable local view.
     pub fn new(
         name: &str,
         node: NodeId,
@@ -74,128 +75,91 @@ impl LogOptions {
 /// A frame to be appended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewFrame<'a> {
-    /// The payload as stored, in pieces.
+    /// The payload as it is stored. The parts are concatenated.
     pub parts: &'a [&'a [u8]],
-    /// Records inside.
+    /// The number of records in the payload.
     pub items: u32,
-    /// How the payload is stored.
     pub codec: Codec,
-    /// Its length once decoded.
+    /// The length of the payload after decompression.
     pub raw_len: u32,
-    /// Nodes it has passed.
+    /// The number of gateways that the frame has passed.
     pub hops: u8,
-    /// Its position in the source, if the source is numbered.
+    /// The frame's position in its source, if the source is numbered.
     pub origin: Option<&'a Origin>,
-    /// Destinations that need it no more.
+    /// The destinations that no longer need the frame.
     pub done: &'a [DestinationId],
-    /// Unix nanoseconds.
+    /// The time in Unix nanoseconds.
     pub appended_at: u64,
-    /// The frame that this one must not overtake: if that was refused, so is this. 0: none.
+    /// The source's previous frame, or 0. If that one was refused, this one is refused too, which preserves order.
     pub after: u64,
 }
 
 /// The result of an append that was not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
-    /// Added to the open group with this sequence number; acknowledge when it is synced.
-    New {
-        /// Its number.
-        seq: u64,
-    },
-    /// All of it is held already: discard it, and acknowledge when this seq is synced (0: already is).
-    Duplicate {
-        /// See [`Log::outcome`].
-        seq: u64,
-    },
-    /// Something before it is missing: the sender goes back to this number, or declares a gap.
-    Rewind {
-        /// End of the contiguous part.
-        to: u64,
-    },
-    /// Part of it is stored already: append only this range of the source, then what follows.
-    Trim {
-        /// First source byte that is new.
-        from: u64,
-        /// Behind the last.
-        to: u64,
-    },
+    /// The frame was added to the open group. Acknowledge it when `seq` is synced.
+    New { seq: u64 },
+    /// The frame is already stored. Acknowledge it when `seq` is synced, or immediately if `seq` is 0.
+    Duplicate { seq: u64 },
+    /// Earlier frames are missing. The sender must resend from `to`, the end of the contiguous range, or declare a gap.
+    Rewind { to: u64 },
+    /// Part of the frame is already stored. Append only the source bytes `[from, to)`, then the bytes that follow.
+    Trim { from: u64, to: u64 },
 }
 
-/// Why a frame was refused. The sender still holds it.
+/// The reason why a frame was refused. The sender still has it.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Refused {
-    /// No space under the cap.
-    #[error("log {log} is full ({:.0} % of its share of storage.max): waits for destinations to take what is held", fraction * 100.0)]
+    /// The WAL has used its share of the size limit.
+    #[error("the {log} WAL is full ({:.0} % of its share of storage.max); waiting for the backlog to be \
+        delivered", fraction * 100.0)]
     Full {
-        /// Which log.
         log: String,
-        /// See [`crate::Pressure`].
+        /// The used fraction of the WAL's capacity; see [`crate::Pressure`].
         fraction: f64,
     },
-    /// Intake is closed.
-    #[error("log {log} does not accept writes: {why}")]
-    Closed {
-        /// Which log.
-        log: String,
-        /// What happened.
-        why: String,
-    },
-    /// The frame it follows was refused: the sender goes back to that one.
-    #[error("log {log} refused frame {after}, which this one follows: the sender goes back to it")]
-    Overtakes {
-        /// Which log.
-        log: String,
-        /// See [`NewFrame::after`].
-        after: u64,
-    },
+    /// The intake is closed.
+    #[error("the {log} WAL does not accept writes: {why}")]
+    Closed { log: String, why: String },
+    /// The source's previous frame ([`NewFrame::after`]) was refused.
+    #[error("the {log} WAL refused the preceding frame {after}; the sender must resend that frame first")]
+    Overtakes { log: String, after: u64 },
     /// The frame exceeds the size limit.
-    #[error("a frame of {bytes} bytes is too large for log {log} (limit {max}): send smaller batches")]
-    TooLarge {
-        /// Which log.
-        log: String,
-        /// Payload bytes offered.
-        bytes: usize,
-        /// Payload bytes possible.
-        max: usize,
-    },
+    #[error("a frame of {bytes} bytes is too large for the {log} WAL (maximum {max}); send smaller batches")]
+    TooLarge { log: String, bytes: usize, max: usize },
 }
 
 /// Whether a sequence number may be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Wait.
+    /// The frame is not yet synced.
     Pending,
-    /// Acknowledge.
+    /// The frame may be acknowledged.
     Synced,
-    /// Refuse: the sender still holds it.
+    /// The frame must be refused, so that the sender keeps it.
     Refused,
 }
 
-/// What the next commit would write.
+/// The data that the next commit would write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct PendingBytes {
-    /// In the open group, headers included.
+    /// The size of the open group, including headers.
     pub bytes: usize,
-    /// In the open group.
+    /// The number of frames in the open group.
     pub frames: u64,
-    /// Cursors have moved since they were written.
+    /// Whether a cursor has moved since it was last written.
     pub cursors: bool,
 }
 
-/// Why a log cannot be opened at all. A log on a failing disk does open, with its intake closed.
+/// The reason why a WAL cannot be opened. A WAL on a failing disk does open, with its intake closed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The folder cannot be listed, or a segment not opened.
-    #[error("log {log} cannot be read: {source}: check the disk and the permissions of its folder")]
-    Unreadable {
-        /// Which log.
-        log: String,
-        /// The system's error.
-        source: std::io::Error,
-    },
+    /// The directory cannot be listed, or a segment cannot be opened.
+    #[error("cannot read the {log} WAL: {source}; check the disk and the permissions of the WAL's directory")]
+    Unreadable { log: String, source: std::io::Error },
 }
 
-/// A thread-safe handle; clones share one log.
+/// A thread-safe handle to a WAL. Clones refer to the same WAL.
 #[derive(Clone)]
 pub struct Log(pub(crate) Arc<Inner>);
 
@@ -213,22 +177,22 @@ pub(crate) struct Inner {
     pub(crate) committer: Mutex<Committer>,
     pub(crate) intake: Mutex<AppendState>,
     pub(crate) registry: Mutex<Registry>,
-    pub(crate) shown: Mutex<VisibleState>,
+    pub(crate) visible: Mutex<VisibleState>,
     /// All frames below it are synced or refused.
     pub(crate) synced_seq: AtomicU64,
-    /// Speeds up seeks; may be missing or wrong.
+    /// The index speeds up seeks, but may be missing or wrong.
     pub(crate) index: Mutex<Option<Arc<crate::Index>>>,
-    /// A frame was refused for lack of space, or the disk is full: the next commit tries to free some.
+    /// Whether a frame was refused for lack of space, or the disk is full. The next commit then tries to free space.
     pub(crate) out_of_space: AtomicBool,
 }
 
-/// The state of appending.
+/// The state that appends modify.
 pub(crate) struct AppendState {
     pub(crate) group: Group,
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
     pub(crate) closed: Option<String>,
-    /// Written groups that no reader needs any more.
+    /// Buffers for reuse, from written groups that no reader needs any more.
     pub(crate) spares: Vec<BytesMut>,
 }
 
@@ -236,7 +200,7 @@ pub(crate) struct AppendState {
 #[derive(Default)]
 pub(crate) struct Registry {
     pub(crate) by_uid: BTreeMap<u64, RegisteredDestination>,
-    /// Tombstones that are not yet synced: still consulted before anything is deleted.
+    /// Removed destinations whose tombstones are not yet synced. They still prevent deletion.
     pub(crate) leaving: Vec<RegisteredDestination>,
 }
 
@@ -249,25 +213,26 @@ impl Registry {
     }
 }
 
-/// Ignores poisoning: the committer aborts the process on a panic, and nothing else leaves these structures half-changed.
+/// Locks and ignores poisoning. The committer aborts the process on a panic, and nothing else leaves these structures
+/// half-changed.
 pub(crate) fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
     m.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Log {
-    /// Reads the folder, copies the tail, begins a segment. On a disk that cannot be written it opens with its intake
-    /// closed: what is held can be read, sent and deleted.
+    /// Recovers the WAL, copies the tail and starts a segment. If the disk cannot be written, the WAL opens with its
+    /// intake closed; its frames can still be read, sent and deleted.
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Result<(Log, Recovery), OpenError> {
         let log = options.name.clone();
         crate::open::open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
     }
 
-    /// Appends a frame to the group. Copies once; never waits for the disk.
+    /// Appends a frame to the open group. It copies the payload once and never waits for the disk.
     pub fn append(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
         self.append_frame(frame, true)
     }
 
-    /// Appends a frame regardless of the log's share of the space. The caller bounds the excess.
+    /// Appends a frame regardless of the WAL's share of the space. The caller bounds the excess.
     pub fn append_beyond_cap(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
         self.append_frame(frame, false)
     }
@@ -279,7 +244,7 @@ impl Log {
         if payload > max || frame.parts.len() > u16::MAX as usize {
             return Err(Refused::TooLarge { log: inner.name.clone(), bytes: payload, max });
         }
-        // Outside the lock, which all receiving threads share.
+        // Hashing happens outside the lock, which all receiving threads share.
         let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
         frame.parts.iter().for_each(|part| hasher.update(part));
         let hash = hasher.digest128();
@@ -287,14 +252,16 @@ impl Log {
         if let Some(why) = &intake.closed {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
         }
-        // Checked under the intake's lock, which is also held while a closing intake refuses frames, so no refusal is missed.
-        if frame.after > 0 && lock(&inner.shown).has_refused(frame.after) {
+        // This is checked under the intake's lock, which `close` also holds while it refuses frames, so no refusal is
+        // missed.
+        if frame.after > 0 && lock(&inner.visible).has_refused(frame.after) {
             return Err(Refused::Overtakes { log: inner.name.clone(), after: frame.after });
         }
         if let Some(origin) = frame.origin
-            && let Some(answer) = known(&intake.marks, origin, || inner.shown_covers(origin), intake.totals.next_seq)
+            && let Some(appended) =
+                check_origin(&intake.marks, origin, || inner.synced_covers(origin), intake.totals.next_seq)
         {
-            return Ok(answer);
+            return Ok(appended);
         }
         let ext = record::write_ext(frame.origin, frame.done);
         if ext.len() > u16::MAX as usize {
@@ -332,12 +299,11 @@ impl Log {
         Ok(Appended::New { seq: totals.next_seq })
     }
 
-    /// "logs", "traces", ..., "quarantine".
+    /// The name of the WAL: a signal, "quarantine", or a shard.
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// What the next commit would write.
     pub fn pending(&self) -> PendingBytes {
         let (bytes, frames) = {
             let intake = lock(&self.0.intake);
@@ -347,27 +313,27 @@ impl Log {
         PendingBytes { bytes, frames, cursors }
     }
 
-    /// Whether a sequence number may be acknowledged now. 0 is synced: see [`Appended::Duplicate`].
+    /// Returns whether a sequence number may be acknowledged now. 0 is always synced; see [`Appended::Duplicate`].
     pub fn outcome(&self, seq: u64) -> Outcome {
-        // The end is read first: a number below it whose refusal is not yet listed cannot exist, because refusals are
-        // listed before the end moves over them.
+        // The synced end is read first. Refusals are listed before it moves past them, so none below it can be missed.
         if seq >= self.0.synced_seq.load(Acquire) {
             return Outcome::Pending;
         }
-        if lock(&self.0.shown).has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
+        if lock(&self.0.visible).has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
     }
 
-    /// One write and one sync for the open group, the moved cursors and other pending state; rolls and deletes segments. Does no I/O when there is
-    /// nothing to do. One caller at a time; appends continue meanwhile.
+    /// Commits the open group, the moved cursors and other pending state with one write and one sync, and rolls and
+    /// deletes segments. Does no I/O if there is nothing to do. Concurrent calls are serialised, and appends continue
+    /// meanwhile.
     pub fn commit(&self, now: u64) -> Result<Synced, crate::CommitFailed> {
         self.0.commit(now)
     }
 
-    /// Bytes in memory: the open group, spare buffers, and the groups kept for readers.
+    /// The memory used by the open group, spare buffers, and the groups kept for readers.
     pub fn memory_bytes(&self) -> usize {
         let intake = lock(&self.0.intake);
         let buffers: usize = intake.spares.iter().chain([&intake.group.buf]).map(BytesMut::capacity).sum();
-        buffers + lock(&self.0.shown).chunk_bytes
+        buffers + lock(&self.0.visible).chunk_bytes
     }
 
     /// Frees spare buffers, and the groups that every destination has passed.
@@ -378,9 +344,9 @@ impl Log {
             intake.group.buf = BytesMut::new();
         }
         let passed = lock(&self.0.registry).by_uid.values().map(|d| d.cursor.seq).min().unwrap_or(u64::MAX);
-        let mut shown = lock(&self.0.shown);
-        while let Some(group) = shown.chunks.pop_front_if(|group| group.next_seq <= passed) {
-            shown.chunk_bytes -= group.capacity;
+        let mut visible = lock(&self.0.visible);
+        while let Some(group) = visible.chunks.pop_front_if(|group| group.next_seq <= passed) {
+            visible.chunk_bytes -= group.capacity;
         }
     }
 
@@ -394,40 +360,41 @@ impl Log {
         lock(&self.0.registry).find(d).and_then(|r| r.synced)
     }
 
-    /// The first number of the segment in which `seq` is, or would be; 0: before everything held.
+    /// Returns the first sequence number of the segment that holds or would hold `seq`, or 0 if `seq` precedes all
+    /// segments.
     pub fn segment_of(&self, seq: u64) -> u64 {
-        let shown = lock(&self.0.shown);
-        shown.segments.iter().rev().find(|s| s.first_seq <= seq).map_or(0, |s| s.first_seq)
+        let visible = lock(&self.0.visible);
+        visible.segments.iter().rev().find(|s| s.first_seq <= seq).map_or(0, |s| s.first_seq)
     }
 
-    /// Whether nothing can be written at the moment.
+    /// Whether the intake is closed.
     pub fn is_closed(&self) -> bool {
-        lock(&self.0.shown).closed.is_some()
+        lock(&self.0.visible).closed.is_some()
     }
 
-    /// Moves a cursor in memory: `seq` is the lowest unfinished one, `items` were finished since the last call. It is written with the next commit. A
-    /// cursor never goes back and never passes the synced end.
+    /// Moves a cursor in memory; the next commit writes it. `seq` is the lowest unfinished sequence number, and `items`
+    /// were finished since the last call. A cursor never moves back and never passes the synced end.
     pub fn advance(&self, d: &DestinationId, seq: u64, items: u64, sent_upto: u64) {
         let mut registry = lock(&self.0.registry);
         let Some(r) = registry.find_mut(d) else { return };
-        let shown = lock(&self.0.shown);
-        let seq = seq.min(shown.totals.next_seq);
+        let visible = lock(&self.0.visible);
+        let seq = seq.min(visible.totals.next_seq);
         r.cursor.sent_upto = r.cursor.sent_upto.max(sent_upto);
         if seq <= r.cursor.seq {
             return;
         }
-        let (items, bytes) = match shown.place(seq) {
+        let (items, bytes) = match visible.place(seq) {
             Some(p) => (p.items_before, p.bytes_before),
-            None => shown.estimate(&r.cursor, items),
+            None => visible.estimate(&r.cursor, items),
         };
         let (items, bytes) = (items.max(r.cursor.items), bytes.max(r.cursor.bytes));
         r.cursor = Cursor { seq, items, bytes, sent_upto: r.cursor.sent_upto };
     }
 
-    /// A destination's backlog; empty for an unknown one.
+    /// Returns a destination's backlog, which is empty for an unknown destination.
     pub fn waiting(&self, d: &DestinationId) -> Waiting {
         let registry = lock(&self.0.registry);
-        registry.find(d).map_or(Waiting::default(), |r| lock(&self.0.shown).waiting(&r.cursor))
+        registry.find(d).map_or(Waiting::default(), |r| lock(&self.0.visible).waiting(&r.cursor))
     }
 
     /// The appended ranges of a stream; the intake deduplicates against them.
@@ -442,18 +409,19 @@ impl Log {
 
     /// The synced ranges of the selected streams.
     pub fn marks_synced(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Watermark> {
-        lock(&self.0.shown).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
+        lock(&self.0.visible).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
     }
 
-    /// The synced ranges of a stream: only these may be acknowledged.
+    /// The synced ranges of a stream. Only these may be acknowledged.
     pub fn synced_watermark(&self, stream: &Stream) -> Option<Watermark> {
-        lock(&self.0.shown).marks.get(stream).cloned()
+        lock(&self.0.visible).marks.get(stream).cloned()
     }
 
-    /// The sender declares where a stream begins: the range before the first stored item is then missing, not unknown.
+    /// Records where a stream begins. The range between there and the first stored item then counts as missing instead
+    /// of unknown.
     pub fn set_stream_start(&self, stream: &Stream, first: u64) {
         lock(&self.0.intake).marks.entry(stream.clone()).or_default().begin(first);
-        lock(&self.0.shown).marks.entry(stream.clone()).or_default().begin(first);
+        lock(&self.0.visible).marks.entry(stream.clone()).or_default().begin(first);
     }
 
     /// Forgets streams that their senders no longer list. Takes effect with the next snapshot.
@@ -462,11 +430,11 @@ impl Log {
         let pending: Vec<Stream> = intake.group.seen.iter().map(|s| s.stream.clone()).collect();
         let stays = |s: &Stream, m: &Watermark| keep(s, m) || pending.contains(s);
         intake.marks.retain(|s, m| stays(s, m));
-        lock(&self.0.shown).marks.retain(|s, m| stays(s, m));
+        lock(&self.0.visible).marks.retain(|s, m| stays(s, m));
     }
 
-    /// The sender declares that it cannot supply `[from, to)` of a stream. Stored in order with the frames, so that the
-    /// mark moves over the gap only together with its record.
+    /// Records that the sender cannot supply `[from, to)` of a stream. The gap is stored in order with the frames, so
+    /// that the watermark passes it only together with its record.
     pub fn gap(&self, stream: &Stream, from: u64, to: u64, reason: &str, now: u64) -> Result<(), Refused> {
         let inner = &*self.0;
         let mut intake = lock(&inner.intake);
@@ -484,52 +452,54 @@ impl Log {
         Ok(())
     }
 
-    /// Cursors and segment table on a line, for a test that failed.
+    /// Formats the cursors and the segment table on one line, for debugging tests.
     #[cfg(feature = "testing")]
     pub fn describe(&self) -> String {
         let registry = lock(&self.0.registry);
-        let shown = lock(&self.0.shown);
+        let visible = lock(&self.0.visible);
         let cursors: Vec<String> =
             registry.by_uid.values().map(|r| format!("{} {:?} synced {:?}", r.id(), r.cursor, r.synced)).collect();
         let segment = |s: &crate::recover::Segment| {
             format!("[{} seq {}..{} to {} of {}]", s.n, s.first_seq, s.upper, s.end, s.file_bytes)
         };
-        let segments: Vec<String> = shown.segments.iter().map(segment).collect();
-        format!("{cursors:?} {:?} {segments:?} closed {:?} refused {:?}", shown.totals, shown.closed, shown.refused)
+        let segments: Vec<String> = visible.segments.iter().map(segment).collect();
+        format!(
+            "{cursors:?} {:?} {segments:?} closed {:?} refused {:?}",
+            visible.totals, visible.closed, visible.refused
+        )
     }
 
-    /// Current statistics.
     pub fn stats(&self) -> Stats {
         let inner = &*self.0;
         let next_seq = lock(&inner.intake).totals.next_seq;
         let registry = lock(&inner.registry);
-        let shown = lock(&inner.shown);
-        let destinations = registry.by_uid.values().map(|r| shown.destination(r)).collect();
+        let visible = lock(&inner.visible);
+        let destinations = registry.by_uid.values().map(|r| visible.destination(r)).collect();
         Stats {
-            bytes: shown.bytes(),
-            segments: shown.segments.len(),
+            bytes: visible.bytes(),
+            segments: visible.segments.len(),
             next_seq,
             synced_seq: inner.synced_seq.load(Acquire),
-            items: shown.totals.items,
-            oldest_seq: shown.segments.first().map_or(next_seq, |s| s.first_seq),
-            closed: shown.closed.clone(),
-            damage: shown.damage.clone(),
+            items: visible.totals.items,
+            oldest_seq: visible.segments.first().map_or(next_seq, |s| s.first_seq),
+            closed: visible.closed.clone(),
+            damage: visible.damage.clone(),
             destinations,
             pressure: inner.space.pressure(&inner.name),
-            commits: shown.commits,
-            rolls: shown.rolls,
-            deleted: shown.deleted,
-            failures: shown.failures,
+            commits: visible.commits,
+            rolls: visible.rolls,
+            deleted: visible.deleted,
+            failures: visible.failures,
         }
     }
 }
 
-/// Checks a frame's origin against the watermarks. `None`: it is new and has to be stored.
-fn known(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, next_seq: u64) -> Option<Appended> {
+/// Checks a frame's origin against the watermarks. Returns `None` if the frame is new and must be stored.
+fn check_origin(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, next_seq: u64) -> Option<Appended> {
     let (stream, from, to) = origin.range();
     let mark = marks.get(&stream)?;
     if mark.covers(from, to) {
-        // Already appended: it is acknowledged with the open group, or immediately if it is synced.
+        // The frame is acknowledged with the open group, or immediately if it is already synced.
         return Some(Appended::Duplicate { seq: if synced() { 0 } else { next_seq.saturating_sub(1) } });
     }
     match origin {
@@ -543,22 +513,22 @@ fn known(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, next_se
 }
 
 impl Inner {
-    fn shown_covers(&self, origin: &Origin) -> bool {
+    fn synced_covers(&self, origin: &Origin) -> bool {
         let (stream, from, to) = origin.range();
-        lock(&self.shown).marks.get(&stream).is_some_and(|m| m.covers(from, to))
+        lock(&self.visible).marks.get(&stream).is_some_and(|m| m.covers(from, to))
     }
 
     fn check_capacity(&self, intake: &AppendState, cost: u64, is_capped: bool) -> Result<(), Refused> {
-        let held = intake.group.buf.len();
-        if held + cost as usize > PENDING_BYTES_MAX {
-            let why = format!("{held} bytes wait for the disk, which is slower than the senders");
+        let pending_bytes = intake.group.buf.len();
+        if pending_bytes + cost as usize > PENDING_BYTES_MAX {
+            let why = format!("the disk is slower than the senders; {pending_bytes} bytes are waiting to be written");
             return Err(Refused::Closed { log: self.name.clone(), why });
         }
-        if !is_capped || self.space.fits(&self.name, held as u64 + cost) {
+        if !is_capped || self.space.fits(&self.name, pending_bytes as u64 + cost) {
             return Ok(());
         }
         self.out_of_space.store(true, Release);
-        let fraction = self.space.pressure_with(&self.name, held as u64).fraction;
+        let fraction = self.space.pressure_with(&self.name, pending_bytes as u64).fraction;
         Err(Refused::Full { log: self.name.clone(), fraction })
     }
 }

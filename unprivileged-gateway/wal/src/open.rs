@@ -1,8 +1,9 @@
 //! Opens a WAL, at a start or after a disk failure.
 //!
-//! The recovered state goes into a new segment (header, snapshot, the copied tail) under a temporary name, which is synced and renamed
-//! before the directory is synced. Invariant: the tail is not visible before that. If the disk rejects writes, the WAL opens with its
-//! intake closed; [`crate::full_disk`] describes what it can still do on a full disk.
+//! The recovered state goes into a new segment (header, snapshot, the copied tail) under a temporary name, which is
+//! synced and renamed before the directory is synced. Invariant: the tail is not visible before that. If the disk
+//! rejects writes, the WAL opens with its intake closed; [`crate::full_disk`] describes what it can still do on a full
+//! disk.
 
 use crate::commit::{AbortOnPanic, Committer, is_full, segment_header};
 use crate::disk::Disk;
@@ -20,10 +21,10 @@ use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
-/// The tail is copied in pieces of about this size.
+/// The tail is copied in chunks of about this size.
 pub(crate) const COPY_BYTES: usize = 4 << 20;
 
-/// Creates an empty log from the options and fills it by recovery.
+/// Creates an empty WAL from the options and fills it by recovery.
 pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, Recovery)> {
     let capacity = usize::try_from(options.space.capacity(&options.name)).unwrap_or(usize::MAX);
     let inner = Inner {
@@ -47,8 +48,8 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
             removal_pending: false,
             with_snapshot: Vec::new(),
             ready: false,
-            oldest_for_all: false,
-            dead: None,
+            start_unknown_at_oldest: false,
+            write_error: None,
             failed_at: None,
             frozen: false,
             delete_failed: false,
@@ -65,7 +66,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
             spares: Vec::new(),
         }),
         registry: Mutex::new(Registry::default()),
-        shown: Mutex::new(VisibleState::default()),
+        visible: Mutex::new(VisibleState::default()),
         synced_seq: AtomicU64::new(0),
         index: Mutex::new(None),
         out_of_space: AtomicBool::new(false),
@@ -86,12 +87,12 @@ impl Log {
         let inner = &*self.0;
         let mut c = lock(&inner.committer);
         let failed = |why: String| crate::CommitFailed { log: inner.name.clone(), why };
-        if c.dead.is_none() && !c.frozen {
+        if c.write_error.is_none() && !c.frozen {
             if c.reserve_used && !inner.take_reserve(&mut c) {
-                return Err(failed("the disk is full: the reserve cannot be allocated".into()));
+                return Err(failed("the disk is full, so the reserve cannot be allocated".into()));
             }
             lock(&inner.intake).closed = None;
-            lock(&inner.shown).closed = None;
+            lock(&inner.visible).closed = None;
             return Ok(());
         }
         let recovery = inner.restart(&mut c, now).map_err(|e| failed(e.to_string()))?;
@@ -104,108 +105,120 @@ impl Log {
 
 impl Inner {
     pub(crate) fn restart(&self, c: &mut Committer, now: u64) -> io::Result<Recovery> {
-        let mut image = recover::run(&*self.disk)?;
-        let mut report = image.report.clone();
-        c.frozen = image.frozen.is_some();
-        c.stale_segments.clone_from(&image.stale_numbers);
-        c.oldest_for_all |= matches!(report.state, StateFound::PartlyDamaged | StateFound::Lost);
-        c.with_snapshot = image.clean.clone();
+        let mut recovered = recover::run(&*self.disk)?;
+        let mut report = recovered.report.clone();
+        c.frozen = recovered.frozen.is_some();
+        c.stale_segments.clone_from(&recovered.stale_numbers);
+        c.start_unknown_at_oldest |= matches!(report.state, StateFound::PartlyDamaged | StateFound::Lost);
+        c.with_snapshot = recovered.clean.clone();
         let first = c.newest == 0;
-        c.newest = c.newest.max(image.newest);
+        c.newest = c.newest.max(recovered.newest);
         if first {
-            report.damaged.extend(self.missing_before_oldest(&image));
+            report.damaged.extend(self.missing_before_oldest(&recovered));
         }
-        self.restore_destinations(&mut image.state);
-        let began = match &image.frozen {
+        self.restore_destinations(&mut recovered.state);
+        let created = match &recovered.frozen {
             Some(why) => Err(io::Error::other(why.clone())),
-            None => self.begin_segment(c, &mut image, now),
+            None => self.begin_segment(c, &mut recovered, now),
         };
-        let closed = match began {
+        let closed = match created {
             Ok(segment) => {
-                (c.dead, c.failed_at) = (None, None);
+                (c.write_error, c.failed_at) = (None, None);
                 self.remove_markers(None);
-                self.take_over(c, image, Some(segment));
-                (!self.take_reserve(c)).then(|| "the disk is full: the reserve cannot be allocated".to_string())
+                self.take_over(c, recovered, Some(segment));
+                (!self.take_reserve(c)).then(|| "the disk is full, so the reserve cannot be allocated".to_string())
             }
             Err(e) => {
                 let why = match (c.frozen, is_full(&e)) {
                     (true, _) => e.to_string(),
                     (false, true) => format!("the disk is full ({e})"),
-                    (false, false) => format!("no segment can be begun ({e})"),
+                    (false, false) => format!("failed to create a segment ({e})"),
                 };
-                c.dead = Some(why.clone());
+                c.write_error = Some(why.clone());
                 if first {
                     if is_full(&e)
-                        && !image.tail.is_empty()
-                        && let Err(error) = self.sync_tail_in_place(&mut image)
+                        && !recovered.tail.is_empty()
+                        && let Err(error) = self.sync_tail_in_place(&mut recovered)
                     {
-                        tracing::warn!(log = self.name, %error, "the newest records are not sent until there is space");
+                        tracing::warn!(
+                            log = self.name,
+                            %error,
+                            "failed to sync the newest records; they are not sent until there is free disk space"
+                        );
                     }
-                    self.take_over(c, image, None);
+                    self.take_over(c, recovered, None);
                 }
                 Some(why)
             }
         };
         lock(&self.intake).closed.clone_from(&closed);
         let registry = lock(&self.registry);
-        let mut shown = lock(&self.shown);
-        shown.closed.clone_from(&closed);
-        report.waiting = registry.by_uid.values().map(|r| (r.id(), shown.waiting(&r.cursor))).collect();
+        let mut visible = lock(&self.visible);
+        visible.closed.clone_from(&closed);
+        report.waiting = registry.by_uid.values().map(|r| (r.id(), visible.waiting(&r.cursor))).collect();
         report.closed = closed;
         Ok(report)
     }
 
-    /// The frames between a destination's cursor and the oldest readable segment. The log itself never deletes those.
-    fn missing_before_oldest(&self, image: &RecoveredLog) -> Option<SeqRange> {
-        let needed = oldest_needed(image.state.destinations.values(), &self.evictable)?;
-        // Without its header, only a reader can tell where a segment begins.
-        let oldest = image.segments.iter().find(|s| s.nonce.is_some()).filter(|s| s.data_at > 0)?;
+    /// Returns the frames between a destination's cursor and the oldest readable segment. The WAL itself never deletes
+    /// those.
+    fn missing_before_oldest(&self, recovered: &RecoveredLog) -> Option<SeqRange> {
+        let needed = oldest_needed(recovered.state.destinations.values(), &self.evictable)?;
+        // If a segment's header is lost, only a reader can determine where the segment begins.
+        let oldest = recovered.segments.iter().find(|s| s.nonce.is_some()).filter(|s| s.data_at > 0)?;
         let is_missing = needed.seq < oldest.first_seq && needed.items < oldest.items_before;
         is_missing.then_some(SeqRange { from: needed.seq, to: oldest.first_seq })
     }
 
-    /// Applies to a recovered state what has happened to the destinations in memory, which is never behind the disk.
+    /// Applies the destinations in memory, which are never older than those on disk, to a recovered state.
     fn restore_destinations(&self, state: &mut State) {
         let registry = lock(&self.registry);
         state.destinations.retain(|uid, _| registry.leaving.iter().all(|d| d.uid != *uid));
         state.destinations.extend(registry.by_uid.clone());
     }
 
-    /// Begins the segment that follows a recovery. On a full disk it frees what it can and tries once more.
-    fn begin_segment(&self, c: &mut Committer, image: &mut RecoveredLog, now: u64) -> io::Result<Segment> {
-        let mut with_tail = image.state.clone();
-        image.tail.iter().filter_map(|t| t.seen.as_ref()).for_each(|seen| seen.apply(&mut with_tail.marks));
-        let attempt = |c: &mut Committer, image: &RecoveredLog| {
-            self.begin_with_tail(c, image, &with_tail, now).inspect_err(|_| drop(self.disk.remove(TEMPORARY)))
+    /// Creates the segment that follows a recovery. On a full disk it frees space and retries once.
+    fn begin_segment(&self, c: &mut Committer, recovered: &mut RecoveredLog, now: u64) -> io::Result<Segment> {
+        let mut with_tail = recovered.state.clone();
+        recovered.tail.iter().filter_map(|t| t.seen.as_ref()).for_each(|seen| seen.apply(&mut with_tail.marks));
+        let attempt = |c: &mut Committer, recovered: &RecoveredLog| {
+            self.begin_with_tail(c, recovered, &with_tail, now).inspect_err(|_| drop(self.disk.remove(TEMPORARY)))
         };
-        let mut began = attempt(c, image);
-        if began.as_ref().is_err_and(is_full) {
+        let mut created = attempt(c, recovered);
+        if created.as_ref().is_err_and(is_full) {
             self.release_reserve(c);
             if c.ready {
-                self.delete_delivered(c, image);
+                self.delete_delivered(c, recovered);
             }
-            began = attempt(c, image);
+            created = attempt(c, recovered);
         }
-        began.inspect(|_| image.state = with_tail)
+        created.inspect(|_| recovered.state = with_tail)
     }
 
-    /// Segment header, snapshot and tail, durable before any reader sees them.
-    fn begin_with_tail(&self, c: &mut Committer, image: &RecoveredLog, state: &State, now: u64) -> io::Result<Segment> {
+    /// Writes the segment header, snapshot and tail, and makes them durable before any reader sees them.
+    fn begin_with_tail(
+        &self,
+        c: &mut Committer,
+        recovered: &RecoveredLog,
+        state: &State,
+        now: u64,
+    ) -> io::Result<Segment> {
         let n = c.newest + 1;
-        let last = image.segments.last();
+        let last = recovered.segments.last();
         let (previous, previous_end) = last.map_or((0, 0), |s| (s.n, s.end));
         let place = SegmentRef { segment: n, nonce: (c.nonce)(), previous, previous_end };
-        let first = image.tail.iter().find(|t| t.header.kind == kind::FRAME).map(|t| &t.header);
+        let first = recovered.tail.iter().find(|t| t.header.kind == kind::FRAME).map(|t| &t.header);
         let after = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
         let before =
             first.map_or(after, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
-        let (buf, mut segment) = segment_header(self, &place, &image.segments, state.next_seq, before, now);
+        let (buf, mut segment) = segment_header(self, &place, &recovered.segments, state.next_seq, before, now);
         let new_header = SegmentHeader::read(&buf).map(|(new_header, _)| new_header);
         let file = self.disk.create(TEMPORARY)?;
         let mut group = Group::new(place, 0, 0, buf);
         group.push_state(kind::SNAPSHOT, &state.snapshot(), self.epoch, &before, now);
-        for t in &image.tail {
-            // Recovery has read this record intact; if it is unreadable now, it is left out and readers report its seq as missing.
+        for t in &recovered.tail {
+            // Recovery read this record intact. If it is unreadable now, it is skipped and readers report it as
+            // missing.
             let len = t.header.record_bytes();
             let b = scan::read(&*t.file, t.at, len);
             if b.len() < len {
@@ -225,7 +238,7 @@ impl Inner {
         }
         file.write_all_at(&group.buf, group.base)?;
         if let Some(new_header) = new_header {
-            // Written last, because only now it is known; the name comes after the sync, so a reader may rely on it.
+            // The size is known only now. The rename follows the sync, so a reader may rely on this field.
             file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..new_header }.bytes(), 0)?;
         }
         file.sync_data()?;
@@ -245,16 +258,16 @@ impl Inner {
     }
 
     /// Replaces the state in memory with the recovered one, except cursors, which may have moved meanwhile.
-    fn take_over(&self, c: &mut Committer, image: RecoveredLog, begun: Option<Segment>) {
+    fn take_over(&self, c: &mut Committer, recovered: RecoveredLog, begun: Option<Segment>) {
         let mut intake = lock(&self.intake);
         let mut registry = lock(&self.registry);
-        let mut shown = lock(&self.shown);
-        let RecoveredLog { mut state, segments, tail, .. } = image;
+        let mut visible = lock(&self.visible);
+        let RecoveredLog { mut state, segments, tail, .. } = recovered;
         state.next_seq = state.next_seq.max(intake.totals.next_seq);
         let totals = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
-        // A tail that could not be copied is not shown.
+        // A tail that could not be copied stays hidden from readers.
         let hidden = tail.iter().map(|t| &t.header).find(|h| h.kind == kind::FRAME && begun.is_none());
-        let visible =
+        let visible_totals =
             hidden.map_or(totals, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
         for (uid, stored) in state.destinations {
             let synced = Some(stored.cursor);
@@ -263,17 +276,17 @@ impl Inner {
         intake.totals = totals;
         intake.marks = state.marks.clone();
         intake.group = Group::new(c.place, c.end, c.end, BytesMut::new());
-        shown.marks = state.marks;
-        shown.totals = visible;
-        shown.segments = segments;
-        shown.segments.extend(begun);
-        shown.chunks.clear();
-        shown.chunk_bytes = 0;
-        shown.notes.clear();
-        shown.rolls += 1;
-        let bytes = shown.bytes();
+        visible.marks = state.marks;
+        visible.totals = visible_totals;
+        visible.segments = segments;
+        visible.segments.extend(begun);
+        visible.chunks.clear();
+        visible.chunk_bytes = 0;
+        visible.known_positions.clear();
+        visible.rolls += 1;
+        let bytes = visible.bytes();
         self.space.set_used(&self.name, bytes);
-        self.synced_seq.store(visible.next_seq, Release);
+        self.synced_seq.store(visible_totals.next_seq, Release);
     }
 }
 

@@ -1,14 +1,15 @@
 //! The origin of a frame, and the watermarks that deduplicate by it.
 //!
-//! A [`Stream`] is a numbered source (an epoch of another node, a file, a probe start, a journal). A [`Watermark`] lists its stored ranges: the
-//! contiguous part and, rarely, separate ranges beyond it. The intake trims frames against watermarks. Invariant: origin and frame are one
-//! checksummed record, so nothing is stored twice. Limitation: a forgotten stream (a file not seen for 7 days, or beyond 65,536 files) is read again.
+//! A [`Stream`] is a numbered source (an epoch of another node, a file, a probe start, a journal). A [`Watermark`]
+//! lists its stored ranges: the contiguous part and, rarely, separate ranges beyond it. The intake trims frames against
+//! watermarks. Invariant: origin and frame are one checksummed record, so nothing is stored twice. Limitation: a
+//! forgotten stream (a file not seen for 7 days, or beyond 65,536 files) is read again.
 
 use crate::record::Epoch;
 use crate::wire::{Put, Take};
 use std::collections::BTreeMap;
 
-/// A random 128-bit name of one storage folder.
+/// The random 128-bit ID of a storage directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct NodeId(pub [u8; 16]);
 
@@ -18,12 +19,11 @@ impl std::fmt::Display for NodeId {
     }
 }
 
-/// A file as the probe knows it; the generation rises when it is truncated or replaced in place.
+/// Identifies a file of the probe. The generation increases when the file is truncated or replaced in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FileKey {
-    /// Opaque to the log.
+    /// An ID from the probe, which the WAL does not interpret.
     pub id: [u8; 16],
-    /// Counted by the probe.
     pub generation: u32,
 }
 
@@ -34,34 +34,31 @@ pub enum Origin {
     Gateway {
         /// The sending node.
         node: NodeId,
-        /// Which of its starts.
+        /// The sender's epoch that numbered the frame.
         epoch: Epoch,
-        /// Its number there.
+        /// The sequence number on the sending node.
         seq: u64,
     },
     /// Bytes of a log file.
     LogBytes {
-        /// Which file.
         file: FileKey,
-        /// First byte in the source.
+        /// The offset of the first byte in the file.
         offset: u64,
-        /// Bytes in the source (not of the payload).
+        /// The length in the file, which may differ from that of the payload.
         len: u64,
     },
     /// A window of stacks.
     Stack {
-        /// Random name of the probe's start.
+        /// The random ID of the probe's start.
         start: [u8; 16],
-        /// Number within it.
         seq: u64,
     },
     /// An entry of the system journal.
     Journal {
-        /// Which journal (its sequence-number id).
+        /// The ID of the journal.
         journal: [u8; 16],
-        /// Number within it.
         seq: u64,
-        /// The journal's own cursor text, to resume at; at most 255 bytes.
+        /// The journal's own cursor, at which reading resumes. At most 255 bytes are stored.
         cursor: String,
     },
 }
@@ -82,7 +79,7 @@ pub enum Stream {
 const CURSOR_TEXT_MAX: usize = 255;
 
 impl Origin {
-    /// Its stream and the half-open range it covers there.
+    /// Returns the stream and the half-open range that the frame covers in it.
     pub fn range(&self) -> (Stream, u64, u64) {
         match self {
             Origin::Gateway { node, epoch, seq } => (Stream::Gateway(*node, *epoch), *seq, seq.saturating_add(1)),
@@ -92,7 +89,7 @@ impl Origin {
         }
     }
 
-    /// Text stored with the watermark: the journal's cursor.
+    /// The text that is stored with the watermark, which is the journal's cursor.
     pub(crate) fn text(&self) -> &str {
         match self {
             Origin::Journal { cursor, .. } => cursor,
@@ -187,37 +184,37 @@ impl Stream {
     }
 }
 
-/// The stored part of a stream: disjoint half-open ranges, ascending.
+/// The stored part of a stream, as disjoint half-open ranges in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Watermark {
-    /// The first is the contiguous part; the others come after gaps.
+    /// The first range is the contiguous part. The others follow gaps.
     pub ranges: Vec<(u64, u64)>,
-    /// When the stream was last appended to, unix nanoseconds.
+    /// The time of the last append to the stream, in Unix nanoseconds.
     pub touched_at: u64,
-    /// The journal cursor of the highest entry held.
+    /// The journal cursor of the highest stored entry.
     pub text: String,
 }
 
 impl Watermark {
-    /// End of the contiguous part: where a sender continues.
+    /// The end of the contiguous part, where a sender continues.
     pub fn contiguous_end(&self) -> Option<u64> {
         self.ranges.first().map(|r| r.1)
     }
-    /// End of the last range.
+    /// The end of the last range.
     pub fn end(&self) -> Option<u64> {
         self.ranges.last().map(|r| r.1)
     }
-    /// Whether all of `[from, to)` is held.
+    /// Whether all of `[from, to)` is stored.
     pub fn covers(&self, from: u64, to: u64) -> bool {
         self.ranges.iter().any(|&(a, b)| a <= from && to <= b)
     }
-    /// The stream begins at `first`: an empty contiguous part, if what is held begins later.
+    /// Sets the start of the stream. If the stored ranges begin later, this adds an empty contiguous part.
     pub(crate) fn begin(&mut self, first: u64) {
         if self.ranges.first().is_none_or(|r| first < r.0) {
             self.ranges.insert(0, (first, first));
         }
     }
-    /// Adds `[from, to)`; touching ranges become one.
+    /// Adds `[from, to)`, merging adjacent and overlapping ranges.
     pub(crate) fn add(&mut self, from: u64, to: u64) {
         if from >= to {
             return;
@@ -248,7 +245,6 @@ impl Watermark {
     }
 }
 
-/// Watermarks of all streams.
 pub(crate) type Watermarks = BTreeMap<Stream, Watermark>;
 
 /// A received range, to be added to the watermarks.
@@ -301,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn every_origin_reads_back() {
+    fn every_origin_round_trips() {
         let epoch = Epoch { counter: 1, random: 2 };
         for o in [
             Origin::Gateway { node: NodeId([1; 16]), epoch, seq: 9 },

@@ -1,7 +1,8 @@
-//! Reads a WAL: from memory without a copy near its end, from the disk with checksums further behind.
+//! Reads a WAL. Recent frames come from memory without a copy, and older ones from the disk with checksum verification.
 //!
-//! It sees nothing past the synced end, reads a seq once, and never stops at damage: what could not be read comes back as a range of seqs in front of
-//! the frames that follow it. Limitation: a payload handed out keeps the whole group it is in alive.
+//! A reader sees nothing past the synced end, reads each sequence number once, and never stops at damage. Unreadable
+//! frames are returned as a range before the frames that follow them. Limitation: a returned payload keeps its whole
+//! group in memory.
 
 use crate::disk::DiskFile;
 use crate::group::FramePosition;
@@ -20,34 +21,32 @@ use std::sync::Arc;
 /// A frame as it was appended.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// Its number.
     pub seq: u64,
-    /// The start that gave the number.
+    /// The epoch that assigned the sequence number.
     pub epoch: Epoch,
-    /// Records inside.
+    /// The number of records in the payload.
     pub items: u32,
-    /// How the payload is stored.
     pub codec: Codec,
-    /// Length once decoded.
+    /// The length of the payload after decompression.
     pub raw_len: u32,
-    /// Nodes passed.
+    /// The number of gateways that the frame has passed.
     pub hops: u8,
-    /// Unix nanoseconds.
+    /// The time in Unix nanoseconds.
     pub appended_at: u64,
-    /// Its position in the source.
+    /// The frame's position in its source.
     pub origin: Option<Origin>,
-    /// Destinations that need it no more ("kind/name").
+    /// The IDs ("kind/name") of the destinations that no longer need the frame.
     pub done: Vec<String>,
-    /// Items of all frames before it.
+    /// The number of records in all earlier frames.
     pub items_before: u64,
-    /// XXH3-128 of the payload as stored.
+    /// The XXH3-128 of the payload as stored.
     pub hash: u128,
-    /// As stored.
+    /// The payload as stored, which may be compressed.
     pub payload: Bytes,
 }
 
 impl Frame {
-    /// Out of a record; `ext` is what [`record::read_ext`] gave.
+    /// Builds a frame from a record's header, the result of [`record::read_ext`], and the payload.
     pub(crate) fn of(h: &Header, (origin, done): (Option<Origin>, Vec<String>), payload: Bytes) -> Frame {
         Frame {
             seq: h.seq,
@@ -76,66 +75,62 @@ impl Frame {
     }
 }
 
-/// Why frames are missing.
+/// The reason why frames are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
-    /// A checksum was wrong, or bytes or whole files were gone.
+    /// A checksum was wrong, or bytes or whole files were missing.
     Damaged,
-    /// The log deleted the segment before this reader came to it; no destination needed it.
+    /// The WAL deleted the segment before this reader reached it, because no destination needed it.
     Deleted,
 }
 
-/// Frames that are permanently missing.
+/// The frames `[from, to)`, which are permanently missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Skipped {
-    /// First missing seq.
     pub from: u64,
-    /// Behind the last.
     pub to: u64,
-    /// Records in them, where that is known.
+    /// The number of records in the frames, as far as it is known.
     pub items: u64,
-    /// Why.
     pub why: SkipReason,
 }
 
-/// What one read gave. `skipped` is before `frames`. Both empty: caught up with the synced end.
+/// The result of one read. Both lists are empty if the reader has caught up with the synced end.
 #[derive(Clone, Debug, Default)]
 pub struct ReadBatch {
-    /// In seq order, each seq once.
+    /// The frames in sequence order, each once.
     pub frames: Vec<Frame>,
-    /// Ranges that could not be read, in front of `frames`.
+    /// The ranges that could not be read. They precede `frames`.
     pub skipped: Vec<Skipped>,
 }
 
-/// A segment could not be opened. The position is unchanged; try again later.
+/// A segment could not be opened. The position is unchanged, so the read can be retried.
 #[derive(Debug, thiserror::Error)]
-#[error("log {log}: segment {segment} cannot be opened: {source}")]
+#[error("cannot open segment {segment} of the {log} WAL: {source}")]
 pub struct ReadError {
-    /// Which log.
     pub log: String,
-    /// Which file.
+    /// The file name.
     pub segment: String,
-    /// The system's error.
     pub source: std::io::Error,
 }
 
-/// Reads a log from a seq on. Cheap to make; holds one file handle while it is behind.
+/// Reads a WAL from a sequence number on. It is cheap to create, and holds one file handle while it reads from disk.
 pub struct Reader {
     inner: Arc<Inner>,
     next: u64,
-    /// Items before `next`, once known.
+    /// The number of records before `next`, once it is known.
     items: Option<u64>,
     /// Payload bytes up to the end of the last frame that was read.
     bytes: u64,
-    /// A search passes the same frames repeatedly, so it neither counts damage nor notes positions.
+    /// A search passes the same frames repeatedly, so it neither counts damage nor records positions.
     is_search: bool,
     disk: Option<SegmentCursor>,
-    /// Unreadable bytes were passed since the last whole frame.
+    /// Whether unreadable bytes were skipped since the last intact frame.
     gap_ahead: bool,
     kept: Option<Box<ScannedRecord>>,
-    /// Segments opened since the last frame: none is opened twice for the same seq.
+    /// The segments opened since the last frame, so that none is opened twice for the same sequence number.
     tried: Vec<u64>,
-    /// Where the last read of a group in memory stopped: the group's first seq, the next record in it.
+    /// The position at which the last read from memory stopped: the group's first sequence number and the offset of its
+    /// next record.
     resume: (u64, usize),
 }
 
@@ -146,14 +141,14 @@ struct SegmentCursor {
     nonce: u64,
 }
 
-/// What to do at a reader's position.
+/// The source of the frames at a reader's position.
 enum ReadSource {
     CaughtUp { next: u64, items: u64 },
     Memory(Arc<SyncedGroup>),
     Disk(DiskPosition),
 }
 
-/// A place in a segment file.
+/// A position in a segment file.
 struct DiskPosition {
     segment: u64,
     nonce: Option<u64>,
@@ -163,9 +158,9 @@ struct DiskPosition {
 }
 
 impl Log {
-    /// A reader that begins at `from` (a cursor's seq; 0 is the oldest frame held).
+    /// Returns a reader that begins at `from`, usually a cursor's sequence number. 0 selects the oldest stored frame.
     pub fn reader(&self, from: u64) -> Reader {
-        // If the frames at a cursor are lost, only the cursor still tells how many records came before them.
+        // If the frames at a cursor are lost, only the cursor still records how many records came before them.
         let registry = lock(&self.0.registry);
         let items = registry.by_uid.values().filter(|d| d.cursor.seq == from).map(|d| d.cursor.items).max();
         Reader {
@@ -188,7 +183,7 @@ impl Log {
 }
 
 impl Reader {
-    /// The seq that the next frame has at least.
+    /// The lowest sequence number that the next frame can have.
     pub fn position(&self) -> u64 {
         self.next
     }
@@ -197,18 +192,19 @@ impl Reader {
         self.bytes
     }
 
-    /// Synced payload bytes from its position on. None: it is too far behind to tell without the disk.
+    /// Returns the synced payload bytes from the reader's position on, or `None` if that would require reading the
+    /// disk.
     pub fn unread_bytes(&self) -> Option<u64> {
-        let shown = lock(&self.inner.shown);
-        shown.place(self.next).map(|place| shown.totals.bytes.saturating_sub(place.bytes_before))
+        let visible = lock(&self.inner.visible);
+        visible.place(self.next).map(|place| visible.totals.bytes.saturating_sub(place.bytes_before))
     }
 
-    /// Frames up to about `max_bytes` of payload, at least one if there is any.
+    /// Reads frames with about `max_bytes` of payload, and at least one frame if there is any.
     pub fn read(&mut self, max_bytes: usize) -> Result<ReadBatch, ReadError> {
         let mut batch = ReadBatch::default();
         let mut bytes_left = max_bytes;
         loop {
-            let more = match self.here() {
+            let more = match self.next_source() {
                 ReadSource::CaughtUp { next, items } => {
                     self.caught_up(next, items, &mut batch);
                     false
@@ -223,30 +219,30 @@ impl Reader {
         Ok(batch)
     }
 
-    fn here(&mut self) -> ReadSource {
-        let shown = lock(&self.inner.shown);
+    fn next_source(&mut self) -> ReadSource {
+        let visible = lock(&self.inner.visible);
         if self.next == 0
-            && let Some(oldest) = shown.segments.first()
+            && let Some(oldest) = visible.segments.first()
         {
             (self.next, self.items) = (oldest.first_seq, Some(oldest.items_before));
         }
-        if self.next >= shown.totals.next_seq {
-            return ReadSource::CaughtUp { next: shown.totals.next_seq, items: shown.totals.items };
+        if self.next >= visible.totals.next_seq {
+            return ReadSource::CaughtUp { next: visible.totals.next_seq, items: visible.totals.items };
         }
         // A group in memory serves the position if it begins with or contains it. Older frames are on disk only.
-        let i = shown.chunks.partition_point(|c| c.next_seq <= self.next);
-        if let Some(chunk) = shown.chunks.get(i)
+        let i = visible.chunks.partition_point(|c| c.next_seq <= self.next);
+        if let Some(chunk) = visible.chunks.get(i)
             && self.kept.is_none()
             && (i > 0 || chunk.first_seq <= self.next)
         {
             self.disk = None;
             return ReadSource::Memory(chunk.clone());
         }
-        self.disk_place(&shown)
+        self.disk_source(&visible)
     }
 
-    fn disk_place(&self, shown: &VisibleState) -> ReadSource {
-        let s = &shown.segments;
+    fn disk_source(&self, visible: &VisibleState) -> ReadSource {
+        let s = &visible.segments;
         let current = self.disk.as_ref().and_then(|d| s.iter().find(|x| x.n == d.segment));
         if let (Some(disk), Some(x)) = (&self.disk, current)
             && (disk.scanner.at < x.end || self.kept.is_some())
@@ -260,18 +256,18 @@ impl Reader {
             });
         }
         let behind = self.disk.as_ref().map_or(0, |d| d.segment);
-        let fresh = |x: &&Segment| x.end > 0 && x.n != behind && !self.tried.contains(&x.n);
-        let holds = s.iter().rev().filter(fresh).find(|x| x.first_seq <= self.next && self.next < x.upper);
-        let next = || s.iter().filter(fresh).find(|x| x.n > behind && x.upper > self.next);
+        let is_untried = |x: &&Segment| x.end > 0 && x.n != behind && !self.tried.contains(&x.n);
+        let holds = s.iter().rev().filter(is_untried).find(|x| x.first_seq <= self.next && self.next < x.upper);
+        let next = || s.iter().filter(is_untried).find(|x| x.n > behind && x.upper > self.next);
         let Some(x) = holds.or_else(next) else {
-            return ReadSource::CaughtUp { next: shown.totals.next_seq, items: shown.totals.items };
+            return ReadSource::CaughtUp { next: visible.totals.next_seq, items: visible.totals.items };
         };
         let point = x.points.iter().rev().find(|p| p.seq <= self.next);
         let at = point.map_or(x.data_at, |p| p.offset);
         ReadSource::Disk(DiskPosition { segment: x.n, nonce: x.nonce, at, end: x.end, known: point.copied() })
     }
 
-    /// Everything synced has been passed; if the end of it was unreadable, report it.
+    /// Moves to the synced end, and reports the frames before it if they were unreadable.
     fn caught_up(&mut self, next: u64, items: u64, batch: &mut ReadBatch) {
         if self.next < next && batch.frames.is_empty() {
             let lost = items.saturating_sub(self.items.unwrap_or(items));
@@ -289,7 +285,7 @@ impl Reader {
         let is_needed = oldest_needed(registry.by_uid.values(), &self.inner.evictable).is_some_and(|c| c.seq < to);
         let mut cursors: Vec<Cursor> = registry.by_uid.values().map(|d| d.cursor).collect();
         drop(registry);
-        let deleted = !is_needed && lock(&self.inner.shown).segments.first().is_some_and(|s| to <= s.first_seq);
+        let deleted = !is_needed && lock(&self.inner.visible).segments.first().is_some_and(|s| to <= s.first_seq);
         self.count_damage(if deleted { "deleted" } else { "frames" });
         let why = if deleted { SkipReason::Deleted } else { SkipReason::Damaged };
         cursors.sort_by_key(|cursor| cursor.seq);
@@ -307,7 +303,7 @@ impl Reader {
 
     fn count_damage(&self, kind: &'static str) {
         if !self.is_search {
-            lock(&self.inner.shown).count(kind);
+            lock(&self.inner.visible).count(kind);
         }
     }
 
@@ -342,7 +338,7 @@ impl Reader {
     ) -> Result<bool, ReadError> {
         let &DiskPosition { segment, nonce, at, end, known } = on_disk;
         let Some(nonce) = nonce else {
-            // Neither header nor marker is readable: skip the whole segment as a hole.
+            // Neither the header nor a marker is readable, so the whole segment is a hole.
             self.gap_ahead = true;
             self.count_damage("segments");
             self.tried.push(segment);
@@ -350,12 +346,13 @@ impl Reader {
         };
         if self.disk.as_ref().is_none_or(|d| d.segment != segment) {
             let opened = self.open(segment, nonce, at, end);
-            let gone = opened.as_ref().is_err_and(|e| e.source.kind() == ErrorKind::NotFound);
-            if opened.is_ok() || gone {
+            let is_deleted = opened.as_ref().is_err_and(|e| e.source.kind() == ErrorKind::NotFound);
+            if opened.is_ok() || is_deleted {
                 self.tried.push(segment);
             }
-            if gone {
-                // Deleted since the table was read: its frames are reported as missing with the next frame.
+            if is_deleted {
+                // The segment was deleted after the table was read. Its frames are reported as missing with the next
+                // frame.
                 return Ok(true);
             }
             let mut disk = opened?;
@@ -369,7 +366,7 @@ impl Reader {
         while *bytes_left > 0 {
             let Some(r) = self.step(end) else { break };
             if r.header.seq < self.next {
-                // Already read, or below the requested position.
+                // The frame was already read, or is below the requested position.
                 self.items = Some(self.items.unwrap_or(0).max(r.header.items_before + u64::from(r.header.items)));
                 continue;
             }
@@ -385,8 +382,8 @@ impl Reader {
             self.take(header, &ext, payload, batch, bytes_left);
         }
         if !self.is_search {
-            let mut shown = lock(&self.inner.shown);
-            first.into_iter().chain(last).for_each(|p| shown.note(p));
+            let mut visible = lock(&self.inner.visible);
+            first.into_iter().chain(last).for_each(|p| visible.remember_position(p));
         }
         Ok(true)
     }
@@ -417,7 +414,7 @@ impl Reader {
         Ok(SegmentCursor { segment, scanner, file, nonce })
     }
 
-    /// The next whole frame of the open segment; `None` at its end.
+    /// Returns the next intact frame of the open segment, or `None` at its end.
     fn step(&mut self, end: u64) -> Option<Box<ScannedRecord>> {
         if let Some(kept) = self.kept.take() {
             return Some(kept);
@@ -434,14 +431,15 @@ impl Reader {
                 ScanStep::Bad { .. } => {
                     self.gap_ahead = true;
                     if !self.is_search {
-                        lock(&self.inner.shown).count("stretches");
+                        lock(&self.inner.visible).count("stretches");
                     }
                 }
             }
         }
     }
 
-    /// Checks for a gap between the last frame and this one. False: frames already in the batch are returned first.
+    /// Reports a gap between the last frame and this one. Returns false if the frames in the batch must be returned
+    /// first.
     fn check_gap(&mut self, h: &Header, batch: &mut ReadBatch) -> bool {
         let lost = h.items_before.saturating_sub(self.items.unwrap_or(h.items_before));
         if h.seq > self.next && (self.gap_ahead || lost > 0) {
@@ -468,7 +466,8 @@ fn point(offset: u64, h: &Header) -> FramePosition {
     FramePosition { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
 }
 
-/// Offset and header of each frame in a written group. The bytes never left memory, so they are not checked again.
+/// Returns the offset and header of each frame in a written group. The bytes never left memory, so they are not checked
+/// again.
 pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
     frames_from(chunk, chunk.records_at)
 }
@@ -482,10 +481,10 @@ fn frames_from(chunk: &SyncedGroup, from: usize) -> impl Iterator<Item = (usize,
                 continue;
             }
             let header = record::peek(&b[at..])?;
-            let here = at;
+            let offset = at;
             at += header.record_bytes();
             if header.kind == kind::FRAME {
-                return Some((here, header));
+                return Some((offset, header));
             }
         }
         None

@@ -1,8 +1,8 @@
-//! One WAL record: a header with length and position, and a payload, each with a checksum.
+//! Encodes and decodes WAL records. A record has a header and a payload, each with a checksum.
 //!
-//! Invariant: both CRC32Cs are seeded with the segment's random nonce and the offset, so neither a log line that looks like a record nor a stale disk
-//! block passes as one. The layout is in `docs/wire.md`. Limitation: a CRC is not a signature; any process that can write the folder can write
-//! records.
+//! Invariant: both CRC32Cs are seeded with the segment's random nonce and the offset, so neither a log line that looks
+//! like a record nor a stale disk block is accepted as one. The layout is in `docs/wire.md`. Limitation: a CRC is not a
+//! signature, so any process that can write to the directory can forge records.
 
 use crate::origin::Origin;
 use crate::wire::{Put, Take};
@@ -10,15 +10,15 @@ use bytes::BytesMut;
 
 pub(crate) const MAGIC: [u8; 4] = *b"BHr1";
 pub(crate) const MARKER_MAGIC: [u8; 8] = *b"BHsync1\n";
-/// Bytes of a record header without its extension.
+/// The size of a record header without its extension.
 pub(crate) const HEADER_BYTES: usize = 104;
-/// Bytes of a sync marker.
+/// The size of a sync marker.
 pub(crate) const MARKER_BYTES: usize = 80;
-/// Largest distance between sync markers; it bounds the loss after damage.
+/// The maximum distance between sync markers. It bounds the loss after damage.
 pub(crate) const MARKER_EVERY_BYTES: u64 = 64 * 1024;
-/// Largest payload of one record; a length above it is damage, never an allocation.
+/// The maximum payload of one record. A greater length is treated as damage, and no memory is allocated for it.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Version written into every record.
+/// The version that is written into every record.
 pub(crate) const VERSION: u8 = 1;
 
 /// Record types. Unknown ones are skipped.
@@ -33,7 +33,6 @@ pub(crate) mod kind {
 /// How a payload is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Codec {
-    /// Uncompressed.
     #[default]
     Raw,
     /// One LZ4 block; `raw_len` is the length after decompression.
@@ -56,12 +55,12 @@ impl Codec {
     }
 }
 
-/// Start counter and 64 random bits: makes frame ids of a cloned disk unique. Carried by every record.
+/// A start counter and 64 random bits, which make frame IDs unique even on a cloned disk. Every record stores one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Epoch {
-    /// Starts of this folder, counted from 1.
+    /// The number of starts on this storage directory, from 1.
     pub counter: u64,
-    /// Generated at the start.
+    /// A random number that is generated at each start.
     pub random: u64,
 }
 
@@ -74,14 +73,14 @@ pub(crate) struct Header {
     pub(crate) hops: u8,
     pub(crate) payload_len: u32,
     pub(crate) ext_len: u16,
-    /// Offset of this segment that was synced when the record was written.
+    /// The synced offset of the segment when the record was written.
     pub(crate) synced: u64,
     pub(crate) seq: u64,
     pub(crate) epoch: Epoch,
     pub(crate) items: u32,
     pub(crate) raw_len: u32,
     pub(crate) appended_at: u64,
-    /// Items and payload bytes of all frames ever appended before this one.
+    /// This field and the next count the records and payload bytes of all earlier frames.
     pub(crate) items_before: u64,
     pub(crate) bytes_before: u64,
     pub(crate) hash: u128,
@@ -89,7 +88,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// Bytes of the whole record.
+    /// The size of the whole record.
     pub(crate) fn record_bytes(&self) -> usize {
         HEADER_BYTES + self.ext_len as usize + self.payload_len as usize
     }
@@ -103,8 +102,9 @@ pub(crate) fn seed(nonce: u64, offset: u64) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), &offset.to_le_bytes())
 }
 
-/// Writes a record at the end of `buf`, which is at `offset` in a segment with `nonce`. The payload is copied once and summed in place.
-/// `header.{payload_len, ext_len, payload_crc}` are filled in here; the hash too, when `rehash` signals that the payload is new.
+/// Appends a record to `buf`. `at` is the segment's nonce and the record's offset in it. The payload is copied once and
+/// checksummed in place. `header.{payload_len, ext_len, payload_crc}` are computed here, and so is the hash if `rehash`
+/// is set.
 pub(crate) fn write(buf: &mut BytesMut, at: (u64, u64), header: &Header, ext: &[u8], parts: &[&[u8]], rehash: bool) {
     let (nonce, offset) = at;
     let start = buf.len();
@@ -139,12 +139,12 @@ pub(crate) fn write(buf: &mut BytesMut, at: (u64, u64), header: &Header, ext: &[
     buf[start + 100..start + 104].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Over the fixed part without the checksum itself, then the extension.
+/// Computes the checksum over the fixed part, without the checksum field, and the extension.
 fn header_crc(sum: u32, header_and_ext: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(sum, &header_and_ext[..100]), &header_and_ext[HEADER_BYTES..])
 }
 
-/// Fields of a header at the front of `b`, unchecked. `None`: it cannot be a header.
+/// Parses the header at the start of `b` without verifying its checksum. Returns `None` if it cannot be a header.
 pub(crate) fn peek(b: &[u8]) -> Option<Header> {
     let mut t = Take(b.get(..HEADER_BYTES)?);
     if t.array::<4>()? != MAGIC {
@@ -180,7 +180,7 @@ pub(crate) fn peek(b: &[u8]) -> Option<Header> {
     })
 }
 
-/// A header whose own checksum is right at this place. `b` must reach past the extension.
+/// Returns the header if its checksum is valid for this nonce and offset. `b` must include the extension.
 pub(crate) fn check_header(b: &[u8], nonce: u64, offset: u64) -> Option<Header> {
     let header = peek(b)?;
     let whole = b.get(..header.payload_at())?;
@@ -188,12 +188,12 @@ pub(crate) fn check_header(b: &[u8], nonce: u64, offset: u64) -> Option<Header> 
     (header_crc(seed(nonce, offset), whole) == stored).then_some(header)
 }
 
-/// Whether the payload of a checked header is what was written.
+/// Whether the payload matches the checksum in a verified header.
 pub(crate) fn check_payload(header: &Header, payload: &[u8], nonce: u64, offset: u64) -> bool {
     crc32c::crc32c_append(seed(nonce, offset), payload) == header.payload_crc
 }
 
-/// Origin and done set, the extension of a frame. Done: ids ("kind/name") that need this frame no more.
+/// Encodes a frame's extension: the origin, and the IDs of the destinations that no longer need the frame.
 pub(crate) fn write_ext(origin: Option<&Origin>, done: &[impl AsRef<str>]) -> Vec<u8> {
     let mut ext = Vec::new();
     if origin.is_none() && done.is_empty() {
@@ -207,7 +207,7 @@ pub(crate) fn write_ext(origin: Option<&Origin>, done: &[impl AsRef<str>]) -> Ve
     ext
 }
 
-/// The reverse of [`write_ext`]. `None`: written by a later version, or by a fault of ours.
+/// Decodes the result of [`write_ext`]. Returns `None` if a later version or a bug wrote something else.
 pub(crate) fn read_ext(ext: &[u8]) -> Option<(Option<Origin>, Vec<String>)> {
     if ext.is_empty() {
         return Some((None, Vec::new()));
@@ -222,14 +222,14 @@ pub(crate) fn read_ext(ext: &[u8]) -> Option<(Option<Origin>, Vec<String>)> {
     Some((origin, done))
 }
 
-/// A sync marker between records: names its segment and place without needing anything else to be readable.
+/// A sync marker between records. It identifies its segment and offset even if nothing else is readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) nonce: u64,
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     pub(crate) synced: u64,
-    /// The next frame's seq, and the items of all frames before it.
+    /// This field and the next are the next frame's sequence number and the number of records before it.
     pub(crate) next_seq: u64,
     pub(crate) items_before: u64,
     /// The previous segment and its end, repeated from the segment header in case that is lost.
@@ -249,7 +249,7 @@ impl Marker {
         }
         b.u32(0);
         b.u32(crc32c::crc32c(&b));
-        b.try_into().expect("eight bytes, eight numbers and two halves are 80")
+        b.try_into().expect("the fields of a marker add up to MARKER_BYTES")
     }
 
     pub(crate) fn read(b: &[u8]) -> Option<Marker> {
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_valid_in_one_place_only() {
+    fn a_record_is_valid_only_at_its_own_position() {
         let origin = Origin::LogBytes { file: FileKey { id: [7; 16], generation: 2 }, offset: 10, len: 20 };
         let ext = write_ext(Some(&origin), &["loki/a".to_string()]);
         let mut buf = BytesMut::new();
@@ -312,14 +312,14 @@ mod tests {
             read_ext(&buf[HEADER_BYTES..read.payload_at()]).unwrap(),
             (Some(origin), vec!["loki/a".to_string()])
         );
-        assert!(check_header(&buf, 42, 1001).is_none(), "another offset");
-        assert!(check_header(&buf, 43, 1000).is_none(), "another segment");
+        assert!(check_header(&buf, 42, 1001).is_none(), "the record must be invalid at another offset");
+        assert!(check_header(&buf, 43, 1000).is_none(), "the record must be invalid in another segment");
         for bit in 0..buf.len() * 8 {
             let mut bad = buf.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             let whole = check_header(&bad, 42, 1000)
                 .is_some_and(|h| h.record_bytes() == bad.len() && check_payload(&h, &bad[h.payload_at()..], 42, 1000));
-            assert!(!whole, "bit {bit} flipped and nothing noticed");
+            assert!(!whole, "flipping bit {bit} was not detected");
         }
     }
 

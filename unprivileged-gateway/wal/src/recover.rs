@@ -1,9 +1,10 @@
 //! Recovers the state of a WAL.
 //!
-//! Segment headers record where earlier segments end. The newest whole snapshot is the state; frames and state records behind it are replayed. Below
-//! a stated synced offset a hole is damage; above the last one is the tail, which no reader may see before it has been copied and synced again. Only
-//! the last segment is read, so that a restart costs the same whatever the backlog. Limitation: damage in older segments is found by their readers,
-//! not here.
+//! Segment headers record where earlier segments end. Recovery starts from the newest intact snapshot and replays the
+//! frames and state records after it. A hole below a recorded synced offset is damage. The bytes above the last such
+//! offset are the tail, which no reader may see before it has been copied and synced again. Only the last segment is
+//! read, so the time of a restart does not depend on the backlog. Limitation: damage in older segments is found only
+//! when they are read.
 
 use crate::disk::{Disk, DiskFile};
 use crate::group::{FramePosition, POINT_EVERY_BYTES};
@@ -17,69 +18,67 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// Name of the segment that is being written by a recovery.
+/// The name of the segment while recovery writes it.
 pub(crate) const TEMPORARY: &str = "new.tmp";
 const HEADER_READ_BYTES: usize = 8 * 1024;
-/// Ranges listed in a report; more are counted.
+/// The maximum length of each list of ranges in a report.
 const RANGES_MAX: usize = 1_000;
 
-/// Seqs `from..to` that could not be read.
+/// The sequence numbers `from..to`, which could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeqRange {
-    /// First.
     pub from: u64,
-    /// Behind the last.
     pub to: u64,
 }
 
-/// In what condition the state was found.
+/// The condition in which recovery found the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum StateFound {
-    /// A new log.
+    /// The WAL is new.
     #[default]
     Empty,
-    /// The newest snapshot, and everything behind it.
+    /// The newest snapshot and everything after it are intact.
     Whole,
-    /// An older snapshot, or something behind it was unreadable: unknown destinations start at the oldest frame.
+    /// An older snapshot was used, or a record after the snapshot was unreadable. Unknown destinations start at the
+    /// oldest frame.
     PartlyDamaged,
-    /// None: every destination starts at the oldest frame.
+    /// No snapshot is readable. Unknown destinations start at the oldest frame.
     Lost,
 }
 
-/// What recovery found and did.
+/// The report of a recovery.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
-    /// In what condition the state was.
     pub state: StateFound,
-    /// Segments held before this start.
+    /// The number of segments before this start.
     pub segments: usize,
-    /// Frames above the last stated synced offset, copied into the new segment.
+    /// The number of frames above the last recorded synced offset, which were copied into the new segment.
     pub tail_frames: u64,
-    /// Unreadable in the tail: may have been acknowledged. The numbers are not given again.
+    /// Unreadable frames in the tail. They may have been acknowledged, so their numbers are not reused.
     pub torn: Vec<SeqRange>,
-    /// Unreadable below a synced offset, as far as recovery had to read, or missing before the oldest segment.
+    /// Frames that are unreadable below a synced offset, as far as recovery read, or missing before the oldest segment.
     pub damaged: Vec<SeqRange>,
-    /// Unreadable bytes behind `torn` and `damaged`.
+    /// The number of unreadable bytes in `torn` and `damaged`.
     pub unreadable_bytes: u64,
-    /// Registered destinations with what waits for them.
+    /// The registered destinations with their backlogs.
     pub waiting: Vec<(DestinationId, Waiting)>,
-    /// Why nothing is accepted, if so.
+    /// The reason why the intake is closed, if it is.
     pub closed: Option<String>,
 }
 
-/// A segment as the log and its readers know it.
+/// An entry of the segment table.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub(crate) n: u64,
-    /// `None`: neither segment header nor marker can be read.
+    /// The nonce, or `None` if neither the segment header nor a marker is readable.
     pub(crate) nonce: Option<u64>,
-    /// Where to begin reading.
+    /// The offset at which reading begins.
     pub(crate) data_at: u64,
-    /// Readers see nothing past it.
+    /// The offset at which readers stop.
     pub(crate) end: u64,
     pub(crate) file_bytes: u64,
     pub(crate) first_seq: u64,
-    /// Behind the last seq it may hold.
+    /// The exclusive upper bound of the segment's sequence numbers.
     pub(crate) upper: u64,
     pub(crate) items_before: u64,
     pub(crate) bytes_before: u64,
@@ -94,7 +93,7 @@ pub(crate) struct UnsyncedRecord {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) at: u64,
     pub(crate) header: Header,
-    /// The source range that it covers. It counts once the record is known to be synced, or has been copied.
+    /// The source range that the record covers. It counts once the record is known to be synced, or has been copied.
     pub(crate) seen: Option<ReceivedRange>,
 }
 
@@ -103,13 +102,13 @@ pub(crate) struct UnsyncedRecord {
 pub(crate) struct RecoveredLog {
     pub(crate) state: State,
     pub(crate) segments: Vec<Segment>,
-    /// Numbers of files that a power cut brought back after they were deleted.
+    /// The numbers of deleted segments that reappeared after a power cut.
     pub(crate) stale_numbers: Vec<u64>,
-    /// Segments below whose synced end a whole snapshot is stored: the base, as far as recovery has looked.
+    /// The segments known to have an intact, synced snapshot. Recovery checks only `base`.
     pub(crate) clean: Vec<u64>,
     /// The segment whose snapshot the state is based on.
     pub(crate) base: Option<u64>,
-    /// Highest segment number ever seen.
+    /// The highest segment number ever seen.
     pub(crate) newest: u64,
     pub(crate) tail: Vec<UnsyncedRecord>,
     pub(crate) frozen: Option<String>,
@@ -125,29 +124,29 @@ pub(crate) struct SegmentFile {
     pub(crate) data_at: u64,
 }
 
-/// Reads the folder; writes nothing except the removal of a leftover temporary file.
+/// Recovers the state from the disk. Its only change is to remove a leftover temporary file.
 pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     let names = disk.list()?;
     if names.iter().any(|n| n == TEMPORARY) {
-        // Left by an interrupted recovery: nothing in it was ever visible to a reader.
+        // An interrupted recovery left this file. Nothing in it was ever visible to a reader.
         let _ = disk.remove(TEMPORARY);
     }
     let mut numbers: Vec<u64> = names.iter().filter_map(|n| segment::number(n)).collect();
     numbers.sort_unstable();
-    let mut image = RecoveredLog { newest: numbers.last().copied().unwrap_or(0), ..RecoveredLog::default() };
+    let mut recovered = RecoveredLog { newest: numbers.last().copied().unwrap_or(0), ..RecoveredLog::default() };
     let mut segment_files = Vec::new();
     let mut ends = BTreeMap::new();
     for n in &numbers {
         segment_files.push(open_segment_file(disk, *n, &mut ends)?);
     }
-    drop_stale_segments(&mut segment_files, &mut image);
-    image.report.segments = segment_files.len();
+    drop_stale_segments(&mut segment_files, &mut recovered);
+    recovered.report.segments = segment_files.len();
     let base = find_base(&segment_files, &ends);
     let mut walk = Walk { state: State { next_seq: 1, ..State::default() }, ..Walk::default() };
     for (i, segment_file) in segment_files.iter().enumerate() {
         if let Some(h) = segment_file.header.as_ref().filter(|h| h.understood() != Compatibility::Fully) {
-            image.frozen.get_or_insert(format!(
-                "segment {} was written by a later version (masks {:#x}, {:#x}): run that version",
+            recovered.frozen.get_or_insert(format!(
+                "segment {} was written by a later version (masks {:#x}, {:#x}); upgrade the gateway to that version",
                 segment::name(segment_file.n),
                 h.read_safe,
                 h.must_understand
@@ -156,15 +155,15 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
         let stated = ends.get(&segment_file.n).copied();
         let known = base.is_some_and(|b| segment_file.n < b) && stated.is_some();
         let s = if known {
-            untouched(segment_file, stated.unwrap_or(0))
+            segment_from_header(segment_file, stated.unwrap_or(0))
         } else {
             walk.segment(segment_file, stated, base, i)
         };
-        image.segments.push(s);
+        recovered.segments.push(s);
     }
-    crate::full_disk::apply_markers(&names, image.newest, &mut walk.state);
-    finish(&mut image, walk, base, &segment_files);
-    Ok(image)
+    crate::full_disk::apply_markers(&names, recovered.newest, &mut walk.state);
+    finish(&mut recovered, walk, base, &segment_files);
+    Ok(recovered)
 }
 
 pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) -> io::Result<SegmentFile> {
@@ -183,7 +182,7 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
             segment_file.header = Some(header);
         }
         None => {
-            // The header is lost: a later marker still has the nonce and the end of the previous segment.
+            // The header is lost, but a marker still has the nonce and the end of the previous segment.
             let mut at = 0;
             while at < bytes && segment_file.nonce.is_none() {
                 let b = scan::read(&*segment_file.file, at, scan::WINDOW_BYTES);
@@ -203,22 +202,23 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
     Ok(segment_file)
 }
 
-/// A segment header names every earlier segment that was held; one it does not name had been deleted.
-fn drop_stale_segments(segment_files: &mut Vec<SegmentFile>, image: &mut RecoveredLog) {
-    let Some((newest, held)) = segment_files.iter().rev().find_map(|p| Some((p.n, p.header.as_ref()?.ends.clone())))
+/// Drops deleted segments that have reappeared. The newest header lists every earlier segment that existed when it was
+/// written.
+fn drop_stale_segments(segment_files: &mut Vec<SegmentFile>, recovered: &mut RecoveredLog) {
+    let Some((newest, listed)) = segment_files.iter().rev().find_map(|p| Some((p.n, p.header.as_ref()?.ends.clone())))
     else {
         return;
     };
     segment_files.retain(|p| {
-        let stale = p.n < newest && !held.contains_key(&p.n);
+        let stale = p.n < newest && !listed.contains_key(&p.n);
         if stale {
-            image.stale_numbers.push(p.n);
+            recovered.stale_numbers.push(p.n);
         }
         !stale
     });
 }
 
-/// The newest segment with a whole snapshot below its own stated end.
+/// Returns the newest segment that has an intact snapshot below its recorded end.
 fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option<u64> {
     segment_files.iter().rev().find(|p| snapshot(p, ends.get(&p.n).copied()).is_some()).map(|p| p.n)
 }
@@ -227,7 +227,7 @@ fn snapshot(segment_file: &SegmentFile, stated: Option<u64>) -> Option<State> {
     let end = stated.unwrap_or(segment_file.bytes);
     let mut scanner =
         Scanner::new(segment_file.file.clone(), segment_file.n, segment_file.nonce?, segment_file.data_at, end);
-    // At most: the rest of the header, a marker, a torn marker, the snapshot.
+    // The snapshot is preceded by at most the rest of the header, a marker and a torn marker.
     for _ in 0..4 {
         match scanner.next() {
             ScanStep::Record(r) if r.header.kind == kind::SNAPSHOT => return State::read(&r.payload),
@@ -238,8 +238,8 @@ fn snapshot(segment_file: &SegmentFile, stated: Option<u64>) -> Option<State> {
     None
 }
 
-/// A segment that recovery has no reason to read.
-fn untouched(segment_file: &SegmentFile, end: u64) -> Segment {
+/// Describes a segment from its header alone.
+fn segment_from_header(segment_file: &SegmentFile, end: u64) -> Segment {
     let h = segment_file.header.as_ref();
     Segment {
         n: segment_file.n,
@@ -257,12 +257,12 @@ fn untouched(segment_file: &SegmentFile, end: u64) -> Segment {
     }
 }
 
-/// A stretch that could not be read, and the seqs that are missing around it.
+/// An unreadable byte range, and the sequence numbers that are missing there.
 struct UnreadableRange {
     at: u64,
     bytes: u64,
     from: u64,
-    /// `None`: nothing readable follows in this segment.
+    /// The next readable sequence number, or `None` if nothing readable follows in this segment.
     to: Option<u64>,
 }
 
@@ -273,13 +273,14 @@ struct Walk {
     torn: Vec<SeqRange>,
     damaged: Vec<SeqRange>,
     unreadable: u64,
-    /// Trailing holes: (seq before the hole, bytes, in the tail).
+    /// The holes at the ends of segments: the first missing sequence number, the size, and whether the hole is in the
+    /// tail.
     open: Vec<(u64, u64, bool)>,
     frames_seen: bool,
     first_walked: Option<usize>,
-    /// Behind the snapshot that was taken as the base.
+    /// The offset after the base snapshot.
     snapshot_end: u64,
-    /// Segment -> behind its last whole record, the tail included.
+    /// The offset after the last intact record of each segment, including the tail.
     whole_ends: BTreeMap<u64, u64>,
 }
 
@@ -288,7 +289,7 @@ impl Walk {
         self.first_walked.get_or_insert(index);
         let synced_at_rename = segment_file.header.as_ref().map_or(0, |h| h.synced_before_rename);
         let end = stated.unwrap_or(segment_file.bytes.max(synced_at_rename));
-        let mut s = untouched(segment_file, end);
+        let mut s = segment_from_header(segment_file, end);
         let Some(nonce) = segment_file.nonce else {
             if segment_file.bytes > 0 && end > 0 {
                 self.open.push((self.state.next_seq, segment_file.bytes, true));
@@ -299,7 +300,7 @@ impl Walk {
         };
         let replay = base.is_none_or(|b| segment_file.n >= b);
         let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, end);
-        let mut expect = if segment_file.header.is_some() { s.first_seq } else { 0 };
+        let mut expected_seq = if segment_file.header.is_some() { s.first_seq } else { 0 };
         let (mut holes, mut synced): (Vec<UnreadableRange>, u64) = (Vec::new(), synced_at_rename);
         let first_tail = self.tail.len();
         loop {
@@ -308,13 +309,13 @@ impl Walk {
                 ScanStep::Marker(m) => {
                     synced = synced.max(m.synced);
                     close_hole(&mut holes, m.next_seq);
-                    expect = expect.max(m.next_seq);
+                    expected_seq = expected_seq.max(m.next_seq);
                     if s.first_seq == 0 {
                         (s.first_seq, s.items_before) = (m.next_seq, m.items_before);
                     }
                 }
                 ScanStep::Bad { from, to } => {
-                    holes.push(UnreadableRange { at: from, bytes: to - from, from: expect, to: None });
+                    holes.push(UnreadableRange { at: from, bytes: to - from, from: expected_seq, to: None });
                 }
                 ScanStep::Record(r) => {
                     self.whole_ends.insert(segment_file.n, scanner.at);
@@ -323,31 +324,31 @@ impl Walk {
                     if r.header.kind == kind::FRAME {
                         self.frames_seen = true;
                         note_point(&mut s, r.at, &r.header);
-                        expect = r.header.seq + 1;
-                        s.upper = s.upper.max(expect);
+                        expected_seq = r.header.seq + 1;
+                        s.upper = s.upper.max(expected_seq);
                     }
                     if replay {
                         self.replay(segment_file, &r, base);
                     }
                     if r.header.kind != kind::SNAPSHOT {
-                        let seen = seen_in(&r).filter(|_| replay);
+                        let seen = received_range(&r).filter(|_| replay);
                         let (file, header) = (segment_file.file.clone(), r.header.clone());
                         self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: r.at, header, seen });
                     }
                 }
             }
-            self.forget_synced(first_tail, stated.unwrap_or(synced));
+            self.remove_synced_from_tail(first_tail, stated.unwrap_or(synced));
         }
         let synced = stated.unwrap_or(synced);
-        self.forget_synced(first_tail, synced);
-        self.sort_holes(holes, synced);
-        self.look_beyond(segment_file, nonce, end);
+        self.remove_synced_from_tail(first_tail, synced);
+        self.classify_holes(holes, synced);
+        self.skip_numbers_past_end(segment_file, nonce, end);
         s.end = synced.min(end);
         s
     }
 
-    /// The tail is what is above the last stated synced offset of this segment.
-    fn forget_synced(&mut self, first: usize, synced: u64) {
+    /// Removes the records below `synced` from the tail, and applies their source ranges to the watermarks.
+    fn remove_synced_from_tail(&mut self, first: usize, synced: u64) {
         let keep = self.tail[first..].iter().position(|t| t.at >= synced).map_or(self.tail.len(), |i| first + i);
         for synced in self.tail.drain(first..keep) {
             if let Some(seen) = synced.seen {
@@ -380,15 +381,15 @@ impl Walk {
         self.count(h.seq, h.items_before, h.bytes_before);
     }
 
-    /// A record's running totals count all earlier ones, readable or not: a hole in the tail keeps its numbers and its items, so that readers report
-    /// them.
+    /// Raises the totals. A record's running totals include all earlier frames, readable or not, so a hole in the tail
+    /// keeps its sequence numbers and record count, and readers report it.
     fn count(&mut self, next_seq: u64, items: u64, bytes: u64) {
         let s = &mut self.state;
         (s.next_seq, s.items, s.bytes) = (s.next_seq.max(next_seq), s.items.max(items), s.bytes.max(bytes));
     }
 
     /// Records that a failed sync left past a segment's end are not read, but their numbers are not reused.
-    fn look_beyond(&mut self, segment_file: &SegmentFile, nonce: u64, end: u64) {
+    fn skip_numbers_past_end(&mut self, segment_file: &SegmentFile, nonce: u64, end: u64) {
         let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, end, segment_file.bytes);
         loop {
             match scanner.next() {
@@ -401,7 +402,7 @@ impl Walk {
         }
     }
 
-    fn sort_holes(&mut self, holes: Vec<UnreadableRange>, synced: u64) {
+    fn classify_holes(&mut self, holes: Vec<UnreadableRange>, synced: u64) {
         for hole in holes {
             let in_tail = hole.at >= synced;
             self.unreadable += hole.bytes;
@@ -418,7 +419,7 @@ impl Walk {
 }
 
 /// The source range covered by a frame's origin or by a gap record.
-fn seen_in(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
+fn received_range(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
     match r.header.kind {
         kind::FRAME => {
             let (origin, _) = record::read_ext(&r.ext)?;
@@ -446,37 +447,37 @@ fn note_point(s: &mut Segment, at: u64, h: &Header) {
     }
 }
 
-fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_files: &[SegmentFile]) {
+fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_files: &[SegmentFile]) {
     let cursors: Vec<_> = walk.state.destinations.values().map(|d| d.cursor).collect();
     for c in cursors {
         walk.count(c.seq, c.items, c.bytes);
     }
     // Skip as many sequence numbers as the unreadable bytes could have held.
-    let held: u64 = walk.open.iter().map(|(_, bytes, _)| bytes / HEADER_BYTES as u64 + 1).sum();
-    walk.state.next_seq += held;
+    let skipped: u64 = walk.open.iter().map(|(_, bytes, _)| bytes / HEADER_BYTES as u64 + 1).sum();
+    walk.state.next_seq += skipped;
     let (mut torn, mut damaged) = (std::mem::take(&mut walk.torn), std::mem::take(&mut walk.damaged));
     for (from, _, in_tail) in &walk.open {
         let list = if *in_tail { &mut torn } else { &mut damaged };
         list.push(SeqRange { from: (*from).max(1), to: walk.state.next_seq });
     }
-    if image.frozen.is_some() {
-        // Nothing can be copied, and nothing will ever be written: the tail is read in place.
-        walk.forget_synced(0, u64::MAX);
-        for s in &mut image.segments {
+    if recovered.frozen.is_some() {
+        // This WAL is never written, so the tail cannot be copied and is read in place.
+        walk.remove_synced_from_tail(0, u64::MAX);
+        for s in &mut recovered.segments {
             s.end = s.end.max(walk.whole_ends.get(&s.n).copied().unwrap_or(0));
         }
     }
-    // Frames in seq order, each once; state records keep their order behind them.
+    // Frames are sorted and deduplicated. State records follow them in their original order.
     let (mut frames, others): (Vec<_>, Vec<_>) = walk.tail.into_iter().partition(|t| t.header.kind == kind::FRAME);
     frames.sort_by_key(|t| t.header.seq);
     frames.dedup_by_key(|t| t.header.seq);
-    image.report.tail_frames = frames.len() as u64;
-    image.tail = frames.into_iter().chain(others).collect();
-    bound_upper(&mut image.segments, walk.first_walked, &walk.state);
-    image.clean =
-        image.segments.iter().filter(|s| Some(s.n) == base && s.end >= walk.snapshot_end).map(|s| s.n).collect();
+    recovered.report.tail_frames = frames.len() as u64;
+    recovered.tail = frames.into_iter().chain(others).collect();
+    bound_upper(&mut recovered.segments, walk.first_walked, &walk.state);
+    recovered.clean =
+        recovered.segments.iter().filter(|s| Some(s.n) == base && s.end >= walk.snapshot_end).map(|s| s.n).collect();
     let newest = segment_files.last().map(|p| p.n);
-    image.report.state = match base {
+    recovered.report.state = match base {
         _ if segment_files.is_empty() => StateFound::Empty,
         None if walk.frames_seen || walk.unreadable > 0 => StateFound::Lost,
         None => StateFound::Empty,
@@ -485,12 +486,13 @@ fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_f
     };
     torn.truncate(RANGES_MAX);
     damaged.truncate(RANGES_MAX);
-    (image.report.torn, image.report.damaged, image.report.unreadable_bytes) = (torn, damaged, walk.unreadable);
-    (image.state, image.base) = (walk.state, base);
+    (recovered.report.torn, recovered.report.damaged, recovered.report.unreadable_bytes) =
+        (torn, damaged, walk.unreadable);
+    (recovered.state, recovered.base) = (walk.state, base);
 }
 
-/// An unread segment holds nothing at or above its successor's first seq; one whose header is lost is taken to be empty and to come right before its
-/// successor.
+/// Sets each segment's upper bound. An unread segment holds nothing at or above its successor's first sequence number.
+/// One whose header is lost is assumed to be empty and to directly precede its successor.
 fn bound_upper(segments: &mut [Segment], first_walked: Option<usize>, state: &State) {
     let walked = first_walked.unwrap_or(segments.len());
     let mut next = (state.next_seq, state.items, state.bytes);

@@ -1,7 +1,7 @@
 //! Scans a segment and checks every record.
 //!
-//! A damaged record is skipped by its length if a valid one follows there, else up to the next sync marker, which loses at most 64 KiB.
-//! Every unreadable range is reported; the scan never stops or panics.
+//! A damaged record is skipped by its length if a valid one follows there, else up to the next sync marker, which loses
+//! at most 64 KiB. Every unreadable range is reported; the scan never stops or panics.
 
 use crate::disk::DiskFile;
 use crate::record::{self, HEADER_BYTES, Header, MARKER_BYTES, MARKER_MAGIC, Marker};
@@ -9,17 +9,16 @@ use crate::segment;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Bytes read from disk at a time.
+/// The number of bytes read from disk at a time.
 pub(crate) const WINDOW_BYTES: usize = 256 * 1024;
-/// A failing read is repeated in pieces of this size; the bad ones read as zeros and fail their checksum.
+/// A failed read is retried in blocks of this size. Unreadable blocks are zeroed and fail their checksum.
 const SECTOR_BYTES: usize = 4096;
 
-/// One step.
 #[derive(Debug)]
 pub(crate) enum ScanStep {
     Record(Box<ScannedRecord>),
     Marker(Marker),
-    /// Unreadable from..to.
+    /// The bytes `from..to` are unreadable.
     Bad {
         from: u64,
         to: u64,
@@ -27,7 +26,7 @@ pub(crate) enum ScanStep {
     End,
 }
 
-/// A whole record at `at`.
+/// An intact record at offset `at`.
 #[derive(Debug)]
 pub(crate) struct ScannedRecord {
     pub(crate) at: u64,
@@ -95,7 +94,7 @@ impl Scanner {
         record::check_header(&b, self.nonce, at)
     }
 
-    /// Whether something whole starts at `at`, or the readable part ends there.
+    /// Whether an intact marker or header starts at `at`, or the readable part ends there.
     fn record_follows(&mut self, at: u64) -> bool {
         at == self.end || (at < self.end && (self.marker_at(at).is_some() || self.header_at(at).is_some()))
     }
@@ -111,7 +110,7 @@ impl Scanner {
         ScanStep::Bad { from: at, to }
     }
 
-    /// Offset of the next sync marker at or behind `from`, or the end.
+    /// Returns the offset of the first sync marker at or after `from`, or the end.
     fn next_marker(&mut self, from: u64) -> u64 {
         let mut at = from;
         while at < self.end {
@@ -135,11 +134,11 @@ impl Scanner {
         self.get_some(at, len).filter(|b| b.len() == len)
     }
 
-    /// Up to `len` bytes at `at`; fewer where the file is shorter than it should be.
+    /// Returns up to `len` bytes at `at`, and fewer if the file is truncated.
     fn get_some(&mut self, at: u64, len: usize) -> Option<Bytes> {
         let window_end = self.window_at + self.window.len() as u64;
         if at < self.window_at || at + len as u64 > window_end {
-            // Of a large record that follows, a window would hold only the beginning, and that would be read twice.
+            // If another large record follows, a full window would hold only its beginning, which would be read twice.
             let want = if len > WINDOW_BYTES / 8 { len + SECTOR_BYTES } else { WINDOW_BYTES };
             let want = want.min(usize::try_from(self.end - at).unwrap_or(usize::MAX));
             self.window = read(&*self.file, at, want);
@@ -151,7 +150,7 @@ impl Scanner {
     }
 }
 
-/// Reads what can be read; sectors that the disk refuses come back as zeros.
+/// Reads up to `len` bytes. Unreadable sectors are returned as zeros.
 pub(crate) fn read(file: &dyn DiskFile, at: u64, len: usize) -> Bytes {
     let mut b = vec![0; len];
     match file.read_at(&mut b, at) {

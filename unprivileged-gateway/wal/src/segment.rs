@@ -1,7 +1,7 @@
-//! The segment header: the owner, the first sequence number, and where every earlier segment ends.
+//! The segment header, which holds the node ID, the first sequence number and the end of every earlier segment.
 //!
-//! Invariant: a later header decides where a segment ends, so bytes behind a failed sync are never read. If a header is unreadable, the
-//! sync markers still give the nonce. The layout is in `docs/wire.md`.
+//! Invariant: a later header decides where a segment ends, so bytes after a failed sync are never read. If a header is
+//! unreadable, the sync markers still give the nonce. The layout is in `docs/wire.md`.
 
 use crate::origin::NodeId;
 use crate::record::{Epoch, MARKER_MAGIC, Marker};
@@ -10,15 +10,14 @@ use std::collections::BTreeMap;
 
 pub(crate) const MAGIC: [u8; 8] = *b"BULKWAL1";
 pub(crate) const VERSION: u16 = 1;
-/// Bytes before the list of stated ends.
+/// The size of the header before the list of recorded ends.
 pub(crate) const FIXED_BYTES: usize = 136;
-/// More segments than this are never held: rolling by age stops long before (see `commit`).
+/// The maximum number of segments in a header. Rolling by age stops long before it is reached (see `commit`).
 pub(crate) const ENDS_MAX: usize = 1 << 16;
-/// Bits of the three masks that this version knows. None are in use yet.
+/// The mask bits that this version knows. None are in use yet.
 const READ_SAFE_KNOWN: u32 = 0;
 const MUST_UNDERSTAND_KNOWN: u32 = 0;
 
-/// The segment header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) ignore_safe: u32,
@@ -32,21 +31,22 @@ pub(crate) struct SegmentHeader {
     pub(crate) items_before: u64,
     pub(crate) bytes_before: u64,
     pub(crate) first_time: u64,
-    /// Name of the log, cut at 16 bytes.
+    /// The name of the WAL, truncated to 16 bytes.
     pub(crate) log: String,
-    /// Bytes that were synced before the file got its name: all that a recovery wrote, 0 for a rolled segment.
+    /// The number of bytes that were synced before the file was renamed. It is all that recovery wrote, or 0 for a
+    /// rolled segment.
     pub(crate) synced_before_rename: u64,
-    /// Segment number -> where it ends, for all earlier segments that are held.
+    /// The end offset of every earlier segment that still exists, by segment number.
     pub(crate) ends: BTreeMap<u64, u64>,
 }
 
-/// What a segment written by a later version allows us to do.
+/// The operations that this version may perform on a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compatibility {
     Fully,
-    /// May be read, but nothing may be written or deleted.
+    /// The segment may be read, but nothing may be written or deleted.
     ReadOnly,
-    /// May not even be read.
+    /// The segment must not be read.
     Not,
 }
 
@@ -82,7 +82,8 @@ impl SegmentHeader {
         b
     }
 
-    /// Length of the whole header, from its first [`FIXED_BYTES`]. `None`: not a segment header.
+    /// Returns the length of the whole header from its first [`FIXED_BYTES`], or `None` if they are not a segment
+    /// header.
     pub(crate) fn whole_len(b: &[u8]) -> Option<usize> {
         let b = b.get(..FIXED_BYTES)?;
         if b[..8] != MAGIC {
@@ -143,7 +144,7 @@ impl SegmentHeader {
     }
 }
 
-/// File name of a segment: sorted by name is sorted by number.
+/// Returns the file name of a segment. Names sort in the order of their numbers.
 pub(crate) fn name(segment: u64) -> String {
     format!("{segment:016x}.seg")
 }
@@ -154,7 +155,7 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     u64::from_str_radix(hex, 16).ok()
 }
 
-/// Finds the first marker that is at the offset it declares; it gives the nonce of a segment whose header is lost.
+/// Finds the first marker that is at the offset it declares; it provides the nonce of a segment whose header is lost.
 pub(crate) fn find_marker(bytes: &[u8], at: u64, segment: u64, nonce: Option<u64>) -> Option<Marker> {
     let mut from = 0;
     while let Some(i) = find(&bytes[from..], &MARKER_MAGIC) {
@@ -180,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_segment_header_reads_back_or_not_at_all() {
+    fn a_segment_header_round_trips_and_any_damage_is_detected() {
         let h = SegmentHeader {
             ignore_safe: 1,
             read_safe: 0,

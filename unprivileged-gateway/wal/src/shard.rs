@@ -1,28 +1,28 @@
-//! Shards: several WALs of one signal, which share its space and nothing else.
+//! Shards are several WALs of one signal. They share its space and nothing else.
 //!
-//! The first has the signal's name, the others `NAME.1`, `NAME.2` and so on. Each has its own sequence numbers, so only the time of
-//! appending orders the frames of different shards.
+//! The first has the signal's name, the others `NAME.1`, `NAME.2` and so on. Each has its own sequence numbers, so only
+//! the time of appending orders the frames of different shards.
 
 use crate::origin::NodeId;
 use crate::reader::{Frame, ReadError, Reader, Skipped};
 use std::collections::VecDeque;
 
-/// The least that is read from one shard at a time.
+/// The minimum size of a read from one shard.
 const READ_BYTES_MIN: usize = 64 << 10;
 
-/// The name of a shard, and of its folder.
+/// The name of a shard, and of its directory.
 pub fn shard_name(log: &str, shard: usize) -> String {
     if shard == 0 { log.to_owned() } else { format!("{log}.{shard}") }
 }
 
-/// The reverse of [`shard_name`]. Any other name is a first shard.
+/// Reverses [`shard_name`]. A name without a valid shard number is shard 0.
 pub fn split_shard_name(name: &str) -> (&str, usize) {
     let numbered = name.split_once('.').filter(|(_, number)| !number.starts_with(['0', '+']));
     numbered.and_then(|(log, number)| Some((log, number.parse::<u8>().ok()?.into()))).unwrap_or((name, 0))
 }
 
 impl NodeId {
-    /// The id under which other nodes know a shard: they expect one series of sequence numbers from each id.
+    /// Returns the ID under which other nodes know a shard. They expect one series of sequence numbers from each ID.
     pub fn of_shard(self, shard: usize) -> NodeId {
         if shard == 0 {
             return self;
@@ -31,7 +31,7 @@ impl NodeId {
     }
 }
 
-/// What a [`MergedReader`] found in a shard.
+/// An item that a [`MergedReader`] read from a shard.
 #[derive(Clone, Debug)]
 pub enum MergedItem {
     /// The shard's next frame.
@@ -41,7 +41,6 @@ pub enum MergedItem {
 }
 
 impl MergedItem {
-    /// The frame, if it is one.
     pub fn frame(&self) -> Option<&Frame> {
         match self {
             MergedItem::Frame(frame) => Some(frame),
@@ -50,7 +49,7 @@ impl MergedItem {
     }
 }
 
-/// Reads shards as one log: each in its own order, and the oldest frame first.
+/// Merges shards into one sequence, oldest frame first. Each shard keeps its own order.
 pub struct MergedReader(Vec<(Reader, VecDeque<MergedItem>)>);
 
 impl FromIterator<Reader> for MergedReader {
@@ -60,7 +59,8 @@ impl FromIterator<Reader> for MergedReader {
 }
 
 impl MergedReader {
-    /// About `max_bytes` of payload, each item with the index of its reader. Empty: all have caught up. An error loses nothing.
+    /// Reads about `max_bytes` of payload, and returns each item with the index of its reader. The result is empty if
+    /// all readers have caught up. An error loses no items.
     pub fn read(&mut self, max_bytes: usize) -> Result<Vec<(usize, MergedItem)>, ReadError> {
         let each_bytes = (max_bytes / self.0.len().max(1)).max(READ_BYTES_MIN);
         let (mut items, mut bytes, mut caught_up) = (Vec::new(), 0, vec![false; self.0.len()]);

@@ -1,9 +1,10 @@
 //! An in-memory disk on which unsynced data and names may be lost, whole or by sector, in any order.
 //!
-//! Written data is readable immediately (the page cache); synced data survives [`power_cut`]. Of the rest a power cut keeps any 512-byte sector in
-//! any version it has had, any file length, and any of the pending changes to names. A failed sync leaves bytes that read back correctly, that a
-//! second sync claims to have written, and that the next power cut loses. Faults are injected at a counted operation, so a seed reproduces a run.
-//! Limitation: sectors are lost, but never written to the wrong place.
+//! Written data is readable immediately (the page cache); synced data survives [`power_cut`]. Of the rest a power cut
+//! keeps any 512-byte sector in any version it has had, any file length, and any of the pending changes to names. A
+//! failed sync leaves bytes that read back correctly, that a second sync claims to have written, and that the next
+//! power cut loses. Faults are injected at a counted operation, so a seed reproduces a run. Limitation: sectors are
+//! lost, but never written to the wrong place.
 //!
 //! [`power_cut`]: SimulatedDisk::power_cut
 
@@ -15,13 +16,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The unit that a power cut keeps or loses.
 pub const SECTOR_BYTES: usize = 512;
 
-/// What goes wrong at an operation.
+/// A fault that is injected at an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The process dies: this operation and all later ones fail, until [`SimulatedDisk::restart_process`] or a power cut. A write
-    /// may have got partly through.
+    /// The process dies: this operation and all later ones fail, until [`SimulatedDisk::restart_process`] or a power
+    /// cut. A write may be partly applied.
     Crash,
-    /// The operation fails. A write is partly applied; a sync makes some bytes durable and leaves the rest in the cache only.
+    /// The operation fails. A write is partly applied; a sync makes some bytes durable and leaves the rest in the cache
+    /// only.
     Fail,
 }
 
@@ -67,7 +69,7 @@ struct DiskState {
 pub struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
 impl SimulatedDisk {
-    /// An empty disk whose choices follow from `seed`.
+    /// Creates an empty disk whose random choices are determined by `seed`.
     pub fn new(seed: u64) -> SimulatedDisk {
         let disk = SimulatedDisk::default();
         disk.lock().random = seed | 1;
@@ -78,12 +80,12 @@ impl SimulatedDisk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An independent copy of everything, caches included.
+    /// Returns an independent copy, including the page cache.
     pub fn fork(&self) -> SimulatedDisk {
         SimulatedDisk(Arc::new(Mutex::new(self.lock().clone())))
     }
 
-    /// Writing operations so far.
+    /// The number of writing operations so far.
     pub fn ops(&self) -> u64 {
         self.lock().ops
     }
@@ -105,24 +107,24 @@ impl SimulatedDisk {
         self.lock().dead
     }
 
-    /// A new process on the same machine: the page cache is still there.
+    /// Starts a new process on the same machine, which keeps the page cache.
     pub fn restart_process(&self) {
         let mut p = self.lock();
         p.dead = false;
         p.faults.clear();
     }
 
-    /// At most this many bytes in all files; `None`: no limit.
+    /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.lock().capacity = bytes;
     }
 
-    /// Bytes in all files, allocated ones included.
+    /// The total size of all files, including allocated bytes.
     pub fn used(&self) -> u64 {
         self.lock().used()
     }
 
-    /// From now on every writing operation fails.
+    /// Makes every writing operation fail, or succeed again.
     pub fn set_read_only(&self, read_only: bool) {
         self.lock().read_only = read_only;
     }
@@ -149,7 +151,7 @@ impl SimulatedDisk {
         p.faults.clear();
     }
 
-    /// Flips one bit of a file, on disk and in the cache. False: there is no such byte.
+    /// Flips one bit of a file, on disk and in the cache. Returns false if there is no such byte.
     pub fn flip(&self, name: &str, offset: usize, bit: u8) -> bool {
         let mut p = self.lock();
         let Some(node) = p.names.get(name).copied().and_then(|n| p.nodes.get_mut(&n)) else { return false };
@@ -161,7 +163,7 @@ impl SimulatedDisk {
         offset < node.now.len()
     }
 
-    /// Reads of this 4 KiB block fail from now on.
+    /// Makes all further reads of this 4 KiB block fail.
     pub fn fail_reads(&self, name: &str, block: usize) {
         let mut p = self.lock();
         if let Some(n) = p.names.get(name).copied() {
@@ -169,13 +171,13 @@ impl SimulatedDisk {
         }
     }
 
-    /// Contents of a file as it reads now.
+    /// Returns the current contents of a file, including unsynced data.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         let p = self.lock();
         p.names.get(name).and_then(|n| p.nodes.get(n)).map(|n| n.now.clone())
     }
 
-    /// Puts a file there, durable immediately.
+    /// Creates a file that is durable immediately.
     pub fn write_durable(&self, name: &str, bytes: &[u8]) {
         let mut p = self.lock();
         let n = p.new_node();
@@ -249,7 +251,7 @@ impl Inode {
     fn sync(&mut self, p: &mut DiskState, whole: bool) {
         if whole {
             if self.lost_by_failed_sync {
-                // Clean in the cache, never written: a later sync ignores them.
+                // The failed sectors are clean in the cache but were never written, so a later sync ignores them.
                 let dirty = std::mem::take(&mut self.dirty);
                 self.durable.resize(self.durable.len().max(self.now.len()), 0);
                 for sector in dirty.keys() {
@@ -299,7 +301,7 @@ impl DiskState {
         self.below(2) == 0
     }
 
-    /// Counts a writing operation. `Err`: it fails; true inside: partly done.
+    /// Counts a writing operation, and returns the fault that it must simulate.
     fn tick(&mut self) -> Result<(), Fault> {
         if self.dead || self.read_only {
             return Err(if self.dead { Fault::Crash } else { Fault::Fail });
@@ -323,7 +325,7 @@ impl DiskState {
 
 fn broken(fault: Fault) -> io::Error {
     io::Error::other(match fault {
-        Fault::Crash => "the process is dead",
+        Fault::Crash => "the process has crashed",
         Fault::Fail => "input/output error (injected)",
     })
 }
@@ -382,7 +384,7 @@ impl Disk for SimulatedDisk {
 impl SimulatedFile {
     fn with<T>(&self, f: impl FnOnce(&mut Inode, &mut DiskState) -> io::Result<T>) -> io::Result<T> {
         let mut p = self.disk.lock();
-        // An unlinked file stays readable through its handle, as on any Unix; after a power cut it is gone.
+        // An unlinked file stays readable through its handle, as on any Unix; a power cut discards it.
         let mut node = p.nodes.remove(&self.node).ok_or(io::ErrorKind::NotFound)?;
         let result = f(&mut node, &mut p);
         p.nodes.insert(self.node, node);
@@ -396,7 +398,7 @@ impl DiskFile for SimulatedFile {
             let from = (offset as usize).min(node.now.len());
             let to = (from + into.len()).min(node.now.len());
             if (from / 4096..to.div_ceil(4096)).any(|b| p.bad_reads.contains(&(self.node, b))) {
-                return Err(io::Error::other("input/output error (spoiled block)"));
+                return Err(io::Error::other("input/output error (bad block)"));
             }
             into[..to - from].copy_from_slice(&node.now[from..to]);
             Ok(to - from)

@@ -1,9 +1,10 @@
 //! Shares `storage.max` between the WALs.
 //!
-//! Used bytes are what the segments hold on disk. Each served log is guaranteed an eighth of the cap and quarantine a fiftieth; 70, 85, 95 and 100 %
-//! are checked per log against its guarantee plus what is free of the shared part. Shards count as one log. Limitations: uncommitted bytes of other
-//! logs and shards are not counted, so the cap may be exceeded by one group of each; and a log activated later gets its share immediately, though the
-//! others may still occupy it.
+//! Usage is the size of the segments on disk. Each active WAL is guaranteed an eighth of the cap, and the quarantine a
+//! fiftieth. The thresholds of 70, 85, 95 and 100 % apply to a WAL's guarantee plus the free space in the shared part.
+//! Shards count as one WAL. Limitations: uncommitted bytes of other WALs and shards are not counted, so the cap may be
+//! exceeded by one group of each. A WAL that is activated later gets its share immediately, although the others may
+//! still occupy it.
 
 use crate::log::lock;
 use crate::shard::split_shard_name;
@@ -11,38 +12,37 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-/// Share of the cap guaranteed to a served log: one in this many.
-pub(crate) const GUARANTEE_OF: u64 = 8;
-/// Share of the cap guaranteed to quarantine.
-pub(crate) const QUARANTINE_OF: u64 = 50;
-/// The log that gets the smaller share.
+/// An active WAL is guaranteed the cap divided by this number.
+pub(crate) const GUARANTEE_DIVISOR: u64 = 8;
+/// The quarantine is guaranteed the cap divided by this number.
+pub(crate) const QUARANTINE_DIVISOR: u64 = 50;
+/// The name of the quarantine WAL.
 pub const QUARANTINE: &str = "quarantine";
-/// Reserve kept on disk for cursors and deletions: at most this, at most a sixteenth of the cap, for all logs together.
+/// The maximum reserve for cursors and deletions, for all WALs together. It is also limited to a sixteenth of the cap.
 pub(crate) const RESERVE_BYTES_MAX: u64 = 64 << 20;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
-/// How full a log is.
+/// The highest usage threshold that a WAL has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Below 70 %.
+    /// Usage is below 70 %.
     Ok,
-    /// From 70 %: warn.
+    /// Usage is at least 70 %.
     Warn70,
-    /// From 85 %: push back on senders.
+    /// Usage is at least 85 %.
     High85,
-    /// From 95 %: skip what can be skipped.
+    /// Usage is at least 95 %.
     Critical95,
-    /// Nothing more fits.
+    /// The WAL has used all of its capacity.
     Full,
 }
 
-/// How much of its available space a log uses.
+/// How much of its available space a WAL uses.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Pressure {
-    /// Used part of what this log may use now, 0 to 1 (above 1 when urgent writes went past the cap).
+    /// The used fraction of the WAL's current capacity. It exceeds 1 if frames were appended beyond the cap.
     pub fraction: f64,
-    /// The threshold that it has reached.
     pub level: Level,
 }
 
@@ -53,11 +53,11 @@ struct LogShare {
     /// The sum of `used_by_shard`, which appends read without a lock.
     used: AtomicU64,
     used_by_shard: Mutex<BTreeMap<usize, u64>>,
-    /// 0: not activated yet, so it has no share.
+    /// The number of shards. It is 0 until the WAL is activated and gets a share.
     shards: AtomicU64,
 }
 
-/// The byte cap shared by all logs of a folder.
+/// The size limit that all WALs of a storage directory share.
 #[derive(Debug)]
 pub struct Space {
     max: u64,
@@ -65,16 +65,16 @@ pub struct Space {
 }
 
 impl Space {
-    /// `max` in bytes for the whole folder; `logs` are the served ones (and quarantine).
+    /// Shares `max` bytes between `logs`, which are the active WALs and the quarantine.
     pub fn new(max: u64, logs: &[&str]) -> Arc<Space> {
         Space::with_later(max, logs, &[])
     }
 
-    /// The same, where `later` may be served after a reload: see [`Space::activate`].
+    /// Like [`Space::new`], but the WALs in `later` may be activated by a reload; see [`Space::activate`].
     pub fn with_later(max: u64, logs: &[&str], later: &[&str]) -> Arc<Space> {
         let part = |name: &&str, shards| LogShare {
             name: name.to_string(),
-            guarantee: max / if *name == QUARANTINE { QUARANTINE_OF } else { GUARANTEE_OF },
+            guarantee: max / if *name == QUARANTINE { QUARANTINE_DIVISOR } else { GUARANTEE_DIVISOR },
             used: AtomicU64::new(0),
             used_by_shard: Mutex::default(),
             shards: AtomicU64::new(shards),
@@ -84,7 +84,8 @@ impl Space {
         Arc::new(Space { max, parts })
     }
 
-    /// Gives a log its share, if it was named as a later one, and sets the number of its shards. Call before it is opened.
+    /// Gives a WAL its share if it was listed in `later`, and sets its number of shards. Call it before opening the
+    /// WAL.
     pub fn activate(&self, log: &str, shards: usize) {
         if let Some(part) = self.parts.iter().find(|part| part.name == log) {
             part.shards.store(shards as u64, Relaxed);
@@ -96,27 +97,27 @@ impl Space {
         self.max
     }
 
-    /// Segment size for this cap, in bytes. It shrinks with the number of shards, since each keeps two delivered segments.
+    /// The segment size for this cap. It shrinks with the number of shards, since each keeps two delivered segments.
     pub fn segment_bytes(&self, log: &str) -> u64 {
         (self.max / 64 / self.shards(log)).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
     }
 
-    /// Bytes that each shard of a log holds back on disk for cursors and deletions.
+    /// The size of the reserve that each shard of a WAL allocates for cursors and deletions.
     pub fn reserve_bytes(&self, log: &str) -> u64 {
-        reserve_of(self.max) / self.here().count().max(1) as u64 / self.shards(log)
+        reserve_of(self.max) / self.active_shares().count().max(1) as u64 / self.shards(log)
     }
 
-    /// Bytes of all segments of all logs.
+    /// The size of all segments of all WALs.
     pub fn used(&self) -> u64 {
         self.parts.iter().map(|p| p.used.load(Relaxed)).sum()
     }
 
-    /// The share guaranteed to a log, in bytes.
+    /// The share guaranteed to a WAL, in bytes.
     pub fn guarantee(&self, log: &str) -> u64 {
         self.part(log).map_or(0, |p| p.guarantee)
     }
 
-    /// How full a log is; an unknown one is full.
+    /// Returns how full a WAL is. An unknown WAL counts as full.
     pub fn pressure(&self, log: &str) -> Pressure {
         self.pressure_with(log, 0)
     }
@@ -135,15 +136,17 @@ impl Space {
         Pressure { fraction, level }
     }
 
-    /// Bytes this log may use now: its guarantee, what it has of the shared part, and what is free of it.
+    /// The number of bytes that a WAL may use now: its guarantee, its usage of the shared part, and the free space in
+    /// that part.
     pub fn capacity(&self, log: &str) -> u64 {
-        let over = |p: &LogShare| p.used.load(Relaxed).saturating_sub(p.guarantee);
-        let (promised, taken) = self.here().fold((0, 0), |(all, taken), p| (all + p.guarantee, taken + over(p)));
-        let shared = self.max.saturating_sub(promised + reserve_of(self.max));
-        self.part(log).map_or(0, |p| p.guarantee + over(p) + shared.saturating_sub(taken))
+        let shared_used = |p: &LogShare| p.used.load(Relaxed).saturating_sub(p.guarantee);
+        let (guaranteed, taken) =
+            self.active_shares().fold((0, 0), |(all, taken), p| (all + p.guarantee, taken + shared_used(p)));
+        let shared = self.max.saturating_sub(guaranteed + reserve_of(self.max));
+        self.part(log).map_or(0, |p| p.guarantee + shared_used(p) + shared.saturating_sub(taken))
     }
 
-    /// Whether the log has space for `more` additional bytes.
+    /// Whether the WAL has space for `more` additional bytes.
     pub(crate) fn fits(&self, log: &str, more: u64) -> bool {
         self.part(log).is_some_and(|p| p.used.load(Relaxed) + more <= self.capacity(log))
     }
@@ -156,7 +159,7 @@ impl Space {
         }
     }
 
-    fn here(&self) -> impl Iterator<Item = &LogShare> {
+    fn active_shares(&self) -> impl Iterator<Item = &LogShare> {
         self.parts.iter().filter(|part| part.shards.load(Relaxed) > 0)
     }
 
@@ -166,7 +169,7 @@ impl Space {
 
     fn part(&self, log: &str) -> Option<&LogShare> {
         let (log, _) = split_shard_name(log);
-        self.here().find(|part| part.name == log)
+        self.active_shares().find(|part| part.name == log)
     }
 }
 
@@ -179,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stalled_log_never_takes_the_guaranteed_share_of_another() {
+    fn a_stalled_wal_never_takes_the_guaranteed_share_of_another() {
         let s = Space::new(1600, &["logs", "traces", QUARANTINE]);
         assert_eq!((s.guarantee("logs"), s.guarantee(QUARANTINE)), (200, 32));
         let shared = 1600 - 100 - 200 - 200 - 32;
@@ -194,14 +197,14 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_comes_later_has_no_share_before_and_its_whole_share_after() {
+    fn a_wal_gets_its_share_only_when_it_is_activated() {
         let s = Space::with_later(1600, &["logs"], &["traces"]);
         let alone = Space::new(1600, &["logs"]);
         assert_eq!((s.capacity("logs"), s.capacity("traces")), (alone.capacity("logs"), 0));
         assert_eq!(s.pressure("traces").level, Level::Full);
         s.set_used("logs", s.capacity("logs"));
         s.activate("traces", 1);
-        assert_eq!(s.capacity("traces"), 200, "what the other holds of the shared part is not free");
+        assert_eq!(s.capacity("traces"), 200, "shared space that another WAL uses is not free");
         assert_eq!(s.reserve_bytes("logs"), alone.reserve_bytes("logs") / 2);
     }
 

@@ -1,30 +1,28 @@
 //! The destinations of a WAL and their cursors.
 //!
-//! Invariants: a destination exists once its record is synced; its name is written twice, so one bad sector does not lose it; deletion
-//! follows the cursors on disk, which may lag those in memory.
+//! Invariants: a destination exists once its record is synced; its name is written twice, so one bad sector does not
+//! lose it; deletion follows the cursors on disk, which may lag those in memory.
 
 use crate::group::RunningTotals;
 use crate::origin::{ReceivedRange, Stream, Watermark, Watermarks};
 use crate::wire::{Put, Take};
 use std::collections::BTreeMap;
 
-/// In front of an id in a done set: not left out, but delivered by another node.
+/// The prefix of an ID in a done set if another node delivered the frame. Without it, the destination was excluded.
 pub(crate) const DELIVERED_PREFIX: char = '+';
 
-/// "kind/name", the name by which a destination is known outside.
+/// The external name of a destination, in the form "kind/name".
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DestinationId(String);
 
 impl DestinationId {
-    /// From its two parts.
     pub fn new(kind: &str, name: &str) -> DestinationId {
         DestinationId(format!("{kind}/{name}"))
     }
-    /// "kind/name".
     pub fn as_str(&self) -> &str {
         &self.0
     }
-    /// Its form in a done set once another node has delivered the frame to it.
+    /// Returns the ID as it appears in a done set once another node has delivered the frame.
     pub fn delivered(&self) -> DestinationId {
         DestinationId(format!("{DELIVERED_PREFIX}{}", self.0))
     }
@@ -46,43 +44,41 @@ impl std::fmt::Display for DestinationId {
     }
 }
 
-/// Where a destination starts that was never seen before.
+/// The position at which a new destination starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum From {
-    /// After the newest stored frame.
+    /// The destination starts after the newest stored frame.
     #[default]
     Now,
-    /// At the oldest frame that is held.
+    /// The destination starts at the oldest stored frame.
     Oldest,
 }
 
-/// What becomes of the backlog of a destination that leaves the configuration.
+/// The policy for the backlog of a destination that is removed from the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OnRemove {
-    /// It stays registered, shown in the status with bytes and age, until it is configured again or an operator forgets it.
+    /// The destination stays registered until it is configured again or an operator runs `wal forget`. The status shows
+    /// the size and age of its backlog.
     #[default]
     Keep,
-    /// A counted tombstone is written.
+    /// The backlog is dropped, and a tombstone records its size.
     Discard,
 }
 
-/// A destination as the configuration wants it.
+/// A configured destination.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Destination {
-    /// "loki", "otlp", "view", ...
+    /// The kind of destination, such as "loki", "otlp" or "view".
     pub kind: String,
-    /// Its name within the kind.
     pub name: String,
-    /// Applied once, when it is first registered.
+    /// The start position, which applies only to the first registration.
     pub from: From,
-    /// The name (same kind) under which it was registered before.
+    /// The previous name, within the same kind.
     pub was: Option<String>,
-    /// Applied when it leaves the configuration.
     pub on_remove: OnRemove,
 }
 
 impl Destination {
-    /// Its id.
     pub fn id(&self) -> DestinationId {
         DestinationId::new(&self.kind, &self.name)
     }
@@ -91,14 +87,15 @@ impl Destination {
 /// A destination's progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Cursor {
-    /// Lowest unfinished seq.
+    /// The lowest unfinished sequence number.
     pub seq: u64,
-    /// Items of all frames ever appended before it.
+    /// The number of records in all frames before `seq`.
     pub items: u64,
-    /// Payload bytes of all frames ever appended before it; between known places an estimate by share of items.
+    /// The payload bytes of all frames before `seq`. Between known positions this is estimated from the number of
+    /// records.
     pub bytes: u64,
-    /// Of logs, everything below this number has been sent, though a line that began
-    /// earlier may still be open.
+    /// For logs, everything below this number has been sent, although a line that began earlier may still be
+    /// incomplete.
     pub sent_upto: u64,
 }
 
@@ -117,17 +114,16 @@ impl Cursor {
     }
 }
 
-/// A registered destination.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RegisteredDestination {
-    /// Random and constant over renames; cursor records name it.
+    /// A random ID that does not change with renames. Cursor records refer to it.
     pub(crate) uid: u64,
     pub(crate) kind: String,
     pub(crate) name: String,
     pub(crate) on_remove: OnRemove,
     pub(crate) registered_at: u64,
     pub(crate) cursor: Cursor,
-    /// The cursor that is on disk; `None` until the registration itself is.
+    /// The cursor that is on disk, or `None` until the registration is synced.
     pub(crate) synced: Option<Cursor>,
     pub(crate) configured: bool,
 }
@@ -143,7 +139,7 @@ impl RegisteredDestination {
         b.u64(self.uid);
         b.text(self.kind.as_bytes());
         b.text(self.name.as_bytes());
-        // Mask of signals; 0 is "the signal of this log". Reserved for a log that would hold several.
+        // This is a mask of signals, reserved for a WAL that holds several. 0 means the WAL's own signal.
         b.u8(0);
         b.u8(u8::from(self.on_remove == OnRemove::Discard));
         b.u64(self.registered_at);
@@ -177,16 +173,16 @@ pub(crate) fn oldest_needed<'a>(
     destinations.into_iter().filter(|d| !evictable.contains(&d.kind)).map(|d| d.cursor).min_by_key(|cursor| cursor.seq)
 }
 
-/// Why a destination record was written.
+/// The operation in a destination record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DestinationOp {
     Add,
-    /// A new name or another `on_remove`.
+    /// The name or `on_remove` has changed.
     Change,
     Delete,
 }
 
-/// Payload of a destination record; `dropped` counts items and bytes of a tombstone.
+/// Encodes the payload of a destination record. `dropped` is the number of records and bytes that a tombstone drops.
 pub(crate) fn destination_payload(op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) -> Vec<u8> {
     let mut b = Vec::new();
     b.u8(match op {
@@ -200,7 +196,6 @@ pub(crate) fn destination_payload(op: DestinationOp, d: &RegisteredDestination, 
     b
 }
 
-/// Payload of a cursor record.
 pub(crate) fn cursor_payload(uid: u64, cursor: &Cursor) -> Vec<u8> {
     let mut b = Vec::new();
     b.u64(uid);
@@ -208,7 +203,6 @@ pub(crate) fn cursor_payload(uid: u64, cursor: &Cursor) -> Vec<u8> {
     b
 }
 
-/// Payload of a gap record.
 pub(crate) fn gap_payload(seen: &ReceivedRange) -> Vec<u8> {
     let mut b = Vec::new();
     seen.stream.write(&mut b);
@@ -218,7 +212,6 @@ pub(crate) fn gap_payload(seen: &ReceivedRange) -> Vec<u8> {
     b
 }
 
-/// Payload of a snapshot record.
 pub(crate) fn snapshot(
     totals: &RunningTotals,
     destinations: &BTreeMap<u64, RegisteredDestination>,
@@ -253,14 +246,14 @@ pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<ReceivedRange> {
     Some(ReceivedRange { stream: Stream::read(&mut t)?, from: t.u64()?, to: t.u64()?, at, text: String::new() })
 }
 
-/// The live state of a log: what a snapshot holds.
+/// The live state of a WAL, as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct State {
     pub(crate) next_seq: u64,
-    /// Of all frames ever appended.
+    /// This field and the next count the records and payload bytes of all frames ever appended.
     pub(crate) items: u64,
     pub(crate) bytes: u64,
-    /// By uid.
+    /// The destinations by UID.
     pub(crate) destinations: BTreeMap<u64, RegisteredDestination>,
     pub(crate) marks: Watermarks,
 }
@@ -292,7 +285,7 @@ impl State {
         Some(s)
     }
 
-    /// Replays a destination record. False: not readable.
+    /// Replays a destination record. Returns false if it cannot be decoded.
     pub(crate) fn replay_destination(&mut self, payload: &[u8]) -> bool {
         let mut t = Take(payload);
         let (Some(op), Some(new)) = (t.u8(), RegisteredDestination::read(&mut t)) else { return false };
@@ -311,7 +304,7 @@ impl State {
         true
     }
 
-    /// Replays a cursor record; a cursor never goes back.
+    /// Replays a cursor record; a cursor never moves back.
     pub(crate) fn replay_cursor(&mut self, payload: &[u8]) -> bool {
         let mut t = Take(payload);
         let (Some(uid), Some(cursor)) = (t.u64(), Cursor::read(&mut t)) else { return false };
@@ -326,15 +319,16 @@ impl State {
 
 /// Files not seen for this long are forgotten at the next snapshot.
 pub(crate) const FILE_MEMORY_NS: u64 = 7 * 24 * 3600 * 1_000_000_000;
-/// More files than this are never remembered; the longest unseen go first.
+/// The maximum number of files with a watermark. The least recently seen are forgotten first.
 pub(crate) const FILES_MAX: usize = 65_536;
-/// Probe starts and journals remembered.
+/// The maximum number of probe starts, and of journals, with a watermark.
 pub(crate) const OTHER_STREAMS_MAX: usize = 1_024;
 
-/// Epochs of other nodes remembered. Senders release finished ones, unless they never reconnect.
+/// The maximum number of other nodes' epochs with a watermark. Senders release finished ones, unless they never
+/// reconnect.
 pub(crate) const HOP_STREAMS_MAX: usize = 16_384;
 
-/// Forgets what a snapshot need not carry.
+/// Removes expired watermarks, and the oldest ones beyond the limits.
 pub(crate) fn prune(marks: &mut Watermarks, now: u64) {
     marks.retain(|s, m| !matches!(s, Stream::File(_)) || m.touched_at.saturating_add(FILE_MEMORY_NS) > now);
     prune_oldest(marks, FILES_MAX, |s| matches!(s, Stream::File(_)));
@@ -352,9 +346,9 @@ fn prune_oldest(marks: &mut Watermarks, max: usize, of: impl Fn(&Stream) -> bool
     times.sort_unstable();
     let limit = times[excess - 1];
     marks.retain(|s, m| {
-        let goes = excess > 0 && of(s) && m.touched_at <= limit;
-        excess -= usize::from(goes);
-        !goes
+        let is_pruned = excess > 0 && of(s) && m.touched_at <= limit;
+        excess -= usize::from(is_pruned);
+        !is_pruned
     });
 }
 
@@ -377,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_reads_back_or_not_at_all() {
+    fn a_snapshot_round_trips_and_truncation_is_detected() {
         let mut s = State { next_seq: 1, items: 2, bytes: 3, ..State::default() };
         s.destinations.insert(4, registered());
         let mark = Watermark { ranges: vec![(0, 4), (9, 12)], touched_at: 8, text: "c".into() };
@@ -390,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_never_goes_back_and_a_tombstone_ends_it() {
+    fn a_cursor_never_moves_back_and_a_tombstone_removes_it() {
         let mut s = State::default();
         let d = registered();
         assert!(s.replay_destination(&destination_payload(DestinationOp::Add, &d, (0, 0))));
@@ -408,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn files_long_unseen_are_forgotten_and_others_are_not() {
+    fn only_the_watermarks_of_old_files_are_pruned() {
         let mut marks = Watermarks::new();
         for i in 0..FILES_MAX as u32 + 10 {
             let file = FileKey { id: [0; 16], generation: i };

@@ -4,60 +4,58 @@ use crate::space::Pressure;
 use crate::state::{Cursor, DestinationId};
 use std::collections::BTreeMap;
 
-/// A destination's backlog. Items are exact; bytes are payload bytes.
+/// A destination's backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Waiting {
-    /// Records inside the frames.
+    /// The exact number of records.
     pub items: u64,
-    /// Payload bytes, as stored.
+    /// The payload bytes, as stored.
     pub bytes: u64,
-    /// Unix nanoseconds; `None` when nothing waits. May name a frame up to 1 MiB of log earlier.
+    /// The append time of the oldest frame in Unix nanoseconds, or `None` if the backlog is empty. It may be that of a
+    /// frame up to 1 MiB earlier.
     pub oldest_appended_at: Option<u64>,
 }
 
 /// A registered destination, configured or not.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DestinationStats {
-    /// "kind/name".
     pub id: DestinationId,
     /// Whether the last `register` named it.
     pub configured: bool,
-    /// When it was first registered, unix nanoseconds.
+    /// The time of the first registration, in Unix nanoseconds.
     pub registered_at: u64,
-    /// Its cursor in memory.
+    /// The cursor in memory, which may be ahead of the one on disk.
     pub cursor: Cursor,
-    /// Its backlog.
+    /// The destination's backlog.
     pub waiting: Waiting,
-    /// Segments that could be deleted but for this destination and others like it.
+    /// The number of closed segments that this destination keeps from being deleted.
     pub holds_segments: usize,
 }
 
-/// Statistics of one log.
+/// The statistics of one WAL.
 #[derive(Clone, Debug)]
 pub struct Stats {
-    /// Of all segment files.
+    /// The size of all segment files.
     pub bytes: u64,
-    /// Segment files.
     pub segments: usize,
     /// The next frame's number.
     pub next_seq: u64,
     /// All frames below it are synced or refused.
     pub synced_seq: u64,
-    /// Items of all synced frames, ever.
+    /// The number of records ever synced.
     pub items: u64,
-    /// The oldest frame held.
+    /// The sequence number of the oldest stored frame.
     pub oldest_seq: u64,
-    /// Why nothing is accepted.
+    /// The reason why the intake is closed, if it is.
     pub closed: Option<String>,
-    /// Unreadable stretches by kind, since this start.
+    /// The number of unreadable ranges since this start, by kind.
     pub damage: BTreeMap<&'static str, u64>,
     /// All registered destinations.
     pub destinations: Vec<DestinationStats>,
-    /// How full.
     pub pressure: Pressure,
     /// Groups synced since this start.
     pub commits: u64,
-    /// Segments begun since this start.
+    /// Segments created since this start.
     pub rolls: u64,
     /// Segments deleted since this start.
     pub deleted: u64,

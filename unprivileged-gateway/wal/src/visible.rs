@@ -1,8 +1,8 @@
 //! The state visible to readers. Invariant: all of it is synced.
 //!
-//! The segment table, totals and marks of what is synced, and the last written groups, kept in memory up to a limit so that a reader that keeps up
-//! never touches the disk. Places that readers have passed are noted, so that a cursor's bytes and age are exact where a reader looked and estimated
-//! elsewhere.
+//! It consists of the segment table, the synced totals and watermarks, and the most recent groups. These are kept in
+//! memory up to a limit, so that a reader that keeps up never reads the disk. Positions that readers have passed are
+//! remembered, so that a cursor's bytes and age are exact there. Elsewhere they are estimated.
 
 use crate::group::{FramePosition, Group, RunningTotals};
 use crate::origin::Watermarks;
@@ -13,12 +13,12 @@ use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Places remembered for readers that are behind.
-const NOTES_MAX: usize = 4_096;
-/// A group larger than this is not used again.
+/// The maximum number of positions that are remembered for lagging readers.
+const KNOWN_POSITIONS_MAX: usize = 4_096;
+/// A larger buffer is not reused.
 const SPARE_BYTES_MAX: usize = 8 << 20;
-/// A group that fills less than one part in this many of its buffer is copied out of it.
-const COPY_OUT: usize = 4;
+/// A group that fills less than 1/`COPY_OUT_RATIO` of its buffer is copied out of it.
+const COPY_OUT_RATIO: usize = 4;
 
 /// A written group, kept for readers.
 pub(crate) struct SyncedGroup {
@@ -26,7 +26,7 @@ pub(crate) struct SyncedGroup {
     pub(crate) records_at: usize,
     pub(crate) first_seq: u64,
     pub(crate) next_seq: u64,
-    /// Memory held by `bytes`.
+    /// The memory that `bytes` holds.
     pub(crate) capacity: usize,
     pub(crate) bytes: Bytes,
 }
@@ -37,13 +37,13 @@ pub(crate) struct VisibleState {
     pub(crate) segments: Vec<Segment>,
     pub(crate) chunks: VecDeque<Arc<SyncedGroup>>,
     pub(crate) chunk_bytes: usize,
-    /// Totals over what is synced.
+    /// The totals of the synced frames.
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
     pub(crate) refused: Vec<(u64, u64)>,
     pub(crate) damage: BTreeMap<&'static str, u64>,
-    /// Exact places that readers have passed: seq -> place.
-    pub(crate) notes: BTreeMap<u64, FramePosition>,
+    /// The exact positions that readers have passed, by sequence number.
+    pub(crate) known_positions: BTreeMap<u64, FramePosition>,
     pub(crate) closed: Option<String>,
     pub(crate) commits: u64,
     pub(crate) rolls: u64,
@@ -57,7 +57,7 @@ impl VisibleState {
         self.refused.iter().any(|&(a, b)| a <= seq && seq < b)
     }
 
-    /// Bytes of all segment files.
+    /// The size of all segment files.
     pub(crate) fn bytes(&self) -> u64 {
         self.segments.iter().map(|s| s.file_bytes).sum()
     }
@@ -66,14 +66,14 @@ impl VisibleState {
         *self.damage.entry(kind).or_default() += 1;
     }
 
-    pub(crate) fn note(&mut self, p: FramePosition) {
-        self.notes.insert(p.seq, p);
-        if self.notes.len() > NOTES_MAX {
-            self.notes.pop_first();
+    pub(crate) fn remember_position(&mut self, p: FramePosition) {
+        self.known_positions.insert(p.seq, p);
+        if self.known_positions.len() > KNOWN_POSITIONS_MAX {
+            self.known_positions.pop_first();
         }
     }
 
-    /// The exact place of a frame, if it is known without reading the disk.
+    /// The exact position of a frame, if it is known without reading the disk.
     pub(crate) fn place(&self, seq: u64) -> Option<FramePosition> {
         if seq >= self.totals.next_seq {
             let RunningTotals { next_seq, items, bytes } = self.totals;
@@ -85,7 +85,7 @@ impl VisibleState {
                 appended_at: 0,
             });
         }
-        if let Some(p) = self.notes.get(&seq) {
+        if let Some(p) = self.known_positions.get(&seq) {
             return Some(*p);
         }
         let chunk = self.chunks.iter().find(|c| c.first_seq <= seq && seq < c.next_seq)?;
@@ -98,7 +98,7 @@ impl VisibleState {
         })
     }
 
-    /// Items and bytes behind a cursor that moves by `items` to a place that is not known exactly.
+    /// Estimates the records and bytes before a cursor that moves by `items` to a position that is not known exactly.
     pub(crate) fn estimate(&self, cursor: &Cursor, items: u64) -> (u64, u64) {
         let items = (cursor.items + items).min(self.totals.items);
         let (left, all) = (items - cursor.items.min(items), self.totals.items.saturating_sub(cursor.items).max(1));
@@ -116,15 +116,16 @@ impl VisibleState {
         Waiting { items, bytes, oldest_appended_at }
     }
 
-    /// When the frame was appended, or one a little before it.
+    /// Returns the append time of the frame, or of one shortly before it.
     fn time_at(&self, seq: u64) -> Option<u64> {
         if let Some(p) = self.place(seq) {
             return Some(p.appended_at);
         }
         let s = self.segments.iter().rev().find(|s| s.first_seq <= seq).or(self.segments.first())?;
-        let noted = self.notes.range(..=seq).next_back().map(|(_, p)| p).filter(|p| p.seq >= s.first_seq);
+        let remembered =
+            self.known_positions.range(..=seq).next_back().map(|(_, p)| p).filter(|p| p.seq >= s.first_seq);
         let point = s.points.iter().rev().find(|p| p.seq <= seq);
-        let times = [Some(s.first_time), noted.map(|p| p.appended_at), point.map(|p| p.appended_at)];
+        let times = [Some(s.first_time), remembered.map(|p| p.appended_at), point.map(|p| p.appended_at)];
         times.into_iter().flatten().max()
     }
 
@@ -143,15 +144,15 @@ impl VisibleState {
         }
     }
 
-    /// Keeps a written group for readers, within the limit. Returns groups that no reader needs any more.
+    /// Keeps a written group for readers, within the limit. Returns the buffers that no reader needs any more.
     pub(crate) fn publish(&mut self, group: Group, next_seq: u64, limit: usize) -> Vec<BytesMut> {
         let mut spares = Vec::new();
         if group.frames == 0 {
             return spares;
         }
         let (first_seq, base, records_at) = (group.first_seq, group.base, group.records_at);
-        let (capacity, bytes) = if group.buf.len() * COPY_OUT < group.buf.capacity() {
-            // A small group in a large buffer would hold all of it.
+        let (capacity, bytes) = if group.buf.len() * COPY_OUT_RATIO < group.buf.capacity() {
+            // A small group in a large buffer would keep the whole buffer allocated.
             let copy = Bytes::copy_from_slice(&group.buf);
             spares.extend(reusable_buffer(group.buf));
             (copy.len(), copy)

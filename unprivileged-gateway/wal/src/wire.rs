@@ -1,7 +1,7 @@
-//! Little-endian numbers and short strings, written and read one after the other.
+//! Writes and reads little-endian numbers and short strings.
 //!
-//! Reading never panics and never allocates more than the input holds: past the end it returns `None`, and the caller treats the record as
-//! unreadable.
+//! Reading never panics and never allocates more than the input holds. Past the end it returns `None`, and the caller
+//! treats the record as unreadable.
 
 /// Appends a little-endian field to a buffer.
 pub(crate) trait Put {
@@ -18,7 +18,7 @@ pub(crate) trait Put {
     fn u64(&mut self, v: u64) {
         self.put(&v.to_le_bytes());
     }
-    /// u16 length, then the bytes; cut at 65,535 (callers check their own, smaller limits).
+    /// Writes a u16 length and the bytes, truncated to 65,535. Callers enforce their own, smaller limits.
     fn text(&mut self, s: &[u8]) {
         let s = &s[..s.len().min(u16::MAX as usize)];
         self.u16(s.len() as u16);

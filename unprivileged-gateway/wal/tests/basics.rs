@@ -1,4 +1,4 @@
-//! Scenario: a log in a real folder is written, rolled and reopened.
+//! Scenario: a WAL in a real directory is written, rolled and reopened.
 //! Guarantee: every frame is read back in order.
 
 use std::sync::Arc;
@@ -130,6 +130,6 @@ fn memory_is_released_once_every_destination_has_passed_it() {
         log.release_memory();
     }
     assert_eq!(log.memory_bytes(), 0);
-    let [frame] = &read_all(&log, 0)[..] else { panic!("the frame is on the disk") };
+    let [frame] = &read_all(&log, 0)[..] else { panic!("expected exactly one frame on the disk") };
     assert_eq!((frame.payload.len(), frame.hash), (40_000, xxhash_rust::xxh3::xxh3_128(&frame.payload)));
 }

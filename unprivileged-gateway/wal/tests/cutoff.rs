@@ -25,12 +25,12 @@ fn append(log: &Log, bytes: u64, appended_at: u64, now: u64) {
 }
 
 #[test]
-fn several_logs_keep_the_newest_frames_of_all() {
+fn several_wals_keep_the_newest_frames_of_all() {
     for seed in 1..=12 {
         let mut rng = Prng(seed);
         let disks = [1, 2, 3].map(SimulatedDisk::new);
         let mut logs = disks.each_ref().map(|disk| open(disk, 30_000, 1));
-        // The log, the sequence number and the size of each frame, oldest first. The first log is the busy one.
+        // The WAL, the sequence number and the size of each frame, oldest first. The first WAL is the busy one.
         let mut frames = Vec::new();
         for now in 10..300 {
             let (at, bytes) = (rng.below(20).saturating_sub(17) as usize, 1 + rng.below(4000));
@@ -83,7 +83,7 @@ fn a_clock_that_was_set_back_does_not_expire_earlier_frames() {
 }
 
 #[test]
-fn a_search_passes_damage_without_counting_it() {
+fn a_search_skips_damage_without_counting_it() {
     let disk = SimulatedDisk::new(1);
     let log = open(&disk, 10_000, 1);
     (1..=100).for_each(|now| append(&log, 1000, now, now));

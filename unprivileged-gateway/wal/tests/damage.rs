@@ -26,7 +26,7 @@ fn a() -> Destination {
     Destination { kind: "sink".into(), name: "a".into(), ..Destination::default() }
 }
 
-/// A few segments, and a closed log; the destination has taken the first ten frames.
+/// Returns a disk with a closed WAL of a few segments. The destination has finished the first ten frames.
 fn written() -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     let (log, _) = try_open(&disk, 1);
@@ -44,42 +44,42 @@ fn written() -> SimulatedDisk {
     disk
 }
 
-struct Seen {
+struct ReadBack {
     fids: BTreeSet<u64>,
-    named: Vec<(u64, u64)>,
+    reported: Vec<(u64, u64)>,
     items_skipped: u64,
 }
 
-fn look(disk: &SimulatedDisk) -> Seen {
+fn read_back(disk: &SimulatedDisk) -> ReadBack {
     let (log, recovery) = try_open(disk, 2);
     log.register(&[a()], 4).unwrap();
-    let mut named: Vec<_> = recovery.torn.iter().chain(&recovery.damaged).map(|r| (r.from, r.to)).collect();
+    let mut reported: Vec<_> = recovery.torn.iter().chain(&recovery.damaged).map(|r| (r.from, r.to)).collect();
     let mut reader = log.reader(1);
     let (mut fids, mut items_skipped, mut last) = (BTreeSet::new(), 0, 0);
     loop {
         let batch = reader.read(10_000).unwrap();
-        named.extend(batch.skipped.iter().map(|s| (s.from, s.to)));
+        reported.extend(batch.skipped.iter().map(|s| (s.from, s.to)));
         items_skipped += batch.skipped.iter().map(|s| s.items).sum::<u64>();
         if batch.frames.is_empty() && batch.skipped.is_empty() {
             break;
         }
         for f in batch.frames {
-            assert!(f.seq > last, "order");
+            assert!(f.seq > last, "frames are out of order");
             last = f.seq;
-            assert_eq!(fid_of(&f.payload), Some(f.seq), "a frame that was never written");
+            assert_eq!(fid_of(&f.payload), Some(f.seq), "read a frame that was never written");
             fids.insert(f.seq);
         }
     }
-    Seen { fids, named, items_skipped }
+    ReadBack { fids, reported, items_skipped }
 }
 
-fn evaluate(seen: &Seen, lost_max: u64, what: &str) {
+fn assert_losses_reported(seen: &ReadBack, lost_max: u64, what: &str) {
     let lost: Vec<u64> = (1..=FRAMES).filter(|f| !seen.fids.contains(f)).collect();
     for seq in &lost {
         assert!(
-            seen.named.iter().any(|(a, b)| a <= seq && seq < b),
-            "{what}: seq {seq} is gone and not named: {:?}",
-            seen.named
+            seen.reported.iter().any(|(a, b)| a <= seq && seq < b),
+            "{what}: seq {seq} is missing and was not reported: {:?}",
+            seen.reported
         );
     }
     assert!(lost.len() as u64 <= lost_max, "{what}: {} frames lost", lost.len());
@@ -103,12 +103,12 @@ fn one_flipped_bit_loses_only_nearby_frames() {
         let damaged = disk.fork();
         assert!(damaged.flip(name, at, bit));
         // A lost length costs up to 64 KiB, which is more than one of these segments holds.
-        evaluate(&look(&damaged), 40, &format!("round {round}: {name} byte {at} bit {bit}"));
+        assert_losses_reported(&read_back(&damaged), 40, &format!("round {round}: {name} byte {at} bit {bit}"));
     }
 }
 
 #[test]
-fn a_flipped_payload_bit_costs_one_frame_and_counts_its_items() {
+fn a_flipped_payload_bit_loses_one_frame_and_counts_its_items() {
     let disk = written();
     let (name, _) = &segments(&disk)[1];
     let content = disk.content(name).unwrap();
@@ -119,8 +119,8 @@ fn a_flipped_payload_bit_costs_one_frame_and_counts_its_items() {
         content.windows(body.len()).position(|w| w == body).or_else(|| content.windows(8).position(|w| w == needle));
     let Some(at) = at else { panic!("fid 40 is not in {name}") };
     disk.flip(name, at + 20, 3);
-    let seen = look(&disk);
-    evaluate(&seen, 1, "payload");
+    let seen = read_back(&disk);
+    assert_losses_reported(&seen, 1, "payload");
     assert_eq!((seen.fids.len() as u64, seen.items_skipped), (FRAMES - 1, 2));
 }
 
@@ -131,20 +131,20 @@ fn a_lost_segment_header_loses_nothing() {
         for at in [0, 9, 13, 40, 60, 130] {
             let damaged = disk.fork();
             damaged.flip(&name, at, 2);
-            evaluate(&look(&damaged), 0, &format!("{name} byte {at}"));
+            assert_losses_reported(&read_back(&damaged), 0, &format!("{name} byte {at}"));
         }
     }
 }
 
 #[test]
-fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
+fn unreadable_blocks_truncation_and_missing_files_are_reported() {
     let disk = written();
     let files = segments(&disk);
     for (name, len) in &files {
         for block in 0..len.div_ceil(4096) {
             let damaged = disk.fork();
             damaged.fail_reads(name, block);
-            evaluate(&look(&damaged), 40, &format!("{name} block {block}"));
+            assert_losses_reported(&read_back(&damaged), 40, &format!("{name} block {block}"));
         }
         // Only its contents show where the newest segment ends, so a truncation is detected only by a partial record.
         let newest = Some(name) == files.last().map(|f| &f.0);
@@ -153,12 +153,12 @@ fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
             let mut bytes = disk.content(name).unwrap();
             bytes.truncate(len - cut);
             damaged.write_durable(name, &bytes);
-            evaluate(&look(&damaged), 40, &format!("{name} without its last {cut} bytes"));
+            assert_losses_reported(&read_back(&damaged), 40, &format!("{name} without its last {cut} bytes"));
         }
     }
     let damaged = disk.fork();
     damaged.remove(&files[1].0).unwrap();
-    evaluate(&look(&damaged), 40, "a missing file");
+    assert_losses_reported(&read_back(&damaged), 40, "a missing file");
 }
 
 #[test]
@@ -175,24 +175,24 @@ fn many_flips_never_panic_and_garbage_is_not_read_as_a_segment() {
         let garbage: Vec<u8> = (0..rng.below(5000)).map(|_| rng.next() as u8).collect();
         damaged.write_durable("00000000000000ff.seg", &garbage);
         damaged.write_durable("new.tmp", &garbage);
-        evaluate(&look(&damaged), FRAMES, "many flips");
+        assert_losses_reported(&read_back(&damaged), FRAMES, "many flips");
     }
 }
 
 #[test]
-fn with_every_snapshot_gone_an_unknown_destination_starts_at_the_oldest_frame() {
+fn with_every_snapshot_lost_an_unknown_destination_starts_at_the_oldest_frame() {
     let disk = written();
     for (name, len) in segments(&disk) {
         // Every snapshot begins right after the segment header and a marker.
-        let page = u32::from_le_bytes(disk.content(&name).unwrap()[12..16].try_into().unwrap()) as usize;
-        assert!(page + 200 < len && disk.flip(&name, page + 80 + 104 + 3, 0));
+        let header_len = u32::from_le_bytes(disk.content(&name).unwrap()[12..16].try_into().unwrap()) as usize;
+        assert!(header_len + 200 < len && disk.flip(&name, header_len + 80 + 104 + 3, 0));
     }
     let (log, recovery) = try_open(&disk, 2);
     assert_eq!(recovery.state, StateFound::Lost);
     let b = Destination { name: "b".into(), ..a() };
     log.register(&[a(), b.clone()], 5).unwrap();
-    assert_eq!(log.cursor(&a().id()).unwrap().seq, 11, "its registration and cursor records are still there");
-    assert_eq!(log.cursor(&b.id()).unwrap().seq, 1, "from: now is not believed when the state is gone");
+    assert_eq!(log.cursor(&a().id()).unwrap().seq, 11, "the registration and cursor records are still readable");
+    assert_eq!(log.cursor(&b.id()).unwrap().seq, 1, "`from: now` is ignored when the state is lost");
 }
 
 /// Deletion waits for two snapshots, so that one of them may be damaged.
@@ -210,13 +210,13 @@ fn one_damaged_snapshot_loses_no_destination() {
             log.advance(&id, fid, 1, fid);
         }
         for (name, len) in segments(&disk) {
-            let page = u32::from_le_bytes(disk.content(&name).unwrap()[12..16].try_into().unwrap()) as usize;
+            let header_len = u32::from_le_bytes(disk.content(&name).unwrap()[12..16].try_into().unwrap()) as usize;
             let damaged = disk.fork();
-            assert!(page + 200 < len && damaged.flip(&name, page + 80 + 104 + 3, 0));
+            assert!(header_len + 200 < len && damaged.flip(&name, header_len + 80 + 104 + 3, 0));
             let (again, _) = try_open(&damaged, 2);
             for id in [a().id(), b.id()] {
                 let cursor = again.cursor(&id);
-                assert!(cursor.is_some(), "{id} is forgotten when the snapshot of {name} rots at frame {fid}");
+                assert!(cursor.is_some(), "{id} is forgotten when the snapshot of {name} is damaged at frame {fid}");
                 assert!(cursor.unwrap().seq + 2 >= fid, "{id} fell back to {cursor:?} at frame {fid}");
             }
         }
@@ -226,7 +226,7 @@ fn one_damaged_snapshot_loses_no_destination() {
 
 /// A power cut may keep any sectors of the last group.
 #[test]
-fn a_hole_in_the_middle_of_the_tail_costs_only_its_frame() {
+fn a_hole_in_the_middle_of_the_tail_loses_only_its_frame() {
     let disk = SimulatedDisk::new(1);
     let (log, _) = try_open(&disk, 1);
     log.register(&[a()], 1).unwrap();
@@ -236,6 +236,6 @@ fn a_hole_in_the_middle_of_the_tail_costs_only_its_frame() {
     let _ = log.commit(2).unwrap();
     let (name, len) = &segments(&disk)[0];
     disk.flip(name, len - 1500, 0);
-    let seen = look(&disk);
+    let seen = read_back(&disk);
     assert_eq!((seen.fids, seen.items_skipped), ([1, 3].into(), 2));
 }

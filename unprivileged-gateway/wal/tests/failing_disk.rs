@@ -44,14 +44,14 @@ fn read_fids(log: &Log, from: u64) -> Vec<u64> {
 }
 
 #[test]
-fn one_failed_sync_ends_the_segment_and_no_sender_notices() {
+fn one_failed_sync_ends_the_segment_without_refusing_a_frame() {
     let disk = SimulatedDisk::new(5);
     let (log, _) = open(&disk, &Space::new(1 << 30, &["logs"]), 1);
     log.register(&[a()], 1).unwrap();
     let first = append(&log, 1, 100).unwrap();
     let _ = log.commit(2).unwrap();
     let second = append(&log, 2, 100).unwrap();
-    disk.arm(1, Fault::Fail); // the write passes, the sync fails
+    disk.arm(1, Fault::Fail); // The write succeeds and the sync fails.
     let synced = log.commit(3).unwrap();
     assert!(synced.below() > second);
     assert_eq!((log.outcome(first), log.outcome(second)), (Outcome::Synced, Outcome::Synced));
@@ -84,9 +84,9 @@ fn two_failures_in_a_row_close_the_intake_and_reads_continue_until_it_reopens() 
     disk.set_read_only(false);
     log.reopen(5).unwrap();
     log.register(&[a()], 5).unwrap();
-    assert_eq!(log.cursor(&a().id()).unwrap().seq, 2, "memory knew better");
+    assert_eq!(log.cursor(&a().id()).unwrap().seq, 2, "the cursor in memory is newer than the one on disk");
     let next = append(&log, 3, 100).unwrap();
-    assert!(next > lost, "a number once given is never given again");
+    assert!(next > lost, "a sequence number must not be reused");
     let _ = log.commit(6).unwrap();
     assert_eq!(log.outcome(lost), Outcome::Refused);
     assert!(read_fids(&log, 2).ends_with(&[3]));
@@ -120,7 +120,7 @@ fn a_frame_does_not_overtake_the_refused_one_it_follows() {
     assert!(log.commit(3).is_err());
     disk.set_read_only(false);
     log.reopen(4).unwrap();
-    // The intake is open again before the sender has noticed: the third must wait for the second.
+    // The intake reopens before the sender sees the refusal. The third frame must still wait for the second.
     assert_eq!(piece(2, second), Err(Refused::Overtakes { log: "logs".into(), after: second }));
     let again = seq_of(piece(1, first));
     seq_of(piece(2, again));
@@ -153,7 +153,8 @@ fn a_full_disk_still_stores_cursors_deletes_segments_and_reopens() {
     }
     assert!(log.is_writable() && log.stats().closed.is_some());
     assert_eq!(read_fids(&log, 0), (1..=acked).collect::<Vec<_>>());
-    // The destination takes everything: cursors are written from the reserve, segments go, the reserve comes back.
+    // The destination finishes everything. Cursors are written into the reserve's space, segments are deleted, and the
+    // reserve is reallocated.
     log.advance(&a().id(), acked + 1, acked, acked + 1);
     for second in 3..10 {
         let _ = log.commit(second * 1_000_000_000 * 61);
@@ -180,7 +181,7 @@ fn the_cap_refuses_frames_until_delivered_segments_are_deleted() {
     assert!(matches!(full, Refused::Full { fraction, .. } if fraction > 0.95), "{full}");
     assert_eq!(space.pressure("logs").level, Level::Critical95.max(space.pressure("logs").level));
     let _ = log.commit(3).unwrap();
-    assert!(append(&log, fid, 3000).is_err(), "no destination has taken anything");
+    assert!(append(&log, fid, 3000).is_err(), "no destination has finished any frame");
     log.advance(&a().id(), fid, fid - 1, fid);
     let _ = log.commit(4).unwrap();
     assert!(log.stats().bytes < 10_000, "{:?}", log.stats());
@@ -190,7 +191,7 @@ fn the_cap_refuses_frames_until_delivered_segments_are_deleted() {
 }
 
 #[test]
-fn a_frame_that_can_never_fit_is_named_too_large() {
+fn a_frame_that_can_never_fit_is_refused_as_too_large() {
     let disk = SimulatedDisk::new(9);
     let (log, _) = open(&disk, &Space::new(1 << 20, &["logs"]), 1);
     let e = append(&log, 1, 700_000).unwrap_err();
@@ -220,7 +221,7 @@ fn nothing_is_deleted_for_a_destination_that_left_the_configuration_until_it_is_
 }
 
 #[test]
-fn a_log_of_a_later_version_is_read_and_left_alone() {
+fn a_wal_of_a_later_version_is_read_but_not_modified() {
     let disk = SimulatedDisk::new(11);
     let space = Space::new(1 << 30, &["logs"]);
     let (log, _) = open(&disk, &space, 1);
@@ -229,7 +230,7 @@ fn a_log_of_a_later_version_is_read_and_left_alone() {
     let _ = log.commit(2).unwrap();
     drop(log);
     drop(open(&disk, &space, 2));
-    // The read-safe mask of the first segment gets an unknown bit; its checksum is made right again.
+    // Set an unknown bit in the read-safe mask of the first segment, and recompute the header's checksum.
     let name = "0000000000000001.seg";
     let mut bytes = disk.content(name).unwrap();
     bytes[20] |= 1;

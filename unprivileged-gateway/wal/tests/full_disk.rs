@@ -1,4 +1,4 @@
-//! Scenario: the log is opened on a disk without a free byte.
+//! Scenario: the WAL is opened on a disk without a free byte.
 //! Guarantee: the whole backlog is readable, destinations can change, delivered segments are deleted, and the intake
 //! opens once there is space.
 
@@ -26,7 +26,7 @@ fn append(log: &Log) -> Result<Appended, Refused> {
     log.append(NewFrame { parts: &[&[7; 3000]], items: 1, ..NewFrame::default() })
 }
 
-/// A closed log with a backlog for `destinations`.
+/// Returns a disk with a closed WAL that has a backlog for `destinations`.
 fn with_backlog(seed: u64, destinations: &[Destination]) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
     let (log, _) = open(&disk, 1);
@@ -38,7 +38,7 @@ fn with_backlog(seed: u64, destinations: &[Destination]) -> SimulatedDisk {
     disk
 }
 
-/// Another program takes every free byte, the reserve included.
+/// Simulates another program that uses every free byte, including the reserve.
 fn fill(disk: &SimulatedDisk) {
     let _ = disk.remove("reserve");
     disk.set_capacity(Some(disk.used()));
@@ -109,12 +109,12 @@ fn delivery_alone_frees_the_space_that_opens_the_intake() {
 }
 
 #[test]
-fn progress_on_a_disk_that_stays_full_survives_a_power_cut_and_is_no_damage() {
+fn progress_on_a_disk_that_stays_full_survives_a_power_cut_and_is_not_reported_as_damage() {
     for seed in 1..20 {
         let both = [destination("a"), destination("b")];
         let disk = with_backlog(seed, &both);
         fill(&disk);
-        // The other program takes whatever is freed.
+        // The other program uses all space that is freed.
         let (log, _) = open(&disk, 2);
         disk.set_capacity(Some(0));
         log.register(&both, 2).unwrap();
@@ -169,7 +169,7 @@ fn destinations_that_change_on_a_full_disk_are_saved_once_there_is_space() {
 }
 
 #[test]
-fn a_new_destination_counts_a_refused_frame_that_comes_back() {
+fn a_new_destination_counts_a_refused_frame_that_is_recovered() {
     for from in [From::Now, From::Oldest] {
         let disk = SimulatedDisk::new(1);
         let (log, _) = open(&disk, 1);

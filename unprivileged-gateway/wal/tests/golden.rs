@@ -1,8 +1,8 @@
-//! The golden log of format version 1: two segments with every kind of record, and a torn tail.
+//! Tests the golden WAL of format version 1, which has two segments with every kind of record, and a torn tail.
 //!
-//! The files stay for ever; every later version must read them. `BULKHEAD_WRITE_GOLDEN=1 cargo test -p wal --test golden`
-//! writes them, only ever for a version that has none. The decoder below is written from `docs/wire.md` alone and
-//! shares no line with the crate.
+//! The files are never removed, and every later version must read them. `BULKHEAD_WRITE_GOLDEN=1 cargo test -p wal
+//! --test golden` writes them; use it only for a version that has none. The decoder below is written from
+//! `docs/wire.md` alone and shares no code with the crate.
 
 mod sim;
 
@@ -67,7 +67,7 @@ fn append(log: &Log, i: u64, origin: Option<&Origin>) -> u64 {
     }
 }
 
-/// Writes the golden log, then tears its last group.
+/// Writes the golden WAL, then tears its last group.
 fn write() -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     let (log, _) = open(&disk, EPOCH);
@@ -77,7 +77,7 @@ fn write() -> SimulatedDisk {
     }
     log.gap(&PEER, 41, 50, "the edge's disk was replaced", T0 + 6).unwrap();
     log.advance(&DestinationId::new("loki", "a"), 1, 0, 0);
-    // The first group goes out with the registrations of the next configuration: a rename and a tombstone.
+    // The first group is committed with the next configuration, which has a rename and a tombstone.
     log.register(&[sink("b", Some("a"), OnRemove::Keep)], T0 + 7).unwrap();
     log.advance(&DestinationId::new("loki", "b"), 3, 3, 4);
     append(&log, 5, None);
@@ -88,7 +88,7 @@ fn write() -> SimulatedDisk {
     append(&log, 7, None);
     let _ = log.commit(T0 + 9).unwrap();
     drop(log);
-    // The power fails inside the last write: its second frame is half there, followed by zeros.
+    // The power fails during the last write. Its second frame is written in part and followed by zeros.
     let name = names(&disk).pop().unwrap();
     let mut bytes = disk.content(&name).unwrap();
     let at = bytes.windows(20).rposition(|w| w == &body(7)[..20]).unwrap();
@@ -113,11 +113,11 @@ fn golden() -> SimulatedDisk {
 }
 
 #[test]
-fn the_golden_log_reads_back_value_by_value() {
+fn the_golden_wal_reads_back_value_by_value() {
     let disk = golden();
     let (log, recovery) = open(&disk, Epoch { counter: 4, random: 4 });
-    assert_eq!(recovery.state, StateFound::PartlyDamaged, "a torn tail is not forgotten");
-    assert_eq!(recovery.tail_frames, 1, "of the torn group the whole frame is copied");
+    assert_eq!(recovery.state, StateFound::PartlyDamaged, "a torn tail must be reported");
+    assert_eq!(recovery.tail_frames, 1, "the intact frame of the torn group is copied");
     assert!(recovery.torn.iter().any(|r| r.from == 8 && r.to > 8), "{recovery:?}");
     let mut reader = log.reader(1);
     let batch = reader.read(1 << 20).unwrap();
@@ -135,19 +135,23 @@ fn the_golden_log_reads_back_value_by_value() {
         items += u64::from(f.items);
     }
     let b = DestinationId::new("loki", "b");
-    assert_eq!(log.cursor(&b).map(|c| (c.seq, c.items, c.sent_upto)), Some((4, 6, 6)), "the cursor of the last group");
-    assert_eq!(log.stats().destinations.len(), 1, "the renamed one; the tombstone took the other");
+    assert_eq!(
+        log.cursor(&b).map(|c| (c.seq, c.items, c.sent_upto)),
+        Some((4, 6, 6)),
+        "the last cursor record applies"
+    );
+    assert_eq!(log.stats().destinations.len(), 1, "only the renamed destination remains");
     let held = |s: &Stream| log.synced_watermark(s).unwrap();
-    assert_eq!(held(&PEER).ranges, [(40, 50)], "a frame and a gap");
+    assert_eq!(held(&PEER).ranges, [(40, 50)], "the range covers a frame and a gap");
     assert_eq!(held(&Stream::File(FileKey { id: [0xcc; 16], generation: 2 })).ranges, [(4096, 4196)]);
     assert_eq!(held(&Stream::Stack([0xdd; 16])).ranges, [(5, 6)]);
     let journal = held(&Stream::Journal([0xee; 16]));
     assert_eq!((journal.ranges, journal.text.as_str()), (vec![(77, 78)], "s=ee;i=4d"));
 }
 
-/// Retired when version 2 comes: from then on only reading counts.
+/// This test applies only while version 1 is the format that is written.
 #[test]
-fn the_writer_still_writes_the_golden_log_byte_for_byte() {
+fn the_writer_still_writes_the_golden_wal_byte_for_byte() {
     let written = write();
     if std::env::var("BULKHEAD_WRITE_GOLDEN").is_ok() {
         for name in names(&written) {
@@ -161,7 +165,7 @@ fn the_writer_still_writes_the_golden_log_byte_for_byte() {
     }
 }
 
-// ---- a decoder from docs/wire.md -----------------------------------------------------------------------------------
+// The following decoder is written from docs/wire.md.
 
 fn u32_at(b: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(b[at..at + 4].try_into().unwrap())
@@ -171,13 +175,13 @@ fn u64_at(b: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(b[at..at + 8].try_into().unwrap())
 }
 
-/// Kinds of record in file order, 'm' for a marker; stops at the first incomplete record.
+/// Returns the kinds of the records in file order, with 'm' for a marker. Stops at the first incomplete record.
 fn decode(b: &[u8]) -> (Vec<(char, u64)>, usize) {
     assert_eq!(&b[..8], b"BULKWAL1");
-    let page = u32_at(b, 12) as usize;
-    assert_eq!(crc32c::crc32c(&b[..page - 4]), u32_at(b, page - 4));
-    assert_eq!(u32_at(b, 28) as usize * 16 + 140, page, "a list of stated ends, 16 bytes each");
-    let (nonce, mut at, mut found) = (u64_at(b, 48), page, Vec::new());
+    let header_len = u32_at(b, 12) as usize;
+    assert_eq!(crc32c::crc32c(&b[..header_len - 4]), u32_at(b, header_len - 4));
+    assert_eq!(u32_at(b, 28) as usize * 16 + 140, header_len, "each recorded end has 16 bytes");
+    let (nonce, mut at, mut found) = (u64_at(b, 48), header_len, Vec::new());
     while at < b.len() {
         if b[at..].starts_with(b"BHsync1\n") {
             assert_eq!(crc32c::crc32c(&b[at..at + 76]), u32_at(b, at + 76));
@@ -206,7 +210,7 @@ fn decode(b: &[u8]) -> (Vec<(char, u64)>, usize) {
 }
 
 #[test]
-fn the_golden_log_matches_the_documented_format() {
+fn the_golden_wal_matches_the_documented_format() {
     let disk = golden();
     let names = names(&disk);
     let mut kinds = String::new();
@@ -214,7 +218,7 @@ fn the_golden_log_matches_the_documented_format() {
     for (i, name) in names.iter().enumerate() {
         let bytes = disk.content(name).unwrap();
         let (found, end) = decode(&bytes);
-        assert_eq!(end == bytes.len(), i + 1 < names.len(), "only the last one is torn");
+        assert_eq!(end == bytes.len(), i + 1 < names.len(), "only the last segment is torn");
         kinds.extend(found.iter().map(|f| f.0));
         kinds.push(' ');
         seqs.extend(found.iter().filter(|f| f.0 == '1').map(|f| f.1));
@@ -223,5 +227,5 @@ fn the_golden_log_matches_the_documented_format() {
         assert!(kinds.contains(kind), "no record of kind {kind} in {kinds}");
     }
     assert_eq!(names.len(), 2);
-    assert_eq!(seqs, [1, 2, 3, 4, 5, 6, 7], "in order, each once: {kinds}");
+    assert_eq!(seqs, [1, 2, 3, 4, 5, 6, 7], "frames must be in order and unique: {kinds}");
 }

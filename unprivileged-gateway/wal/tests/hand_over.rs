@@ -37,12 +37,12 @@ fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
     append_frames(&log, many, &[sink("b").delivered()]);
 
     let mut transfer = HandOverReader::of(&log, |_| true);
-    let Some(EpochRange { mut next, .. }) = transfer.open().unwrap() else { panic!("something waits") };
+    let Some(EpochRange { mut next, .. }) = transfer.open().unwrap() else { panic!("expected a backlog") };
     let (mut frames, mut waits, mut advances) = (0, 0, Vec::new());
     loop {
         match transfer.next_item().unwrap() {
             HandOverItem::Gap { from, to, damaged: 0 } if from == next && to > from => next = to,
-            // Bit 1: `b` has had it.
+            // Bit 1 means that `b` already has the frame.
             HandOverItem::Frame { frame, done: 2 } if frame.seq == next => (next, frames) = (next + 1, frames + 1),
             HandOverItem::Wait => {
                 assert_eq!(transfer.unacked_count(), UNACKED_MAX);
@@ -50,7 +50,7 @@ fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
                 waits += 1;
             }
             HandOverItem::End => break,
-            other => panic!("{other:?} where {next} was due"),
+            other => panic!("expected frame {next}, got {other:?}"),
         }
     }
     assert_eq!(transfer.ack(next + 1), Err(InvalidAck { upto: next + 1, sent: next }));
@@ -62,5 +62,5 @@ fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
     let both = 2 * many as u64;
     assert_eq!((sum("a", |c| c.items), sum("a", |c| c.excluded), sum("a", |c| c.sent)), (both, both / 2, both / 2));
     assert_eq!((sum("b", |c| c.items), sum("b", |c| c.excluded)), (both, 0));
-    assert!(transfer.open().unwrap().is_none(), "nothing waits any more");
+    assert!(transfer.open().unwrap().is_none(), "the backlog must be empty");
 }

@@ -40,7 +40,7 @@ fn one(log: &Log, seq: u64) -> u64 {
 }
 
 #[test]
-fn a_reader_far_behind_finds_its_place_through_the_index_and_without_it() {
+fn a_reader_far_behind_finds_its_position_with_and_without_the_index() {
     let dir = tempfile::tempdir().unwrap();
     fill(&log(dir.path(), 1), 600);
     let log = log(dir.path(), 2);
@@ -82,14 +82,14 @@ fn an_index_overwritten_with_garbage_is_discarded() {
 }
 
 #[test]
-fn an_index_of_another_log_is_not_used() {
+fn an_index_of_another_wal_is_not_used() {
     let dir = tempfile::tempdir().unwrap();
     let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fill(&log(a.path(), 1), 400);
     let first = log(a.path(), 2);
     let index = Index::open(&dir.path().join("index"));
     while index.update(&first) > 0 {}
-    // Same name, same segment numbers, other contents: the nonce distinguishes them.
+    // The two WALs have the same name and segment numbers. Only the nonce distinguishes them.
     fill(&log(b.path(), 3), 600);
     let second = log(b.path(), 4);
     index.attach(&second);

@@ -1,4 +1,4 @@
-//! Inspection reads a log, reports its damage, and changes no file.
+//! Inspection reads a WAL, reports its damage, and changes no file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,7 +36,7 @@ fn payload(i: u64) -> Vec<u8> {
     (0..2000 + (i as usize * 37) % 3000).map(|k| (i as usize + k) as u8).collect()
 }
 
-/// 200 frames of three records each, in several segments; loki/a has ten of them.
+/// Appends 200 frames of three records each, in several segments. `loki/a` has finished ten of them.
 fn fill(log: &Log) {
     log.register(&[destination("a")], 1).unwrap();
     for i in 1..=200 {
@@ -80,7 +80,7 @@ fn seqs(view: &LogView, from: u64) -> Vec<u64> {
 }
 
 #[test]
-fn everything_is_read_and_nothing_is_touched() {
+fn everything_is_read_and_nothing_is_modified() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     fill(&open(&held, "logs"));
@@ -90,12 +90,12 @@ fn everything_is_read_and_nothing_is_touched() {
     fs::write(dir.path().join("logs/new.tmp"), b"left by a recovery").unwrap();
     let before = every_file(dir.path());
 
-    let seen = Inspection::open(dir.path()).unwrap();
+    let inspection = Inspection::open(dir.path()).unwrap();
     assert_eq!(
-        (seen.node, seen.epoch, &*seen.logs),
+        (inspection.node, inspection.epoch, &*inspection.logs),
         (Some(node), Some(epoch), &["logs".to_string(), "traces".into()][..])
     );
-    let view = seen.log("logs").unwrap();
+    let view = inspection.log("logs").unwrap();
     assert!(view.segments().count() > 3);
     for (i, f) in frames(&view, 0).iter().enumerate() {
         let i = i as u64 + 1;
@@ -110,13 +110,13 @@ fn everything_is_read_and_nothing_is_touched() {
     let sum = view.verify();
     assert!(sum.is_whole() && sum.state_records > 3, "{sum:?}");
     assert_eq!((sum.frames, sum.items, sum.seqs, sum.times), (200, 600, Some((1, 200)), Some((1001, 1200))));
-    assert_eq!(seen.log("traces").unwrap().verify().frames, 0);
-    seen.still_free().unwrap();
-    assert_eq!(every_file(dir.path()), before, "not a byte, not a time of change");
+    assert_eq!(inspection.log("traces").unwrap().verify().frames, 0);
+    inspection.still_free().unwrap();
+    assert_eq!(every_file(dir.path()), before, "inspection changed a file or its modification time");
 }
 
 #[test]
-fn a_log_that_is_held_here_is_read_as_far_as_it_is_synced() {
+fn an_open_wal_is_read_up_to_its_synced_end() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     let log = open(&held, "logs");
@@ -126,7 +126,7 @@ fn a_log_that_is_held_here_is_read_as_far_as_it_is_synced() {
     assert_eq!(seqs(&view, 0), (1..=200).collect::<Vec<_>>());
     assert!(view.verify().is_whole());
     assert_eq!(view.destinations()[0].waiting, log.waiting(&destination("a").id()));
-    // Segments that are delivered and deleted during an inspection are passed over.
+    // Segments that are delivered and deleted during an inspection are skipped.
     log.advance(&destination("a").id(), 201, 570, 0);
     for _ in 0..3 {
         let _ = log.commit(61 * 1_000_000_000).unwrap();
@@ -139,7 +139,7 @@ fn a_log_that_is_held_here_is_read_as_far_as_it_is_synced() {
 }
 
 #[test]
-fn a_held_folder_is_refused_with_its_holder() {
+fn inspecting_a_locked_directory_reports_the_holder() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     match Inspection::open(dir.path()).unwrap_err() {
@@ -147,16 +147,16 @@ fn a_held_folder_is_refused_with_its_holder() {
         other => panic!("{other}"),
     }
     drop(held);
-    let seen = Inspection::open(dir.path()).unwrap();
+    let inspection = Inspection::open(dir.path()).unwrap();
     let again = folder(dir.path());
-    assert!(seen.still_free().is_err(), "a process came meanwhile, and was not kept out by the look");
+    assert!(inspection.still_free().is_err(), "a lock taken during the inspection must be detected");
     drop(again);
     let e = Inspection::open(&dir.path().join("nowhere")).unwrap_err();
     assert!(matches!(e, InspectError::Missing { .. }) && !dir.path().join("nowhere").exists(), "{e}");
 }
 
 #[test]
-fn damage_is_named_with_file_and_offset_and_the_rest_is_still_read() {
+fn damage_is_reported_with_file_and_offset_and_the_rest_is_still_read() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     fill(&open(&held, "logs"));
@@ -177,9 +177,9 @@ fn damage_is_named_with_file_and_offset_and_the_rest_is_still_read() {
     last.set_len(torn.at + 1000).unwrap();
     fs::write(dir.path().join("identity"), b"?").unwrap();
 
-    let seen = Inspection::open(dir.path()).unwrap();
-    assert!(seen.node.is_none() && seen.problems[0].contains("identity"), "{:?}", seen.problems);
-    let view = seen.log("logs").unwrap();
+    let inspection = Inspection::open(dir.path()).unwrap();
+    assert!(inspection.node.is_none() && inspection.problems[0].contains("identity"), "{:?}", inspection.problems);
+    let view = inspection.log("logs").unwrap();
     assert_eq!(seqs(&view, 0), (1..200).filter(|seq| *seq != 50).collect::<Vec<_>>());
     let sum = view.verify();
     assert!(!sum.is_whole());
@@ -187,21 +187,21 @@ fn damage_is_named_with_file_and_offset_and_the_rest_is_still_read() {
     assert_eq!((&a.file, a.from, a.to, a.was_synced), (&victim.file, victim.at, victim.at + victim.bytes, true));
     assert_eq!((&b.file, b.from, b.was_synced), (&torn.file, torn.at, false));
     assert_eq!((sum.damaged_bytes, sum.torn_bytes), (victim.bytes, 1000));
-    assert_eq!(sum.lost_items, 3, "of frame 50; it is unknown what the torn one held");
+    assert_eq!(sum.lost_items, 3, "only frame 50 counts, because the records in the torn frame are unknown");
 }
 
 #[test]
-fn a_lost_segment_header_costs_only_itself_and_a_missing_segment_is_counted() {
+fn a_lost_segment_header_loses_no_frame_and_a_missing_segment_is_counted() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     fill(&open(&held, "logs"));
     drop(held);
-    let seen = Inspection::open(dir.path()).unwrap();
-    let files: Vec<String> = seen.log("logs").unwrap().segments().map(|s| s.file.clone()).collect();
-    let page = fs::OpenOptions::new().write(true).open(dir.path().join("logs").join(&files[2])).unwrap();
-    page.write_all_at(&[0xff; 128], 0).unwrap();
+    let inspection = Inspection::open(dir.path()).unwrap();
+    let files: Vec<String> = inspection.log("logs").unwrap().segments().map(|s| s.file.clone()).collect();
+    let segment = fs::OpenOptions::new().write(true).open(dir.path().join("logs").join(&files[2])).unwrap();
+    segment.write_all_at(&[0xff; 128], 0).unwrap();
     fs::remove_file(dir.path().join("logs").join(&files[4])).unwrap();
-    let view = seen.log("logs").unwrap();
+    let view = inspection.log("logs").unwrap();
     let sum = view.verify();
     assert_eq!(sum.segments[2].info.cover, wal::inspect::HeaderCondition::Lost);
     assert!(sum.segments[2].frames > 0 && sum.stretches.iter().any(|s| s.file == files[2] && s.from == 0), "{sum:?}");
@@ -214,7 +214,7 @@ fn frames_that_a_failed_segment_left_twice_are_read_once_and_in_order() {
     let held = folder(dir.path());
     fill(&open(&held, "logs"));
     drop(held);
-    // A copy of a segment under the next free number: its records are not valid there, and must not affect the result.
+    // Copy a segment to the next free number. Its records are invalid there, and must not affect the result.
     let view = Inspection::open(dir.path()).unwrap().log("logs").unwrap();
     let last = view.segments().last().unwrap().file.clone();
     let next = format!("{:016x}.seg", u64::from_str_radix(&last[..16], 16).unwrap() + 1);
@@ -239,7 +239,7 @@ fn a_walk_from_a_number_begins_near_it() {
         let _ = log.commit(2).unwrap();
     }
     let view = LogView::live(&log).unwrap();
-    assert_eq!(view.segments().count(), 1, "all of it is in one file");
+    assert_eq!(view.segments().count(), 1, "all frames are in one segment");
     assert_eq!(seqs(&view, 99), [99, 100]);
     assert!(view.bytes_read() < 2 << 20, "{} bytes", view.bytes_read());
     assert_eq!(view.cursor(&destination("a").id()).map(|cursor| cursor.seq), Some(1));

@@ -1,4 +1,4 @@
-//! Scenario: whole segments are removed or overwritten, while the log is closed or open.
+//! Scenario: whole segments are removed or overwritten, while the WAL is closed or open.
 //! Guarantee: readers and verification count exactly the records that are lost, and never those that were delivered.
 
 use std::fs;
@@ -9,13 +9,13 @@ use wal::inspect::{Inspection, LogView};
 use wal::*;
 
 const FRAMES: u64 = 100;
-/// Records in each frame.
+/// The number of records in each frame.
 const ITEMS: u64 = 3;
 
 struct Storage(tempfile::TempDir);
 
 impl Storage {
-    /// A log of several segments, in which `loki/a` has passed the first two frames.
+    /// Creates a WAL of several segments, in which `loki/a` has passed the first two frames.
     fn filled() -> (Storage, Log) {
         let storage = Storage(tempfile::tempdir().unwrap());
         let log = storage.open(1).0;
@@ -98,7 +98,7 @@ const LOSSES: [Loss; 6] = [
 ];
 
 #[test]
-fn a_loss_while_the_log_is_closed_is_counted_by_verification_recovery_and_readers() {
+fn a_loss_while_the_wal_is_closed_is_counted_by_verification_recovery_and_readers() {
     for (what, lose) in LOSSES {
         let (storage, log) = Storage::filled();
         drop(log);
@@ -113,7 +113,7 @@ fn a_loss_while_the_log_is_closed_is_counted_by_verification_recovery_and_reader
 }
 
 #[test]
-fn a_loss_while_the_log_is_open_is_counted_by_verification_and_readers() {
+fn a_loss_while_the_wal_is_open_is_counted_by_verification_and_readers() {
     for (what, lose) in LOSSES {
         let (storage, log) = Storage::filled();
         lose(&storage.segments());
@@ -137,7 +137,7 @@ fn an_unreadable_segment_that_is_removed_later_does_not_stop_a_reader() {
 }
 
 #[test]
-fn a_lost_header_of_the_oldest_segment_is_no_loss() {
+fn a_lost_header_of_the_oldest_segment_is_not_a_loss() {
     let (storage, log) = Storage::filled();
     drop(log);
     let oldest = &storage.segments()[0];
@@ -171,7 +171,7 @@ fn a_hand_over_charges_each_destination_with_its_own_part_of_a_loss() {
 }
 
 #[test]
-fn segments_that_are_delivered_and_deleted_during_a_verification_are_no_loss() {
+fn segments_that_are_delivered_and_deleted_during_a_verification_are_not_a_loss() {
     let (_storage, log) = Storage::filled();
     let view = LogView::live(&log).unwrap();
     log.advance(&destination("a").id(), 60, 57 * ITEMS, 0);
@@ -196,7 +196,7 @@ fn segments_that_are_delivered_and_deleted_during_a_verification_are_no_loss() {
 }
 
 #[test]
-fn segments_that_only_the_local_view_has_not_read_are_no_loss() {
+fn segments_that_only_the_local_view_has_not_read_are_not_a_loss() {
     let (storage, log) = Storage::filled();
     let view = Destination { kind: "view".into(), from: From::Oldest, ..destination("local") };
     log.register(&[destination("a"), view], 1).unwrap();

@@ -51,7 +51,7 @@ fn every_simulated_run_keeps_the_invariants() {
 }
 
 #[test]
-fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
+fn forwarded_frames_are_rewound_to_a_gap_and_file_bytes_are_deduplicated() {
     use wal::*;
     let disk = simulated_disk::SimulatedDisk::new(3);
     let open = |start: u64| {
@@ -70,8 +70,8 @@ fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
     };
     log.set_stream_start(&stream, 4);
     assert_eq!(hop(&log, 6), Appended::Rewind { to: 4 });
-    let Appended::New { seq } = hop(&log, 4) else { panic!("4 is new") };
-    assert_eq!(hop(&log, 4), Appended::Duplicate { seq }, "appended, not yet synced");
+    let Appended::New { seq } = hop(&log, 4) else { panic!("frame 4 must be new") };
+    assert_eq!(hop(&log, 4), Appended::Duplicate { seq }, "the frame is appended but not yet synced");
     let _ = log.commit(2).unwrap();
     assert_eq!(hop(&log, 4), Appended::Duplicate { seq: 0 });
     log.gap(&stream, 5, 9, "the sender's disk lost them", 3).unwrap();
@@ -98,7 +98,11 @@ fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
     assert_eq!(log.synced_watermark(&Stream::File(FILE)).unwrap().contiguous_end(), Some(15));
     assert_eq!(log.synced_watermark(&Stream::Journal([2; 16])).unwrap().text, "s=2;i=3");
     let stacks = log.synced_watermark(&Stream::Stack([4; 16])).unwrap();
-    assert_eq!((stacks.contiguous_end(), stacks.covers(5, 6)), (Some(2), true), "an island is held, and is no end");
+    assert_eq!(
+        (stacks.contiguous_end(), stacks.covers(5, 6)),
+        (Some(2), true),
+        "a range after a gap is stored, but does not extend the contiguous part"
+    );
     assert_eq!(hop(&log, 9), Appended::Duplicate { seq: 0 });
     log.forget_streams(&|s, _| !matches!(s, Stream::Gateway(..)));
     assert!(log.watermark(&stream).is_none());

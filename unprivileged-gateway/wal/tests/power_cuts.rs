@@ -12,7 +12,7 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|v| v.parse().ok()).unwrap_or(default)
 }
 
-const CALM: Weights = Weights {
+const BASE_WEIGHTS: Weights = Weights {
     append: 30,
     commit: 14,
     deliver: 10,
@@ -29,16 +29,16 @@ const CALM: Weights = Weights {
 fn campaign(seed: u64) -> (Vec<Op>, Weights) {
     let mut rng = Prng(seed);
     let w = match seed % 4 {
-        0 => CALM,
-        1 => Weights { fail: 3, full: 2, ..CALM },
-        2 => Weights { b_takes: true, deliver: 20, time: 3, ..CALM },
-        _ => Weights { b_takes: true, fail: 4, full: 3, deliver: 20, time: 3, configure: 3, ..CALM },
+        0 => BASE_WEIGHTS,
+        1 => Weights { fail: 3, full: 2, ..BASE_WEIGHTS },
+        2 => Weights { b_takes: true, deliver: 20, time: 3, ..BASE_WEIGHTS },
+        _ => Weights { b_takes: true, fail: 4, full: 3, deliver: 20, time: 3, configure: 3, ..BASE_WEIGHTS },
     };
     (history(&mut rng, 60, &w), w)
 }
 
-/// Every run uses an index. At half of the starts it is deleted first; at the others it is left from the previous start, and may list segments that
-/// no longer exist.
+/// Every run uses an index. At half of the starts it is deleted first; at the others it is left from the previous
+/// start, and may list segments that no longer exist.
 fn run_case(seed: u64, ops: &[Op]) -> Result<SimCounters, String> {
     let dir = tempfile::tempdir().map_err(|e| e.to_string())?;
     let path = dir.path().join("index");
@@ -88,8 +88,8 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
     assert!(sum.acked > wanted && sum.deleted > 0 && sum.rolls > 0 && sum.torn > 0 && sum.failures > 0, "{sum:?}");
 }
 
-/// The most critical moments, each with a cut at every disk operation: before the first cursor, during a roll, during and right after a failed sync,
-/// and during deletions, all with a destination that never acknowledges.
+/// Cuts the power at every disk operation of the critical phases: before the first cursor, during a roll, during and
+/// after a failed sync, during deletions, and with a destination that never acknowledges.
 #[test]
 fn a_cut_at_any_disk_operation_loses_nothing() {
     use wal::simulated_disk::Fault;
@@ -145,7 +145,7 @@ fn a_cut_at_any_disk_operation_loses_nothing() {
                 ],
             ),
             (
-                "beside one that never acknowledges",
+                "with a destination that never acknowledges",
                 vec![
                     Op::Configure,
                     put(),

@@ -46,12 +46,12 @@ fn the_local_view_is_evicted_before_a_sender_is_refused() {
     let _ = log.commit(2).unwrap();
     assert_eq!(reader.read(1).unwrap().frames.len(), 1);
     for fid in 2..=1000 {
-        append(&log, fid).expect("the view holds nothing that a sink has taken");
+        append(&log, fid).expect("the local view must not retain delivered frames");
         log.advance(&sink.id(), fid, 1, fid);
         let _ = log.commit(2).unwrap();
     }
     assert!(log.stats().deleted > 10 && space.pressure("logs").fraction < 1.0, "{:?}", log.stats());
-    // The view's reader learns what it missed, and continues.
+    // The view's reader reports the frames that it missed, and continues.
     let batch = reader.read(1 << 20).unwrap();
     let [skipped] = batch.skipped[..] else { panic!("{:?}", batch.skipped) };
     assert_eq!((skipped.from, skipped.why), (2, SkipReason::Deleted));
@@ -75,7 +75,7 @@ fn delivered_segments_are_retained_only_while_there_is_space() {
     for fid in 1..=40 {
         take(fid, MINUTE);
     }
-    assert_eq!(log.stats().deleted, 0, "all of it is younger than ten minutes");
+    assert_eq!(log.stats().deleted, 0, "all segments are younger than ten minutes");
     take(41, 12 * MINUTE);
     assert!(log.stats().deleted > 3);
     for fid in 42..=500 {
@@ -85,7 +85,7 @@ fn delivered_segments_are_retained_only_while_there_is_space() {
 }
 
 #[test]
-fn a_log_that_is_never_emptied_leaves_the_others_their_share() {
+fn a_wal_that_is_never_drained_leaves_the_others_their_share() {
     let space = Space::new(4 << 20, &["logs", "traces", QUARANTINE]);
     let (logs, traces) =
         (open(&SimulatedDisk::new(1), "logs", &space, 0), open(&SimulatedDisk::new(2), "traces", &space, 0));
@@ -101,11 +101,11 @@ fn a_log_that_is_never_emptied_leaves_the_others_their_share() {
         n * 3000
     };
     let taken = fill(&traces);
-    assert!(taken > 2 << 20, "a lonely log uses the shared part: {taken}");
+    assert!(taken > 2 << 20, "a single busy WAL uses the shared part: {taken}");
     assert_eq!(space.pressure("logs").level, Level::Ok);
     let left = fill(&logs);
     // The guaranteed eighth is 524,288 bytes of segments, including headers, markers and snapshots.
-    assert!(left > 450_000, "the promised eighth is there: {left}");
+    assert!(left > 450_000, "the guaranteed eighth must be available: {left}");
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn nothing_is_deleted_before_the_registrations_of_this_start_are_synced() {
         let _ = log.commit(2).unwrap();
     }
     log.advance(&sink.id(), 41, 40, 40);
-    // Writes the cursor and deletes nothing.
+    // This writes the cursor and deletes nothing.
     log.register(wanted, 3).unwrap();
     assert_eq!(log.stats().deleted, 0);
     drop(log);
@@ -134,7 +134,7 @@ fn nothing_is_deleted_before_the_registrations_of_this_start_are_synced() {
 }
 
 #[test]
-fn the_newest_bytes_are_found_without_known_places_too() {
+fn the_newest_bytes_are_found_without_known_positions_too() {
     let space = Space::new(1 << 30, &["logs"]);
     let disk = SimulatedDisk::new(1);
     let open = |epoch| {
@@ -150,7 +150,7 @@ fn the_newest_bytes_are_found_without_known_places_too() {
     };
     let near = |log: &Log| {
         for kept in [0_u64, 5, 17, 39, 40, 1_000] {
-            // Each frame has a quarter of a MiB; a place may be up to 2 MiB behind the exact one.
+            // Each frame has a quarter of a MiB; the result may be up to 2 MiB after the exact one.
             let exact = 41 - kept.min(40);
             let seq = log.newest(kept << 18).unwrap();
             assert!((exact..=exact + 8).contains(&seq) && seq <= 41, "{kept} frames: {seq} for {exact}");

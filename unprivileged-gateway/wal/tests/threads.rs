@@ -1,4 +1,4 @@
-//! Scenario: appenders, the committer and readers run concurrently on a real folder.
+//! Scenario: appenders, the committer and readers run concurrently on a real directory.
 //! Guarantee: every reader gets every frame once, in order.
 
 mod sim;
@@ -11,7 +11,7 @@ use wal::*;
 const APPENDERS: u64 = 3;
 const FRAMES: u64 = 1500;
 
-/// Ends the committer also when an assertion fails: otherwise the scope would wait for it for ever and report nothing.
+/// Stops the committer even if an assertion fails. Otherwise the scope would wait for it forever and report nothing.
 struct Finally<'a>(&'a AtomicBool);
 
 impl Drop for Finally<'_> {
@@ -34,19 +34,22 @@ fn open(dir: &std::path::Path, start: u64) -> Log {
     log
 }
 
-/// Reads until every frame has come; advances in between. Returns what came, in order.
+/// Reads all frames, advancing the cursor after each batch. Returns their IDs in order.
 fn take_all(log: &Log, name: &str, bytes: usize, done: &AtomicBool) -> Vec<u64> {
     let id = DestinationId::new("sink", name);
     let mut reader = log.reader(log.cursor(&id).unwrap().seq);
     let (mut got, mut last) = (Vec::new(), 0);
     while (got.len() as u64) < APPENDERS * FRAMES {
-        assert!(!done.load(SeqCst), "another thread gave up");
+        assert!(!done.load(SeqCst), "another thread failed");
         let batch = reader.read(bytes).unwrap();
         assert!(batch.skipped.is_empty(), "{:?}", batch.skipped);
         for f in &batch.frames {
-            assert!(f.seq > last && log.outcome(f.seq) == Outcome::Synced, "seen before it was synced");
+            assert!(
+                f.seq > last && log.outcome(f.seq) == Outcome::Synced,
+                "a frame was read out of order or before it was synced"
+            );
             last = f.seq;
-            got.push(fid_of(&f.payload).expect("a frame that was never written"));
+            got.push(fid_of(&f.payload).expect("read a frame that was never written"));
         }
         match batch.frames.last() {
             Some(f) => log.advance(&id, f.seq + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), f.seq + 1),
@@ -91,7 +94,7 @@ fn every_frame_reaches_every_reader_once_and_in_order_while_all_run_together() {
             let got = reader.join().unwrap();
             for appender in 0..APPENDERS {
                 let mine: Vec<u64> = got.iter().filter(|f| *f >> 32 == appender).map(|f| f & 0xffff_ffff).collect();
-                assert_eq!(mine, (0..FRAMES).collect::<Vec<_>>(), "append order is the only order");
+                assert_eq!(mine, (0..FRAMES).collect::<Vec<_>>(), "frames must be read in append order");
             }
         }
         drop(finally);

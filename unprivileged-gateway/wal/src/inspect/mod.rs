@@ -1,9 +1,12 @@
 //! Read-only inspection of a WAL.
 //!
-//! [`Inspection`] opens a storage folder that no process holds; [`LogView::live`] inspects a log that this process holds. Neither writes: no epoch is
-//! counted, no tail copied, no temporary file removed. The state is computed by the recovery code on a read-only disk; every record is then read and
-//! checked ([`Walk`]), one segment at a time, so that memory does not grow with the backlog.
-//! Limitation: the lock is tested but not held, so a process that starts meanwhile may change the folder; [`Inspection::still_free`] detects that.
+//! [`Inspection`] opens a storage directory that no process has locked, and [`LogView::live`] inspects a WAL that this
+//! process has open. Neither increments the epoch, copies the tail or removes a temporary file. The recovery code
+//! computes the state on a read-only disk. [`Walk`] then reads and checks every record, one segment at a time, so that
+//! memory does not grow with the backlog.
+//!
+//! Limitation: the lock is tested but not held, so a process that starts meanwhile may change the directory.
+//! [`Inspection::still_free`] detects that.
 
 mod verify;
 mod walk;
@@ -32,44 +35,36 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Why a folder cannot be inspected. Nothing was changed in it.
+/// The reason why a storage directory cannot be inspected. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// A process holds it: query that one.
-    #[error("storage folder {} is in use by process {}: query that process, or stop it first", path.display(),
+    /// A process holds the lock.
+    #[error("storage directory {} is in use by process {}; query that process, or stop it first", path.display(),
         holder_pid.map_or("(unknown)".to_string(), |p| p.to_string()))]
     InUse {
-        /// The folder.
         path: PathBuf,
-        /// As written in the lock file.
+        /// The PID in the lock file.
         holder_pid: Option<u32>,
     },
-    /// There is no such folder.
-    #[error("there is no storage folder {}: check storage.path, or --storage", path.display())]
-    Missing {
-        /// The folder.
-        path: PathBuf,
-    },
-    /// The folder or a file in it cannot be read.
-    #[error("{} cannot be read: {source}: run this as the user that runs the gateway", path.display())]
-    Unreadable {
-        /// The folder or the file.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
+    /// The directory does not exist.
+    #[error("storage directory {} does not exist; check storage.path or --storage", path.display())]
+    Missing { path: PathBuf },
+    /// The directory or a file in it cannot be read.
+    #[error("cannot read {}: {source}; run this as the user that runs the gateway", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
 }
 
-/// The holder of a storage folder's lock.
+/// The holder of a storage directory's lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockHolder {
     /// The lock is free.
     NoObserver,
-    /// The pid as written in the lock file.
+    /// A process holds the lock. The PID is the one in the lock file.
     Process(Option<u32>),
 }
 
-/// Takes the lock and releases it immediately. A process that starts in that instant may find that the folder is in use.
+/// Takes the lock and releases it immediately. A process that starts in that instant may find that the directory is in
+/// use.
 pub fn holder(path: &Path) -> Result<LockHolder, InspectError> {
     let name = path.join("lock");
     let file = match File::open(&name) {
@@ -89,56 +84,56 @@ pub fn holder(path: &Path) -> Result<LockHolder, InspectError> {
     }
 }
 
-/// A storage folder that no process holds.
+/// A storage directory that no other process has locked.
 #[derive(Clone, Debug)]
 pub struct Inspection {
-    /// The folder.
     pub path: PathBuf,
-    /// Its identity; `None`: not there, or damaged (then a problem reports it).
+    /// The node ID, or `None` if its file is missing or damaged. Damage is reported in `problems`.
     pub node: Option<NodeId>,
-    /// The last start.
+    /// The epoch of the last start.
     pub epoch: Option<Epoch>,
-    /// One message for each problem with a file outside the logs.
+    /// One message for each problem with a file outside the WALs.
     pub problems: Vec<String>,
-    /// Names of the logs: signals first, quarantine last.
+    /// The names of the WALs, with the signals first and the quarantine last.
     pub logs: Vec<String>,
 }
 
 impl Inspection {
-    /// Lists the folder. Errors: a process holds the folder; it is missing; it cannot be read.
+    /// Lists the directory. Fails if it is locked, missing or unreadable.
     pub fn open(path: &Path) -> Result<Inspection, InspectError> {
         match holder(path)? {
-            LockHolder::NoObserver => Inspection::look(path),
+            LockHolder::NoObserver => Inspection::list_directory(path),
             LockHolder::Process(holder_pid) => Err(InspectError::InUse { path: path.into(), holder_pid }),
         }
     }
 
-    /// Lists a folder that this process holds, for logs that it has not opened. For open ones: [`LogView::live`].
+    /// Lists a directory that this process has locked, to inspect WALs that it has not opened. Use [`LogView::live`]
+    /// for open ones.
     pub fn of_open_folder(folder: &Folder) -> Result<Inspection, InspectError> {
-        Inspection::look(folder.path())
+        Inspection::list_directory(folder.path())
     }
 
-    fn look(path: &Path) -> Result<Inspection, InspectError> {
-        let mut seen =
+    fn list_directory(path: &Path) -> Result<Inspection, InspectError> {
+        let mut inspection =
             Inspection { path: path.into(), node: None, epoch: None, problems: Vec::new(), logs: Vec::new() };
-        let mut note = |found: Result<Option<[u8; 16]>, FolderError>| match found {
+        let mut value_or_report = |found: Result<Option<[u8; 16]>, FolderError>| match found {
             Ok(bytes) => bytes,
             Err(e) => {
-                seen.problems.push(e.to_string());
+                inspection.problems.push(e.to_string());
                 None
             }
         };
-        let node = note(folder::load(path, "identity", folder::IDENTITY_MAGIC)).map(NodeId);
-        let epoch = note(folder::load(path, "epoch", folder::EPOCH_MAGIC)).and_then(|b| {
+        let node = value_or_report(folder::load(path, "identity", folder::IDENTITY_MAGIC)).map(NodeId);
+        let epoch = value_or_report(folder::load(path, "epoch", folder::EPOCH_MAGIC)).and_then(|b| {
             let mut t = Take(&b);
             Some(Epoch { counter: t.u64()?, random: t.u64()? })
         });
-        (seen.node, seen.epoch) = (node, epoch);
-        seen.logs = logs_in(path).map_err(|source| InspectError::Unreadable { path: path.into(), source })?;
-        Ok(seen)
+        (inspection.node, inspection.epoch) = (node, epoch);
+        inspection.logs = logs_in(path).map_err(|source| InspectError::Unreadable { path: path.into(), source })?;
+        Ok(inspection)
     }
 
-    /// Checks that no process has locked the folder since.
+    /// Checks that no process has locked the directory since it was listed.
     pub fn still_free(&self) -> Result<(), InspectError> {
         match holder(&self.path)? {
             LockHolder::NoObserver => Ok(()),
@@ -146,7 +141,8 @@ impl Inspection {
         }
     }
 
-    /// One of [`Inspection::logs`]: segment headers and the last segment are read now, the rest by [`LogView::walk`].
+    /// Opens one of [`Inspection::logs`]. This reads the segment headers and the last segment; [`LogView::walk`] reads
+    /// the rest.
     pub fn log(&self, name: &str) -> Result<LogView, InspectError> {
         let path = self.path.join(name);
         let disk = Arc::new(ReadOnlyDisk { path: path.clone() });
@@ -154,7 +150,7 @@ impl Inspection {
     }
 }
 
-/// Sub-folders that hold segments.
+/// Returns the subdirectories that contain segments.
 fn logs_in(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(path)? {
@@ -163,28 +159,29 @@ fn logs_in(path: &Path) -> io::Result<Vec<String>> {
         if !entry.file_type()?.is_dir() {
             continue;
         }
-        let holds = ReadOnlyDisk { path: entry.path() }.list()?.iter().any(|file| segment::number(file).is_some());
-        if holds {
+        let has_segments =
+            ReadOnlyDisk { path: entry.path() }.list()?.iter().any(|file| segment::number(file).is_some());
+        if has_segments {
             names.push(name);
         }
     }
     const ORDER: [&str; 4] = ["logs", "traces", "metrics", "profiles"];
-    let place = |name: &String| {
+    let sort_key = |name: &String| {
         let (log, shard) = crate::split_shard_name(name);
         let other = ORDER.len() + usize::from(name == crate::space::QUARANTINE);
         (ORDER.iter().position(|known| *known == log).unwrap_or(other), shard)
     };
-    names.sort_by(|a, b| place(a).cmp(&place(b)).then(a.cmp(b)));
+    names.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)).then(a.cmp(b)));
     Ok(names)
 }
 
-/// A folder whose files are opened for reading only; everything else is refused.
+/// A directory that opens its files read-only and rejects every change.
 struct ReadOnlyDisk {
     path: PathBuf,
 }
 
-fn refused() -> io::Error {
-    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "this is an inspection: nothing is written")
+fn read_only_error() -> io::Error {
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the WAL is opened read-only for inspection")
 }
 
 impl Disk for ReadOnlyDisk {
@@ -192,47 +189,47 @@ impl Disk for ReadOnlyDisk {
         RealDisk { path: self.path.clone() }.list()
     }
     fn create(&self, _: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Err(refused())
+        Err(read_only_error())
     }
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(RealFile { file: File::open(self.path.join(name))? }))
     }
     fn rename(&self, _: &str, _: &str) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
     fn remove(&self, _: &str) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
     fn sync_dir(&self) -> io::Result<()> {
-        Err(refused())
+        Err(read_only_error())
     }
 }
 
-/// In what condition a segment header was found.
+/// The condition of a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderCondition {
-    /// Every byte as written.
+    /// The header is intact.
     Whole,
-    /// Unreadable; a sync marker inside the file still showed how to read the rest.
+    /// The header is unreadable, but a sync marker makes the rest of the segment readable.
     Lost,
-    /// Unreadable, and no marker either: nothing of the segment can be read.
+    /// Neither the header nor a sync marker is readable, so nothing in the segment can be read.
     Unknown,
-    /// Written by a later version that forbids reading.
+    /// A later version wrote the segment, and its header forbids reading it.
     Later,
 }
 
 /// One segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Name below the log's folder.
+    /// The file name within the WAL's directory.
     pub file: String,
-    /// Size of the file.
+    /// The size of the file.
     pub bytes: u64,
-    /// Where it ends for readers; what is beyond was left by a failed write and is never read.
+    /// The offset at which readers stop. Bytes beyond it were left by a failed write and are never read.
     pub end: u64,
-    /// Below it everything was synced, as far as the file or its successors record.
+    /// The offset below which everything was synced, according to this file or its successors.
     pub synced: u64,
-    /// Its segment header.
+    /// The condition of the segment header.
     pub cover: HeaderCondition,
     /// The epoch that created it.
     pub epoch: Option<Epoch>,
@@ -240,82 +237,77 @@ pub struct SegmentInfo {
     pub node: Option<NodeId>,
     /// The first frame has at least this number.
     pub first_seq: u64,
-    /// When it was begun, unix nanoseconds.
+    /// The creation time, in Unix nanoseconds.
     pub first_time: u64,
-    /// Records before it, of all frames ever appended.
+    /// The number of records ever appended before this segment.
     pub items_before: u64,
 }
 
 /// A registered destination, as stored on disk.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DestinationView {
-    /// "kind/name".
     pub id: DestinationId,
-    /// Unix nanoseconds.
+    /// The time of the first registration, in Unix nanoseconds.
     pub registered_at: u64,
-    /// What becomes of its backlog when it leaves the configuration.
     pub on_remove: OnRemove,
-    /// Its progress.
     pub cursor: Cursor,
-    /// Its backlog.
+    /// The destination's backlog.
     pub waiting: Waiting,
 }
 
-/// A read-only view of one log.
+/// A read-only view of one WAL.
 pub struct LogView {
-    /// Its name.
     pub name: String,
-    /// In what condition the state was found.
     pub state: StateFound,
     /// The number that the next frame would get.
     pub next_seq: u64,
-    /// Records of all frames ever appended, and their payload bytes.
+    /// The number of records ever appended.
     pub items: u64,
-    /// See `items`.
+    /// The payload bytes of all frames ever appended.
     pub payload_bytes: u64,
-    /// Files that a power cut brought back after they were deleted; never read, removed by the next start.
+    /// Deleted files that reappeared after a power cut. They are never read, and the next start removes them.
     pub stale_segments: Vec<String>,
-    /// Why nothing is accepted, now or at the next start.
+    /// The reason why the WAL accepts no frames, now or at the next start.
     pub frozen: Option<String>,
     disk: Arc<dyn Disk>,
     spans: Vec<SegmentRange>,
     registered: Vec<RegisteredDestination>,
-    /// The log, if this process holds it; its cursors move and its segments are deleted during an inspection.
+    /// The WAL, if this process has it open. Its cursors may move and its segments may be deleted during an inspection.
     live: Option<Log>,
     /// Shortens a walk that begins inside a segment; an offset is used only if the record is found there.
     index: Option<Arc<Index>>,
     read: AtomicU64,
 }
 
-/// What is to be read of a segment.
+/// The part of a segment that a walk reads.
 struct SegmentRange {
     n: u64,
     nonce: Option<u64>,
     data_at: u64,
-    /// Behind the last seq it may hold.
+    /// The exclusive upper bound of the segment's sequence numbers.
     upper: u64,
-    /// Known places in it.
+    /// The known frame positions in the segment.
     points: Vec<FramePosition>,
     info: SegmentInfo,
 }
 
 impl LogView {
     fn of_folder(name: &str, disk: Arc<dyn Disk>) -> io::Result<LogView> {
-        // The temporary file that recovery would remove stays: this disk is read-only.
-        let image = recover::run(&*disk)?;
+        // The temporary file that recovery would remove stays, because this disk is read-only.
+        let recovered = recover::run(&*disk)?;
         let mut ends = BTreeMap::new();
         let mut spans = Vec::new();
         let mut segment_files = Vec::new();
-        for s in &image.segments {
+        for s in &recovered.segments {
             segment_files.push(recover::open_segment_file(&*disk, s.n, &mut ends)?);
         }
-        for (segment_file, s) in segment_files.iter().zip(&image.segments) {
+        for (segment_file, s) in segment_files.iter().zip(&recovered.segments) {
             let stated = ends.get(&segment_file.n).copied();
             let end = stated.unwrap_or(segment_file.bytes);
             let synced = if stated.is_some() { end } else { s.end.min(end) };
             spans.push(SegmentRange::new(segment_file, s, end, synced));
         }
-        let RecoveredLog { state, report, stale_numbers, frozen, .. } = image;
+        let RecoveredLog { state, report, stale_numbers, frozen, .. } = recovered;
         Ok(LogView {
             name: name.into(),
             state: report.state,
@@ -333,13 +325,14 @@ impl LogView {
         })
     }
 
-    /// A log that this process holds, as far as it is synced now. What is deleted meanwhile is passed over.
+    /// Returns a view of the synced part of a WAL that this process has open. Segments that are deleted meanwhile are
+    /// skipped.
     pub fn live(log: &Log) -> io::Result<LogView> {
         let inner = &*log.0;
         let registered = lock(&inner.registry).by_uid.values().cloned().collect();
         let (segments, totals, closed) = {
-            let shown = lock(&inner.shown);
-            (shown.segments.clone(), shown.totals, shown.closed.clone())
+            let visible = lock(&inner.visible);
+            (visible.segments.clone(), visible.totals, visible.closed.clone())
         };
         let (mut spans, mut ends) = (Vec::new(), BTreeMap::new());
         for s in &segments {
@@ -366,12 +359,12 @@ impl LogView {
         })
     }
 
-    /// Its segment files, oldest first.
+    /// The segment files, oldest first.
     pub fn segments(&self) -> impl Iterator<Item = &SegmentInfo> {
         self.spans.iter().map(|s| &s.info)
     }
 
-    /// All registered destinations. Reads one frame for each, for the age of its backlog.
+    /// Returns all registered destinations. Reads one frame for each to find the age of its backlog.
     pub fn destinations(&self) -> Vec<DestinationView> {
         let view = |r: &RegisteredDestination| DestinationView {
             id: r.id(),
@@ -396,18 +389,18 @@ impl LogView {
         Waiting { items, bytes, oldest_appended_at }
     }
 
-    /// A destination's cursor; reads nothing from disk. `None`: it is not registered.
+    /// Returns a destination's cursor without reading the disk, or `None` if it is not registered.
     pub fn cursor(&self, id: &DestinationId) -> Option<Cursor> {
         self.registered.iter().find(|r| r.id() == *id).map(|r| r.cursor)
     }
 
-    /// Bytes of all records that walks have read so far, those that they left out included.
+    /// The size of all records that walks have read so far, including skipped ones.
     pub fn bytes_read(&self) -> u64 {
         self.read.load(Relaxed)
     }
 
-    /// Every record from the last known place before frame `from` on, at the latest from the beginning of its segment (0: all); frames
-    /// below `from` are left out.
+    /// Iterates over the records, starting at the last known position before frame `from`, or else at the beginning of
+    /// its segment. Frames below `from` are skipped. If `from` is 0, every record is read.
     pub fn walk(&self, from: u64) -> Walk<'_> {
         Walk::new(self, from)
     }

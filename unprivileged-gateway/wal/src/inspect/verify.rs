@@ -1,20 +1,20 @@
-//! Sums up an inspection: the records that are there, and those that should be.
+//! Verifies a WAL by comparing the records that are readable with those that should exist.
 //!
-//! Every frame carries how many records were appended before it, so that a hole is counted in records even when nothing of
-//! it can be read. Missing files before the oldest one count only from a destination's cursor on: the log deletes the
-//! others itself, also during a verification.
+//! Every frame stores how many records were appended before it, so a hole is counted in records even if none of it can
+//! be read. Missing files before the oldest segment count only from a destination's cursor on, because the WAL deletes
+//! the others itself, also during a verification.
 //!
-//! Limitation: what was lost behind the last readable record leaves no trace but unreadable bytes.
+//! Limitation: a loss after the last readable record shows only as unreadable bytes.
 
 use super::{Entry, Found, LocatedRecord, LogView, SegmentInfo, Unreadable};
 use crate::log::lock;
 use crate::state::{Cursor, EVICTABLE_KIND, oldest_needed};
 
-/// Unreadable stretches listed in a [`Verified`]; more are counted.
+/// The maximum number of unreadable ranges that a [`Verified`] lists. Further ones are only counted.
 pub const STRETCHES_MAX: usize = 1_000;
 
 impl LogView {
-    /// Reads every record of the log.
+    /// Reads every record of the WAL.
     pub fn verify(&self) -> Verified {
         let mut sum = Verified {
             segments: self
@@ -36,19 +36,19 @@ impl LogView {
         sum
     }
 
-    /// The records that the log should hold, less those that were read.
+    /// Returns the number of records that the WAL should hold, minus those that were read.
     fn lost_items(&self, segments: &[SegmentCheck]) -> u64 {
         // Deletion goes oldest first, so no segment after one that still exists was deleted during the walk. The
         // cursors are read after that check, so they have passed every segment that was deleted before it.
-        let gone = segments.iter().take_while(|s| matches!(self.disk.contains(&s.info.file), Ok(false))).count();
-        let held = &segments[gone..];
+        let deleted = segments.iter().take_while(|s| matches!(self.disk.contains(&s.info.file), Ok(false))).count();
+        let remaining = &segments[deleted..];
         let needed = self.oldest_needed();
         let (first_seq, items_before) =
-            held.first().map_or((self.next_seq, self.items), |s| (s.info.first_seq, s.info.items_before));
-        let first_read = held.iter().find_map(|s| s.items_before_first_frame);
+            remaining.first().map_or((self.next_seq, self.items), |s| (s.info.first_seq, s.info.items_before));
+        let first_read = remaining.iter().find_map(|s| s.items_before_first_frame);
         let missing_from = needed.filter(|cursor| cursor.seq < first_seq).map(|cursor| cursor.items);
         let start = first_read.into_iter().chain(missing_from).fold(items_before, u64::min);
-        self.items.saturating_sub(start + held.iter().map(|s| s.items).sum::<u64>())
+        self.items.saturating_sub(start + remaining.iter().map(|s| s.items).sum::<u64>())
     }
 
     fn oldest_needed(&self) -> Option<Cursor> {
@@ -59,58 +59,55 @@ impl LogView {
     }
 }
 
-/// What was read of one segment.
+/// The result of verifying one segment.
 #[derive(Clone, Debug, Default)]
 pub struct SegmentCheck {
-    /// The file.
     pub info: SegmentInfo,
-    /// Whole records, state records included.
+    /// The number of intact WAL records, including state records.
     pub records: u64,
-    /// Frames among them, each seq once.
+    /// The number of distinct frames.
     pub frames: u64,
-    /// Records in those.
+    /// The number of telemetry records in the frames.
     pub items: u64,
-    /// Unreadable.
     pub unreadable_bytes: u64,
-    /// Tells where a segment begins whose header is lost.
+    /// Locates the start of a segment whose header is lost.
     items_before_first_frame: Option<u64>,
 }
 
-/// What reading every record of a log found.
+/// The result of verifying a WAL.
 #[derive(Clone, Debug, Default)]
 pub struct Verified {
-    /// By segment, oldest first.
+    /// The result for each segment, oldest first.
     pub segments: Vec<SegmentCheck>,
-    /// Frames, each seq once.
+    /// The number of distinct frames.
     pub frames: u64,
-    /// Records in them.
+    /// The number of telemetry records in the frames.
     pub items: u64,
-    /// Their payloads, as stored.
+    /// The stored size of the frames' payloads.
     pub payload_bytes: u64,
-    /// Records that carry state.
     pub state_records: u64,
-    /// Records of a kind that this version does not know; read past.
+    /// The number of WAL records that were skipped because this version does not know their kind.
     pub unknown_records: u64,
-    /// Frames met again, as a failed write leaves them; read once.
+    /// The number of duplicate frames, which a failed write leaves. Each frame is read once.
     pub repeated: u64,
-    /// Number of the first and last frame.
+    /// The sequence numbers of the first and last frame.
     pub seqs: Option<(u64, u64)>,
-    /// When the first and last frame were appended, unix nanoseconds.
+    /// The append times of the first and last frame, in Unix nanoseconds.
     pub times: Option<(u64, u64)>,
-    /// Records that were appended and cannot be read, by the running totals that every frame carries.
+    /// The number of records that were appended and cannot be read, according to the running totals in the frames.
     pub lost_items: u64,
-    /// Unreadable stretches, at most [`STRETCHES_MAX`].
+    /// The first [`STRETCHES_MAX`] unreadable ranges.
     pub stretches: Vec<Unreadable>,
-    /// How many there are.
+    /// The total number of unreadable ranges.
     pub stretches_found: u64,
-    /// Unreadable below a synced offset: was acknowledged.
+    /// Unreadable bytes below a synced offset. Their contents were acknowledged.
     pub damaged_bytes: u64,
-    /// Unreadable above the last stated one: may have been acknowledged.
+    /// Unreadable bytes above the last recorded synced offset. Their contents may have been acknowledged.
     pub torn_bytes: u64,
 }
 
 impl Verified {
-    /// Nothing is unreadable, nothing is missing.
+    /// Whether nothing is unreadable or missing.
     pub fn is_whole(&self) -> bool {
         self.stretches_found == 0 && self.lost_items == 0
     }

@@ -1,8 +1,8 @@
 //! Iterates over all frames of a WAL in sequence order, each once.
 //!
-//! Normally one segment follows the other. Where the end of a segment that failed is no longer known, two of them may
-//! hold the same frames; then both are read side by side, lowest seq first. A segment is opened only when it may hold a
-//! lower seq than all that are open, so that few windows are in memory at a time.
+//! Normally segments are read one after another. If the end of a failed segment is no longer known, two segments may
+//! hold the same frames. Both are then merged by sequence number. To limit the number of read buffers, a segment is
+//! opened only when it may hold a lower sequence number than all open ones.
 
 use super::{HeaderCondition, LogView, SegmentRange};
 use crate::reader::Frame;
@@ -12,99 +12,88 @@ use crate::state::{Cursor, DestinationId, RegisteredDestination, State};
 use crate::wire::Take;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A stretch of a file that cannot be read.
+/// An unreadable byte range of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
-    /// Which of [`LogView::segments`].
+    /// An index into [`LogView::segments`].
     pub segment: usize,
-    /// Name of the file.
     pub file: String,
-    /// First byte.
+    /// The offset of the first byte.
     pub from: u64,
-    /// Behind the last byte.
+    /// The offset after the last byte.
     pub to: u64,
-    /// Below a synced offset: what was stored there was acknowledged. Otherwise it may have been.
+    /// Whether the range is below a synced offset, so its contents were acknowledged. Otherwise they may have been.
     pub was_synced: bool,
-    /// What is wrong.
     pub why: String,
 }
 
-/// What a whole record contains.
+/// The contents of an intact WAL record.
 #[derive(Clone, Debug)]
 pub enum Entry {
-    /// A frame.
     Frame(Box<Frame>),
     /// The live state at the head of a segment.
     Snapshot {
-        /// The next frame's number then.
+        /// The number of the next frame at the time of the snapshot.
         next_seq: u64,
-        /// Registered destinations.
+        /// The number of registered destinations.
         destinations: usize,
-        /// Sources whose end is remembered.
+        /// The number of streams that have a watermark.
         streams: usize,
     },
     /// A destination is registered, renamed or removed.
     Destination {
-        /// "add", "change", "delete".
+        /// The operation: "add", "change" or "delete".
         what: &'static str,
-        /// "kind/name".
         id: DestinationId,
-        /// Its cursor.
         cursor: Cursor,
     },
     /// A destination's cursor has moved.
     Cursor {
-        /// Its uid, which survives renames.
+        /// The destination's UID, which does not change when it is renamed.
         uid: u64,
         /// The new cursor.
         cursor: Cursor,
     },
-    /// A sender declared that it cannot supply a range.
+    /// A sender declared that it cannot supply `[from, to)`.
     Gap {
-        /// First.
         from: u64,
-        /// Behind the last.
         to: u64,
-        /// The sender's text.
+        /// The reason that the sender gave.
         reason: String,
     },
     /// A kind of record that this version does not know.
     Unknown {
-        /// Its number.
         kind: u8,
     },
 }
 
-/// A whole record and its position.
+/// An intact WAL record and its position.
 #[derive(Clone, Debug)]
 pub struct LocatedRecord {
-    /// Which of [`LogView::segments`].
+    /// An index into [`LogView::segments`].
     pub segment: usize,
-    /// Name of the file.
     pub file: String,
-    /// Its first byte.
+    /// The offset of the record in the file.
     pub at: u64,
-    /// Header, extension and payload.
+    /// The total size of header, extension and payload.
     pub bytes: u64,
-    /// The start that wrote it.
+    /// The epoch that wrote the record.
     pub epoch: Epoch,
-    /// The content.
     pub entry: Entry,
 }
 
 /// One step of a [`Walk`].
 #[derive(Clone, Debug)]
 pub enum Found {
-    /// A whole record. Frames come in seq order, each once.
+    /// An intact record. Frames are returned in sequence order, each once.
     Record(LocatedRecord),
-    /// What could not be read.
     Unreadable(Unreadable),
 }
 
-/// Iterates over the records and the unreadable ranges of a log.
+/// Iterates over the records and the unreadable ranges of a WAL.
 pub struct Walk<'a> {
     view: &'a LogView,
-    /// Frames below it are left out.
+    /// Frames below this number are skipped.
     from: u64,
     /// The next frame has at least this number.
     next: u64,
@@ -127,17 +116,17 @@ impl<'a> Walk<'a> {
         Walk { view, from, next: from, repeated: 0, next_span, open: Vec::new() }
     }
 
-    /// Frames that were met again and left out.
+    /// The number of duplicate frames that were skipped.
     pub fn repeated(&self) -> u64 {
         self.repeated
     }
 
-    /// Opens the next segment. `Some`: nothing of it can be read.
+    /// Opens the next segment. Returns an unreadable range if none of it can be read.
     fn open_next(&mut self) -> Option<Found> {
         let segment = self.next_span;
         self.next_span += 1;
         let span = self.view.spans.get(segment)?;
-        let all = |why: String| {
+        let whole_segment = |why: String| {
             let found = Unreadable {
                 segment,
                 file: span.info.file.clone(),
@@ -149,16 +138,16 @@ impl<'a> Walk<'a> {
             (span.info.end > 0).then_some(Found::Unreadable(found))
         };
         let Some(nonce) = span.nonce else {
-            return all(match span.info.cover {
-                HeaderCondition::Later => "written by a later version, which forbids reading it".into(),
+            return whole_segment(match span.info.cover {
+                HeaderCondition::Later => "written by a later version in a format that this version cannot read".into(),
                 _ => "neither its segment header nor a sync marker can be read".into(),
             });
         };
         let file = match self.view.disk.open(&span.info.file) {
             Ok(file) => file,
-            // Delivered and deleted since the inspection began.
+            // The segment was delivered and deleted after the inspection began.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return None,
-            Err(e) => return all(format!("cannot be opened: {e}")),
+            Err(e) => return whole_segment(format!("cannot be opened: {e}")),
         };
         let mut scanner = Scanner::new(file, span.n, nonce, span.data_at, span.info.end);
         if self.from > span.info.first_seq {
@@ -168,7 +157,8 @@ impl<'a> Walk<'a> {
         None
     }
 
-    /// Skips to the last known position before the first wanted frame, if the frame recorded for that position is still there.
+    /// Skips to the last known position before the first wanted frame, if the frame recorded for that position is still
+    /// there.
     fn skip_ahead(&self, span: &SegmentRange, nonce: u64, scanner: &mut Scanner) {
         let known = span.points.iter().rev().find(|p| p.seq <= self.from).copied();
         let listed = || self.view.index.as_ref()?.place(&self.view.name, span.n, nonce, self.from);
@@ -180,7 +170,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// One step in an open segment whose next frame has not been read yet.
+    /// Advances in an open segment whose next frame has not been read yet.
     fn step(&mut self, i: usize) -> Option<Found> {
         let source = &mut self.open[i];
         let (segment, span) = (source.segment, &self.view.spans[source.segment]);
@@ -194,7 +184,9 @@ impl<'a> Walk<'a> {
                 None
             }
             scan::ScanStep::Marker(_) => None,
-            scan::ScanStep::Bad { from, to } => Some(bad(segment, span, from, to, "checksum or length is wrong")),
+            scan::ScanStep::Bad { from, to } => {
+                Some(unreadable(segment, span, from, to, "checksum or length is wrong"))
+            }
             scan::ScanStep::Record(r) if r.header.kind == kind::FRAME => {
                 if r.header.seq >= self.next.max(1) {
                     source.head = Some(r);
@@ -203,7 +195,7 @@ impl<'a> Walk<'a> {
                 }
                 None
             }
-            scan::ScanStep::Record(r) => Some(placed(segment, span, &r)),
+            scan::ScanStep::Record(r) => Some(locate(segment, span, &r)),
         }
     }
 }
@@ -221,8 +213,8 @@ impl Iterator for Walk<'_> {
             }
             let seq = |s: &Source| s.head.as_ref().map_or(u64::MAX, |r| r.header.seq);
             let lowest = self.open.iter().enumerate().map(|(i, s)| (seq(s), i)).min();
-            let waits = self.view.spans.get(self.next_span);
-            if waits.is_some_and(|span| lowest.is_none_or(|(seq, _)| span.info.first_seq <= seq)) {
+            let unopened = self.view.spans.get(self.next_span);
+            if unopened.is_some_and(|span| lowest.is_none_or(|(seq, _)| span.info.first_seq <= seq)) {
                 match self.open_next() {
                     Some(found) => return Some(found),
                     None => continue,
@@ -236,17 +228,17 @@ impl Iterator for Walk<'_> {
                 continue;
             }
             self.next = r.header.seq + 1;
-            return Some(placed(source.segment, &self.view.spans[source.segment], &r));
+            return Some(locate(source.segment, &self.view.spans[source.segment], &r));
         }
     }
 }
 
-fn bad(segment: usize, span: &SegmentRange, from: u64, to: u64, why: &str) -> Found {
+fn unreadable(segment: usize, span: &SegmentRange, from: u64, to: u64, why: &str) -> Found {
     let was_synced = from < span.info.synced;
     Found::Unreadable(Unreadable { segment, file: span.info.file.clone(), from, to, was_synced, why: why.into() })
 }
 
-fn placed(segment: usize, span: &SegmentRange, r: &ScannedRecord) -> Found {
+fn locate(segment: usize, span: &SegmentRange, r: &ScannedRecord) -> Found {
     let bytes = r.header.record_bytes() as u64;
     match decode(r) {
         Ok(entry) => Found::Record(LocatedRecord {
@@ -257,11 +249,11 @@ fn placed(segment: usize, span: &SegmentRange, r: &ScannedRecord) -> Found {
             epoch: r.header.epoch,
             entry,
         }),
-        Err(why) => bad(segment, span, r.at, r.at + bytes, why),
+        Err(why) => unreadable(segment, span, r.at, r.at + bytes, why),
     }
 }
 
-/// The checksums were right; so whatever is wrong here was written that way.
+/// Decodes a record. Its checksums are valid, so an invalid record was written that way.
 fn decode(r: &ScannedRecord) -> Result<Entry, &'static str> {
     let h = &r.header;
     let entry = match h.kind {
@@ -279,13 +271,13 @@ fn decode(r: &ScannedRecord) -> Result<Entry, &'static str> {
         kind::GAP => gap(&r.payload),
         kind => Some(Entry::Unknown { kind }),
     };
-    entry.ok_or("its checksum is right, but it is not what such a record holds")
+    entry.ok_or("the checksum is valid, but the payload cannot be decoded")
 }
 
 fn frame(h: &Header, r: &ScannedRecord) -> Result<Frame, &'static str> {
-    let ext = record::read_ext(&r.ext).ok_or("its origin or done set cannot be read")?;
+    let ext = record::read_ext(&r.ext).ok_or("the origin or done set cannot be decoded")?;
     if xxhash_rust::xxh3::xxh3_128(&r.payload) != h.hash {
-        return Err("its checksum is right, but not the hash of its content");
+        return Err("the checksum is valid, but the content hash does not match");
     }
     Ok(Frame::of(h, ext, r.payload.clone()))
 }

@@ -1,9 +1,11 @@
-//! Simulates the log's environment: a disk that loses unsynced data, two senders that retry, destinations with a backend, and an oracle that records
-//! everything. The invariants (I1 to I8) follow the executable model of the design:
+//! Simulates the WAL's environment: a disk that loses unsynced data, two senders that retry, destinations with a
+//! backend, and an oracle that checks these invariants:
 //!
-//! I1 an acknowledged frame is delivered or waiting, for every destination registered then; I2 nothing is stored twice per origin; I3 order; I4 no
-//! cursor goes back behind a synced one, duplicates only after a fault and within the bound; I5 the log opens; I6 deletion never takes what a
-//! destination needs (seen through I1 at the next start); I7 a seq names one frame; I8 `waiting` is exact.
+//! - I1: An acknowledged frame is delivered or in the backlog, for every destination that was registered at the time.
+//! - I2: No range of an origin is stored twice. I3: Frames are delivered in order.
+//! - I4: No cursor falls behind its synced position. Duplicates occur only after a fault, and within the bound.
+//! - I5: The WAL opens. I6: Nothing that a destination needs is deleted (detected through I1 at the next start).
+//! - I7: A sequence number identifies one frame. I8: `waiting` is exact.
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its part of this module")]
 
 mod oracle;
@@ -17,7 +19,7 @@ use std::sync::Arc;
 use wal::simulated_disk::{Fault, SimulatedDisk};
 use wal::*;
 
-/// SplitMix64: the seed determines the whole run.
+/// A SplitMix64 generator. Its seed determines the whole run.
 #[derive(Clone)]
 pub struct Prng(pub u64);
 
@@ -38,7 +40,7 @@ impl Prng {
 #[derive(Clone, Default)]
 pub struct SimDestination {
     pub id: Option<DestinationId>,
-    /// It must receive the frames from here on.
+    /// The first sequence number that the destination must receive.
     pub from: u64,
     pub synced: u64,
     pub delivered: BTreeMap<u64, u32>,
@@ -88,21 +90,21 @@ pub struct Sim {
     pub sim_destinations: Vec<SimDestination>,
     hop_next: u64,
     file_next: u64,
-    /// Up to here the senders have released their data.
+    /// This field and the next are the positions up to which the senders have released their data.
     hop_released: u64,
     file_released: u64,
     file_fids: BTreeMap<u64, u64>,
     hop_fids: BTreeMap<u64, u64>,
     pub tally: SimCounters,
-    /// Called at every start with the fresh log (the index is attached here).
+    /// A hook that is called with the reopened WAL at every start, to attach the index.
     pub on_start: Option<OnStart>,
-    pub rot: bool,
+    pub allows_damage: bool,
 }
 
 const HOP_NODE: NodeId = NodeId([7; 16]);
 const HOP_EPOCH: Epoch = Epoch { counter: 1, random: 9 };
 pub const FILE: FileKey = FileKey { id: [3; 16], generation: 1 };
-/// Source bytes of one file chunk.
+/// The number of source bytes in one file chunk.
 const FILE_STEP: u64 = 10;
 
 pub fn payload(fid: u64, bytes: u64) -> Vec<u8> {
@@ -126,7 +128,8 @@ fn d(name: &str, from: From, was: Option<&str>, on_remove: OnRemove) -> Destinat
     Destination { kind: "sink".into(), name: name.into(), from, was: was.map(str::to_string), on_remove }
 }
 
-/// Slot 0 is renamed on the way, slot 1 never takes anything unless a step requires it, slot 2 is discarded in the end.
+/// Returns configuration `i`. Slot 0 is renamed in the last one and slot 2 is discarded. Slot 1 receives frames only if
+/// a step requires it.
 fn configuration(i: usize) -> Vec<Destination> {
     let a = d("a", From::Now, None, OnRemove::Keep);
     let b = d("b", From::Oldest, None, OnRemove::Keep);
@@ -165,7 +168,7 @@ impl Sim {
             hop_fids: BTreeMap::new(),
             tally: SimCounters::default(),
             on_start: None,
-            rot: false,
+            allows_damage: false,
         }
     }
 
@@ -224,7 +227,7 @@ impl Sim {
     }
 
     fn log(&self) -> Log {
-        self.log.clone().expect("a step begins with a running log")
+        self.log.clone().expect("a step begins with an open WAL")
     }
 
     // Starts and crashes.
@@ -243,7 +246,7 @@ impl Sim {
             self.tally.rolls += stats.rolls;
             self.tally.failures += stats.failures;
         }
-        // What was delivered beyond the synced cursor may be delivered again.
+        // Frames delivered beyond the synced cursor may be delivered again.
         for t in &mut self.sim_destinations {
             self.tally.duplicates_allowed +=
                 t.delivered.keys().filter(|f| self.frames[f].seq >= t.synced).count() as u64;
@@ -265,7 +268,7 @@ impl Sim {
     fn start(&mut self) -> Check {
         for attempt in 0.. {
             if attempt > 8 {
-                return Err("I5 the log does not start".into());
+                return Err("I5 the WAL does not open".into());
             }
             self.starts += 1;
             let mut rng = Prng(self.seed ^ (self.starts << 32));
@@ -306,7 +309,7 @@ impl Sim {
                 return Err(format!("I4 cursor of {id} went back from {} to {}", t.synced, cursor.seq));
             }
         }
-        // Senders reconnect: they release what the log has synced, and resend the rest.
+        // Senders reconnect: they release the frames that the WAL has synced, and resend the rest.
         let hop = Stream::Gateway(HOP_NODE, HOP_EPOCH);
         log.set_stream_start(&hop, 0);
         self.hop_next = log.synced_watermark(&hop).and_then(|m| m.contiguous_end()).unwrap_or(0);
@@ -363,7 +366,7 @@ impl Sim {
         Ok(())
     }
 
-    // ---- intake ----------------------------------------------------------------------------------------------------
+    // Intake.
 
     fn append(&mut self, source: Source, bytes: u64) -> Check {
         let log = self.log();
@@ -379,7 +382,7 @@ impl Sim {
                 (Some(Origin::LogBytes { file: FILE, offset: n, len: FILE_STEP }), Some((source, n, n + FILE_STEP)))
             }
         };
-        // A source's piece keeps its id, however often it is sent.
+        // A source's chunk keeps its ID when it is resent.
         let fid = match range {
             Some((Source::Hop, n, _)) => *self.hop_fids.entry(n).or_insert_with(|| n | 1 << 40),
             Some((Source::File, n, _)) => *self.file_fids.entry(n).or_insert_with(|| n | 1 << 41),
@@ -396,7 +399,7 @@ impl Sim {
         match log.append(frame) {
             Ok(Appended::New { seq }) => {
                 if let Some(other) = self.visible.get(&seq) {
-                    return Err(format!("I7 seq {seq} was given again: it names frame {other}"));
+                    return Err(format!("I7 seq {seq} was reused; it already identifies frame {other}"));
                 }
                 self.frames.insert(fid, Written { seq, items, range });
                 self.waiting_for_sync.push(fid);
@@ -404,7 +407,7 @@ impl Sim {
             }
             Ok(Appended::Duplicate { .. }) => self.advance_source(source, range),
             Ok(Appended::Rewind { to }) => self.hop_next = to,
-            Ok(Appended::Trim { from, .. }) => return Err(format!("pieces are whole, yet a trim to {from}")),
+            Ok(Appended::Trim { from, .. }) => return Err(format!("unexpected trim to {from}; chunks never overlap")),
             Err(Refused::Full { .. } | Refused::Closed { .. }) => self.tally.refused += 1,
             Err(e) => return Err(e.to_string()),
         }
@@ -451,7 +454,7 @@ impl Sim {
         });
     }
 
-    // ---- destinations ----------------------------------------------------------------------------------------------
+    // Destinations.
 
     fn deliver(&mut self, slot: usize, frames: u64, notified: bool) -> Check {
         let log = self.log();
@@ -464,7 +467,8 @@ impl Sim {
             self.may_be_missing(&batch.skipped, cursor.seq)?;
             items += batch.skipped.iter().map(|s| s.items).sum::<u64>();
             let Some(f) = batch.frames.first() else { break };
-            let fid = fid_of(&f.payload).ok_or_else(|| format!("seq {} holds what was never written", f.seq))?;
+            let fid =
+                fid_of(&f.payload).ok_or_else(|| format!("seq {} holds a payload that was never written", f.seq))?;
             let t = &mut self.sim_destinations[slot];
             if f.seq < last {
                 return Err(format!("I3 {id} got seq {} after {last}", f.seq));
@@ -480,7 +484,7 @@ impl Sim {
         if notified {
             log.advance(&id, last, items, last);
         } else {
-            // The backend has them and its response was lost: they go out again without any fault of the log.
+            // The backend has the frames but its response was lost, so they are resent through no fault of the WAL.
             self.tally.duplicates_allowed += frames;
         }
         Ok(())

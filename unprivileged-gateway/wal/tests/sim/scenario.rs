@@ -18,13 +18,13 @@ pub enum Op {
         bytes: u64,
     },
     Commit,
-    /// The backend takes up to so many frames; `notified` false: the answer is lost.
+    /// The backend accepts up to `frames` frames. If `notified` is false, its response is lost.
     Deliver {
         slot: usize,
         frames: u64,
         notified: bool,
     },
-    /// The next configuration.
+    /// Switches to the next configuration.
     Configure,
     Time {
         seconds: u64,
@@ -36,12 +36,12 @@ pub enum Op {
     },
     Kill,
     Power,
-    /// A power cut, and another one at the n-th operation of the start that follows.
+    /// Cuts the power, and cuts it again at the n-th operation of the following start.
     PowerTwice {
         after: u64,
     },
     Reopen,
-    /// The disk is full from now on, with so many bytes left; or no longer.
+    /// Limits the free space of the disk to `left` bytes, or removes the limit.
     Full {
         left: Option<u64>,
     },
@@ -63,11 +63,11 @@ pub struct Weights {
     pub kill: u64,
     pub power: u64,
     pub full: u64,
-    /// Whether slot 1 ever takes anything.
+    /// Whether slot 1 ever receives frames.
     pub b_takes: bool,
 }
 
-/// A random run of `n` steps.
+/// Generates a random run of `n` steps.
 pub fn history(rng: &mut Prng, n: usize, w: &Weights) -> Vec<Op> {
     let kinds = [w.append, w.commit, w.deliver, w.configure, w.time, w.crash, w.fail, w.kill, w.power, w.full];
     let total: u64 = kinds.iter().sum();

@@ -1,4 +1,5 @@
-//! Shrinks a failing run: removes a range of steps, keeps the removal if the run still fails, then tries smaller ranges.
+//! Shrinks a failing run: removes a range of steps, keeps the removal if the run still fails, then tries smaller
+//! ranges.
 
 use super::Op;
 
