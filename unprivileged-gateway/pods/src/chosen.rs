@@ -1,9 +1,9 @@
-//! The values that `kubernetes.metadata` chooses from pods, namespaces and nodes.
+//! The values that `kubernetes.metadata` selects from pods, namespaces and nodes.
 //!
-//! Of namespaces and nodes only the chosen keys are held. A deleted one stays as long as a deleted pod does, because
-//! the last lines of its pods may be read after its end.
+//! Only the selected keys of namespaces and nodes are stored. A deleted one is kept as long as a deleted pod, because
+//! the last log lines of its pods may be read after its deletion.
 
-use crate::index::{KEPT, KEPT_MAX};
+use crate::index::{DELETED_MAX, DELETED_RETENTION};
 use crate::object::{Map, Meta, Pod};
 use model::pod_metadata::{MetadataRule, MetadataSource, MetadataTarget, SourceObject, VALUE_BYTES_MAX, matches_key};
 use std::collections::{HashMap, VecDeque};
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub struct ChosenMetadata {
     has_rules: AtomicBool,
-    /// Each kind of object whose first list is on its way has a bit here.
+    /// A bit mask of the kinds of object whose first list is pending.
     awaited: AtomicU8,
     state: RwLock<State>,
 }
@@ -52,12 +52,12 @@ impl ChosenMetadata {
         self.has_rules.store(!rules.is_empty(), Relaxed);
     }
 
-    /// A namespace or a node appeared or changed.
+    /// Adds or updates a namespace or a node.
     pub fn put(&self, object: SourceObject, meta: Arc<Meta>) {
         self.write().objects(object).by_name.insert(meta.key.name.clone(), (meta, None));
     }
 
-    /// A namespace or a node was deleted.
+    /// Marks a namespace or a node as deleted.
     pub fn remove(&self, object: SourceObject, name: &Arc<str>) {
         self.write().objects(object).remove(name, Instant::now());
     }
@@ -72,7 +72,7 @@ impl ChosenMetadata {
         objects.by_name.extend(listed);
     }
 
-    /// The first list of a kind has arrived or failed.
+    /// Records that the first list of a kind has arrived or failed.
     pub(crate) fn stop_awaiting(&self, object: SourceObject) {
         self.awaited.fetch_and(!bit(object), Relaxed);
     }
@@ -82,7 +82,8 @@ impl ChosenMetadata {
         self.awaited.load(Relaxed) != 0
     }
 
-    /// The rules for one kind of record, or `None` if there are none. Without any rule this costs one atomic load.
+    /// Returns the rules for one kind of record, or `None` if there are none. Without any rule this costs one atomic
+    /// load.
     pub fn for_target(&self, target: MetadataTarget) -> Option<Selection<'_>> {
         let rules = self.has_rules.load(Relaxed).then(|| self.read().rules.clone())?;
         rules.iter().any(|rule| rule.to.contains(&target)).then_some(Selection { chosen: self, rules, target })
@@ -113,7 +114,7 @@ impl Selection<'_> {
         self.rules.iter().filter(|rule| rule.to.contains(&self.target))
     }
 
-    /// The name and the value of each rule that has a value for this pod.
+    /// Returns the name and the value of each rule that has a value for this pod.
     pub fn attributes(&self, pod: &Pod) -> Vec<(&str, String)> {
         let state = self.chosen.read();
         let value_of = |rule: &MetadataRule| {
@@ -124,7 +125,7 @@ impl Selection<'_> {
         self.rules().filter_map(|rule| Some((rule.name.as_str(), value_of(rule)?))).collect()
     }
 
-    /// [`Selection::attributes`] with the names that Prometheus and Pyroscope allow for labels.
+    /// Like [`Selection::attributes`], but with the names that Prometheus and Pyroscope allow for labels.
     pub fn labels(&self, pod: &Pod) -> Vec<(String, String)> {
         self.attributes(pod).into_iter().map(|(name, value)| (model::metric_names::label(name), value)).collect()
     }
@@ -161,7 +162,7 @@ impl Objects {
             self.deleted.push_back((now, name.clone()));
         }
         while let Some((since, name)) = self.deleted.front()
-            && (self.deleted.len() > KEPT_MAX || now >= *since + KEPT)
+            && (self.deleted.len() > DELETED_MAX || now >= *since + DELETED_RETENTION)
         {
             if self.by_name.get(name).is_some_and(|(_, deleted_at)| *deleted_at == Some(*since)) {
                 self.by_name.remove(name);
@@ -191,7 +192,7 @@ pub fn reduce(rules: &[MetadataRule], object: SourceObject, meta: Meta) -> Meta 
     kept
 }
 
-/// For tests: a rule for all kinds of records.
+/// Returns a rule for all kinds of records, for tests.
 pub fn sample_rule(name: &str, from: &[&str]) -> MetadataRule {
     let from = from.iter().filter_map(|source| source.parse().ok()).collect();
     MetadataRule { name: name.to_owned(), from, to: MetadataTarget::ALL.into() }
@@ -211,7 +212,7 @@ mod tests {
         Meta { key: Key { name: name.into(), ..Key::default() }, labels: map(labels), ..Meta::default() }
     }
 
-    fn shown(chosen: &ChosenMetadata, target: MetadataTarget, pod: &Pod) -> String {
+    fn rendered_labels(chosen: &ChosenMetadata, target: MetadataTarget, pod: &Pod) -> String {
         let labels = chosen.for_target(target).map(|selection| selection.labels(pod)).unwrap_or_default();
         labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
@@ -225,14 +226,17 @@ mod tests {
             MetadataRule { to: vec![MetadataTarget::PodLogs], ..sample_rule("node", &["node.name"]) },
         ]));
         let mut pod = sample("a", "");
-        assert_eq!(shown(&chosen, MetadataTarget::PodLogs, &pod), "node=n1");
+        assert_eq!(rendered_labels(&chosen, MetadataTarget::PodLogs, &pod), "node=n1");
         chosen.put(SourceObject::Namespace, object("shop", &[("team", "sales")]).into());
         chosen.put(SourceObject::Node, object("n1", &[("zone", "z1")]).into());
         pod.meta.annotations = map(&[("zone", "")]);
-        assert_eq!(shown(&chosen, MetadataTarget::Scrapes, &pod), "team=sales cloud_zone=z1");
+        assert_eq!(rendered_labels(&chosen, MetadataTarget::Scrapes, &pod), "team=sales cloud_zone=z1");
         pod.meta.labels = map(&[("example.org/team", "carts")]);
         pod.meta.annotations = map(&[("zone", &"€".repeat(1000))]);
-        assert_eq!(shown(&chosen, MetadataTarget::Scrapes, &pod), format!("team=carts cloud_zone={}", "€".repeat(341)));
+        assert_eq!(
+            rendered_labels(&chosen, MetadataTarget::Scrapes, &pod),
+            format!("team=carts cloud_zone={}", "€".repeat(341))
+        );
     }
 
     #[test]
@@ -251,7 +255,7 @@ mod tests {
             objects.remove(&name.into(), at);
             objects.by_name.len()
         };
-        assert_eq!((0..2 * KEPT_MAX).map(|n| churn(n.to_string(), now)).max(), Some(KEPT_MAX));
-        assert_eq!(churn("late".into(), now + KEPT), 1);
+        assert_eq!((0..2 * DELETED_MAX).map(|n| churn(n.to_string(), now)).max(), Some(DELETED_MAX));
+        assert_eq!(churn("late".into(), now + DELETED_RETENTION), 1);
     }
 }

@@ -1,16 +1,17 @@
-//! Decides whether the pod behind a connection wrote a request's records or only passed them on.
+//! Decides whether the pod behind a connection wrote a request's records or only forwarded them.
 //!
-//! The request's headers give a [`Via`], and the pod's containers a [`Role`]. A collector or a proxy next to an
+//! The request's headers determine a [`Via`], and the pod's containers a [`Role`]. A collector or a proxy next to an
 //! application is a sidecar, so the pod's address still identifies the application. Programs are recognised by the
-//! usual names of their containers and images; [`FORWARDER`] settles the cases that these do not.
+//! usual names of their containers and images, and the annotation [`FORWARDER`] overrides the result.
 
 use crate::object::{Container, Pod};
 
-/// With `true` in this annotation the pod's address never identifies records. With `false` it does, whatever its
-/// containers are, unless the request has a forwarding header.
+/// If this annotation is `true`, the pod's address never identifies records. If it is `false`, the address identifies
+/// them regardless of the containers, unless the request has a forwarding header.
 pub const FORWARDER: &str = "bulkhead/forwarder";
 
-/// Parts of the names of collectors' containers and images, and whole names that are too short to be searched for.
+/// Substrings of collectors' container and image names. Names that are too short for a substring search are in
+/// [`COLLECTORS`].
 const COLLECTOR_PARTS: [&str; 9] = [
     "opentelemetry-collector",
     "otel-collector",
@@ -24,26 +25,26 @@ const COLLECTOR_PARTS: [&str; 9] = [
 ];
 const COLLECTORS: [&str; 2] = ["alloy", "vector"];
 const MESH_PROXIES: [&str; 5] = ["istio-proxy", "linkerd-proxy", "envoy", "consul-dataplane", "kuma-sidecar"];
-/// These containers accompany collectors and send nothing. `probe` is the one of our own chart.
+/// These containers accompany collectors and send nothing. `probe` is the container in Bulkhead's chart.
 const COMPANIONS: [&str; 6] =
     ["config-reloader", "configmap-reload", "prometheus-config-reloader", "reloader", "kube-rbac-proxy", "probe"];
 /// Pods with one of these in their name are collectors, whatever their containers are called.
 const COLLECTOR_PODS: [&str; 2] = ["jaeger-agent", "jaeger-collector"];
 
-/// What a request reveals about the way it came.
+/// The route of a request, according to its headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Via {
     #[default]
     Direct,
-    /// A proxy passed it on without naming a client, as the sidecar of the sending pod does.
+    /// A proxy forwarded it without naming a client, as the sidecar of the sending pod does.
     Proxy,
     /// The user agent is a collector's.
     Collector,
-    /// A proxy passed it on for another client.
+    /// A proxy forwarded it for another client.
     Forwarded,
 }
 
-/// What a pod's containers are for.
+/// The purpose of a pod's containers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     /// The number of regular containers that are not known as a collector, a mesh proxy or a companion.
@@ -94,7 +95,7 @@ fn image_name(container: &Container) -> &str {
 mod tests {
     use super::*;
 
-    /// The ways for which the pod's address identifies records. A container is written as `name=image`.
+    /// Returns the routes for which the pod's address identifies records. A container is written as `name=image`.
     fn trusted(containers: &[&str], annotation: Option<&str>) -> Vec<Via> {
         let container = |text: &&str| {
             let (name, image) = text.split_once('=').unwrap_or((text, "registry.example/own:1"));
@@ -102,12 +103,12 @@ mod tests {
         };
         let mut pod = Pod { containers: containers.iter().map(container).collect(), ..Pod::default() };
         pod.meta.annotations.extend(annotation.map(|value| (FORWARDER.to_owned(), value.to_owned())));
-        let ways = [Via::Direct, Via::Proxy, Via::Collector, Via::Forwarded];
-        ways.into_iter().filter(|via| !Role::of(&pod).forwards(*via)).collect()
+        let routes = [Via::Direct, Via::Proxy, Via::Collector, Via::Forwarded];
+        routes.into_iter().filter(|via| !Role::of(&pod).forwards(*via)).collect()
     }
 
     #[test]
-    fn a_sidecar_speaks_for_its_pod_and_a_standalone_hop_does_not() {
+    fn the_address_identifies_a_pod_with_a_sidecar_but_not_a_standalone_forwarder() {
         use Via::{Collector, Direct, Proxy};
         let collector = "main=registry:5000/otel/opentelemetry-collector-contrib:0.110.0@sha256:00";
         let table: [(&[&str], &[Via]); 9] = [

@@ -2,7 +2,8 @@
 //! reads it.
 //!
 //! [`index`] holds the pods and decides who owns an address. [`hop`] recognises pods that forward the records of
-//! others, and [`waits`] limits how often a sender waits for the watch. [`chosen`] has the values that the operator adds.
+//! others, and [`waits`] limits how often a sender waits for the watch. [`chosen`] holds the values that
+//! `kubernetes.metadata` adds.
 
 pub mod chosen;
 pub mod hop;
@@ -26,21 +27,22 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use waits::Waits;
 
-/// How long startup waits for the first list of pods: a gateway is ready within this time, with or without it.
-const FIRST_LIST: Duration = Duration::from_secs(2);
+/// How long startup waits for the first list of pods. The gateway becomes ready within this time even without it.
+const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The index. Cheap to clone; all clones are the same one. Without a watch that feeds it, it is empty and costs one load to query.
+/// A handle to the index; clones refer to the same one. Without a watch, the index is empty and a query costs one
+/// atomic load.
 #[derive(Clone, Default)]
 pub struct PodIndex(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     /// Whether any pod was ever inserted.
-    any: AtomicBool,
-    /// The first list is on its way; see [`PodIndex::expect`].
+    is_fed: AtomicBool,
+    /// Whether the first list is pending; see [`PodIndex::expect`].
     expected: AtomicBool,
     expected_until: OnceLock<Instant>,
-    /// The watch works, so it is worth waiting for a pod.
+    /// Whether the watch works, so that waiting for a pod can succeed.
     watched: AtomicBool,
     /// This is a copy from the index that can be read without its lock.
     has_starting_pods: AtomicBool,
@@ -51,25 +53,26 @@ struct Shared {
 }
 
 impl PodIndex {
-    /// A pod appeared or changed.
+    /// Adds or updates a pod.
     pub fn put(&self, pod: Arc<Pod>) {
-        // A wait that ended without this news says nothing about the next one.
+        // Earlier waits for these addresses timed out before this update, so they must not prevent the next one.
         pod.ips.iter().filter(|_| !pod.host_network).for_each(|address| self.end_wait(*address));
         self.change(|index, now| index.put(pod, now));
     }
 
-    /// A pod was deleted. It is still found for ten minutes, but by its address only for [`ENDED_GRACE`].
+    /// Marks a pod as deleted. It is still found for ten minutes, but by its address only for [`ENDED_GRACE`].
     pub fn remove(&self, uid: &str) {
         self.change(|index, now| index.remove(uid, now));
     }
 
-    /// A watch begins. Until its first list arrives, for at most [`FIRST_LIST`], incoming records wait for enrichment.
+    /// Records that a watch has started. Until its first list arrives, for at most [`FIRST_LIST_TIMEOUT`], incoming
+    /// records wait for enrichment.
     pub fn expect(&self) {
-        self.0.expected_until.get_or_init(|| Instant::now() + FIRST_LIST);
+        self.0.expected_until.get_or_init(|| Instant::now() + FIRST_LIST_TIMEOUT);
         self.0.expected.store(true, Relaxed);
     }
 
-    /// Whether the first list of pods, or of the namespaces and nodes that are needed, is still waited for.
+    /// Whether the first list of pods, or of the namespaces and nodes that are needed, is still pending.
     pub fn is_expected(&self) -> bool {
         (self.0.expected.load(Relaxed) || self.0.chosen.is_awaited()) && {
             let waits = self.0.expected_until.get().is_some_and(|until| Instant::now() < *until);
@@ -80,7 +83,7 @@ impl PodIndex {
         }
     }
 
-    /// Returns immediately, except while the first list is waited for.
+    /// Waits while the first list is pending.
     pub async fn listed(&self) {
         if !self.is_expected() {
             return;
@@ -97,13 +100,13 @@ impl PodIndex {
         &self.0.chosen
     }
 
-    /// The first list of namespaces or of nodes has arrived or failed.
+    /// Records that the first list of namespaces or of nodes has arrived or failed.
     pub fn stop_awaiting(&self, object: SourceObject) {
         self.0.chosen.stop_awaiting(object);
         self.0.changes.send_replace(());
     }
 
-    /// Replaces all pods: after a start, and whenever the watch had to restart.
+    /// Replaces all pods. It is called after a start, and whenever the watch restarts.
     pub fn replace_all(&self, pods: Vec<Arc<Pod>>) {
         self.0.watched.store(true, Relaxed);
         self.change(|index, now| index.replace_all(pods, now));
@@ -120,22 +123,23 @@ impl PodIndex {
         self.0.changes.send_replace(());
     }
 
-    /// Whether a pod that is not here yet may come soon.
+    /// Whether the watch works, so that a missing pod may appear soon.
     pub fn is_watched(&self) -> bool {
         self.0.watched.load(Relaxed)
     }
 
-    /// False as long as there is nothing to be found.
+    /// Whether the index has ever been updated.
     pub fn is_fed(&self) -> bool {
-        self.0.any.load(Relaxed)
+        self.0.is_fed.load(Relaxed)
     }
 
-    /// Changes whenever the index does.
+    /// Returns a receiver that is notified of every change.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.0.changes.subscribe()
     }
 
-    /// Who had this address when a request arrived. `waiting_since` is that time, unless the request is new.
+    /// Returns the owner of an address when a request arrived. `waiting_since` is that time, or `None` for a new
+    /// request.
     pub fn by_address(&self, address: IpAddr, waiting_since: Option<Instant>) -> AddressOwner {
         self.read().owner(address.to_canonical(), waiting_since, self.is_watched())
     }
@@ -166,12 +170,12 @@ impl PodIndex {
         self.waits().end(peer.to_canonical());
     }
 
-    /// By the API object's uid, or by the hash under which the logs of a static pod are stored.
+    /// Finds a pod by its UID, or by the hash under which the logs of a static pod are stored.
     pub fn by_uid(&self, uid: &str) -> Option<Arc<Pod>> {
         self.find(&Key::Uid(uid))
     }
 
-    /// `0123...` or `containerd://0123...`.
+    /// Finds a pod by a container ID, such as `0123...` or `containerd://0123...`.
     pub fn by_container(&self, id: &str) -> Option<Arc<Pod>> {
         self.find(&Key::Container(bare(id)))
     }
@@ -185,7 +189,7 @@ impl PodIndex {
         self.read().by_short_name(name, accepts)
     }
 
-    /// The container runtime of a node (`containerd`), as any of its containers reported.
+    /// The container runtime of a node (`containerd`), as reported for any of its containers.
     pub fn runtime_of(&self, node: &str) -> Option<Arc<str>> {
         self.read().runtime_of(node)
     }
@@ -202,7 +206,7 @@ impl PodIndex {
         change(&mut index, Instant::now());
         self.0.has_starting_pods.store(index.has_starting_pods(), Release);
         drop(index);
-        self.0.any.store(true, Relaxed);
+        self.0.is_fed.store(true, Relaxed);
         self.0.changes.send_replace(());
     }
 
@@ -215,7 +219,7 @@ impl PodIndex {
     }
 }
 
-/// For tests: a running pod `shop/cart-UID` on node `n1` with one container, `web`.
+/// Returns a running pod `shop/cart-UID` on node `n1` with one container, `web`, for tests.
 pub fn sample(uid: &str, ip: &str) -> Pod {
     let key = object::Key { namespace: "shop".into(), name: format!("cart-{uid}").into() };
     let container = Container { name: "web".into(), id: format!("containerd://c-{uid}"), ..Container::default() };

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Names to values: labels and annotations.
+/// Labels or annotations.
 pub type Map = BTreeMap<String, String>;
 
-/// Namespace and name: unique within a kind at any moment.
+/// A namespace and a name, which are unique within a kind at any moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
     pub namespace: Arc<str>,
     pub name: Arc<str>,
 }
 
-/// What every object has.
+/// The metadata that every object has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
     pub key: Key,
@@ -25,7 +25,6 @@ pub struct Meta {
     pub annotations: Map,
 }
 
-/// A pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
     pub meta: Meta,
@@ -34,20 +33,20 @@ pub struct Pod {
     pub host_network: bool,
     /// `spec.hostname`, which is empty if the pod's name is its host name.
     pub hostname: String,
-    /// `status.podIPs`, the first one first; empty until the pod has a network.
+    /// `status.podIPs`, with the primary address first. It is empty until the pod has a network.
     pub ips: Vec<IpAddr>,
     pub host_ip: Option<IpAddr>,
     /// `Pending`, `Running`, `Succeeded`, `Failed`, `Unknown`.
     pub phase: String,
-    /// Of the condition `Ready`; none: unknown.
+    /// The status of the condition `Ready`, or `None` if it is unknown.
     pub ready: Option<bool>,
     /// `status.startTime`, RFC 3339.
     pub started: Option<String>,
-    /// Kind and name of the owner that controls it, such as `ReplicaSet` and `web-5d9f`.
+    /// The kind and name of the pod's controller, such as `ReplicaSet` and `web-5d9f`.
     pub controller: Option<(String, String)>,
-    /// Init containers first, as they are listed.
+    /// The init containers followed by the regular ones, in the order of the spec.
     pub containers: Vec<Container>,
-    /// `metadata.annotations["kubernetes.io/config.mirror"]`: logs of a static pod are under this instead of its uid.
+    /// The annotation `kubernetes.io/config.mirror`. The logs of a static pod are stored under it instead of the UID.
     pub mirror: Option<String>,
 }
 
@@ -55,7 +54,7 @@ pub struct Pod {
 const HOSTNAME_BYTES_MAX: usize = 63;
 
 impl Pod {
-    /// Whether all its containers have ended for good. Its status may still show an address that it has released.
+    /// Whether the pod has terminated. Its status may still show an address that it has released.
     pub fn has_ended(&self) -> bool {
         matches!(self.phase.as_str(), "Succeeded" | "Failed")
     }
@@ -94,21 +93,20 @@ pub fn bare(id: &str) -> &str {
     id.rsplit_once("://").map_or(id, |(_, id)| id)
 }
 
-/// A container of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Container {
     pub name: String,
     pub image: String,
-    /// `containerd://0123...`; empty until it runs.
+    /// The ID, such as `containerd://0123...`. It is empty until the container runs.
     pub id: String,
-    /// The id of the run before the last restart, or empty.
+    /// The ID before the last restart, or an empty string.
     pub previous_id: String,
     pub init: bool,
     pub ports: Vec<ContainerPort>,
 }
 
 impl Container {
-    /// Its current and its previous id, without the name of the runtime.
+    /// The current and the previous ID, without the name of the runtime.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
         [&self.id, &self.previous_id].into_iter().filter(|id| !id.is_empty()).map(|id| bare(id))
     }

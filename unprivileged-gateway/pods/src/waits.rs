@@ -1,8 +1,8 @@
 //! Limits how often the requests of one address wait for the watch.
 //!
-//! A large cluster nearly always has a pod without an address, so a sender that is no pod would otherwise wait with
-//! every request. An address gets one wait, which its concurrent requests share. If that has no result, it gets a
-//! second one when another pod has begun to start, and then none until it has been silent for [`REMEMBERED`].
+//! A large cluster nearly always has a pod without an address, so a sender that is not a pod would otherwise wait with
+//! every request. An address gets one wait, which its concurrent requests share. If that finds no pod, it gets a second
+//! one when another pod has begun to start, and then none until it has been idle for [`REMEMBER_FOR`].
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 /// How long records wait for their pod. The kubelet reports an address about a second after the container's start.
 pub const WAIT_MAX: Duration = Duration::from_secs(2);
-/// This is longer than the export interval of most senders.
-const REMEMBERED: Duration = Duration::from_secs(3600);
-/// Further addresses do not wait.
+/// How long an idle address is remembered. This is longer than the export interval of most senders.
+const REMEMBER_FOR: Duration = Duration::from_secs(3600);
+/// The maximum number of remembered addresses. Requests from further addresses do not wait.
 const ADDRESSES_MAX: usize = 16_384;
-/// A full table is searched for silent addresses at most this often.
+/// A full table is searched for idle addresses at most this often.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Wait {
@@ -36,7 +36,7 @@ impl Waits {
     pub(crate) fn begin(&mut self, address: IpAddr, starts: u64, now: Instant) -> Option<Instant> {
         let until = now + WAIT_MAX;
         match self.by_address.get_mut(&address) {
-            Some(wait) if now < wait.last_request + REMEMBERED => {
+            Some(wait) if now < wait.last_request + REMEMBER_FOR => {
                 wait.last_request = now;
                 if now >= wait.until && wait.starts.take_if(|before| *before != starts).is_some() {
                     wait.until = until;
@@ -57,7 +57,7 @@ impl Waits {
     fn has_room(&mut self, now: Instant) -> bool {
         if self.by_address.len() >= ADDRESSES_MAX && self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
             self.swept_at = Some(now);
-            self.by_address.retain(|_, wait| now < wait.last_request + REMEMBERED);
+            self.by_address.retain(|_, wait| now < wait.last_request + REMEMBER_FOR);
         }
         self.by_address.len() < ADDRESSES_MAX
     }
@@ -82,15 +82,15 @@ mod tests {
         assert_eq!(begin(1, 3), None, "no other pod has begun to start");
         assert_eq!(begin(2, 4), Some(6));
         assert!((1..100).all(|n| begin(2 + n, n * 600).is_none()));
-        assert!(begin(200, 99 * 600 + REMEMBERED.as_secs()).is_some());
+        assert!(begin(200, 99 * 600 + REMEMBER_FOR.as_secs()).is_some());
     }
 
     #[test]
-    fn the_table_is_bounded_and_silent_addresses_make_room() {
+    fn the_table_is_bounded_and_idle_addresses_are_evicted() {
         let (mut waits, now) = (Waits::default(), Instant::now());
         let waiting = (0..2 * ADDRESSES_MAX).filter(|n| waits.begin(address(*n), 1, now).is_some()).count();
         assert_eq!((waiting, waits.by_address.len()), (ADDRESSES_MAX, ADDRESSES_MAX));
-        assert!(waits.begin(address(3 * ADDRESSES_MAX), 1, now + REMEMBERED).is_some());
+        assert!(waits.begin(address(3 * ADDRESSES_MAX), 1, now + REMEMBER_FOR).is_some());
         assert_eq!(waits.by_address.len(), 1);
     }
 }

@@ -1,8 +1,9 @@
 //! The pods and their lookup keys.
 //!
-//! Keys are keyed 64-bit hashes that are verified against the [`Pod`], so ten thousand pods cost about 2 MiB on top of
-//! their objects. Two keys with one hash (1 in 10^10 at that size) hide each other. A deleted pod stays for a while for
-//! its late records, unless another takes its key. Addresses are reused, so a pod loses its address soon after its end.
+//! Keys are seeded 64-bit hashes that are verified against the [`Pod`], so ten thousand pods cost about 2 MiB on top of
+//! their objects. Two keys with the same hash (1 in 10^10 at that size) hide each other. A deleted pod is kept for its
+//! late records, unless another pod takes over its key. Addresses are reused, so a pod loses its address soon after it
+//! terminates.
 
 use crate::hop::Role;
 use crate::object::Pod;
@@ -15,25 +16,25 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a deleted pod is still found, for its last spans and for log files that are read late.
-pub(crate) const KEPT: Duration = Duration::from_secs(600);
-/// The maximum number of deleted pods that are still found; the oldest go first.
-pub(crate) const KEPT_MAX: usize = 4_096;
-/// How long a pod that has ended or was deleted is still found by its address, for its last requests.
+pub(crate) const DELETED_RETENTION: Duration = Duration::from_secs(600);
+/// The maximum number of deleted pods that are still found; the oldest are evicted first.
+pub(crate) const DELETED_MAX: usize = 4_096;
+/// How long a pod that has terminated or was deleted is still found by its address, for its last requests.
 pub const ENDED_GRACE: Duration = Duration::from_secs(5);
 
-/// What the index knows about an address.
+/// The result of a lookup by address.
 #[derive(Clone, Debug)]
 pub enum AddressOwner {
     Pod(Arc<Pod>, Role),
     /// A pod has just released the address, and a starting pod may have taken it.
     Contested,
-    /// The address was that of a pod that has ended.
+    /// The address belonged to a pod that has terminated.
     Ended,
-    /// The address is a node's. The node's programs and all pods in its network share it.
+    /// The address belongs to a node. The node's programs and all pods with `hostNetwork` share it.
     Node,
     /// No pod has reported the address, but one could have it.
     Unknown,
-    /// The address is public and far from those of all pods.
+    /// The address is public and outside the networks of all pods.
     External,
 }
 
@@ -82,7 +83,8 @@ fn node_addresses(pod: &Pod) -> impl Iterator<Item = IpAddr> {
     pod.host_ip.iter().chain(pod.ips.iter().filter(|_| pod.host_network)).map(IpAddr::to_canonical)
 }
 
-/// The first 8 bits of a public IPv4 address or the first 16 of a public IPv6 address. Other addresses give `None`.
+/// Returns the first 8 bits of a public IPv4 address or the first 16 of a public IPv6 address, and `None` for other
+/// addresses.
 fn public_network(address: IpAddr) -> Option<u16> {
     match address {
         IpAddr::V4(v4) => {
@@ -97,28 +99,28 @@ fn public_network(address: IpAddr) -> Option<u16> {
 
 /// Whether a pod can still send.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum Lifecycle {
     Running,
-    /// The watch reported its end at this time.
+    /// The watch reported the pod's termination at this time.
     EndedAt(Instant),
-    /// A list showed its end, which may have been long ago.
+    /// A list showed the pod as terminated, possibly long ago.
     Ended,
 }
 
 struct PodEntry {
     pod: Arc<Pod>,
     role: Role,
-    life: Life,
+    lifecycle: Lifecycle,
     deleted_at: Option<Instant>,
 }
 
 impl PodEntry {
     fn is_findable(&self) -> bool {
-        self.deleted_at.is_none_or(|since| since.elapsed() < KEPT)
+        self.deleted_at.is_none_or(|since| since.elapsed() < DELETED_RETENTION)
     }
 
     fn is_starting(&self) -> bool {
-        self.life == Life::Running && self.pod.is_starting()
+        self.lifecycle == Lifecycle::Running && self.pod.is_starting()
     }
 }
 
@@ -129,14 +131,14 @@ pub(crate) struct Index {
     free: Vec<u32>,
     by_key: HashMap<u64, u32>,
     by_short_name: HashMap<u64, Vec<u32>>,
-    /// Deleted pods in the order of their deletion; one that came back stays listed and is skipped.
+    /// Deleted pods in the order of their deletion; one that reappeared stays listed and is skipped.
     deleted: VecDeque<(Instant, u32)>,
     runtimes: HashMap<Arc<str>, Arc<str>>,
     /// The addresses of nodes, each with the number of references from entries.
     node_addresses: HashMap<IpAddr, u32>,
     /// The values of [`public_network`] that pods have had.
     public_networks: HashSet<u16>,
-    /// The number of pods that are starting now, and of those that ever were.
+    /// This field counts the pods that are starting now, and the next one all that have ever started.
     starting: usize,
     starts: u64,
 }
@@ -155,16 +157,16 @@ impl Index {
         self.entry_of(key).map(|entry| entry.pod.clone())
     }
 
-    /// `is_watched` tells whether the index would know of a pod that has taken over the address.
+    /// Returns the owner of an address. `is_watched` is true if the index would learn of a pod that has taken it over.
     pub(crate) fn owner(&self, address: IpAddr, waiting_since: Option<Instant>, is_watched: bool) -> AddressOwner {
         let entry = self.entry_of(&Key::Ip(address));
         let found = |entry: &PodEntry| AddressOwner::Pod(entry.pod.clone(), entry.role);
-        match entry.map(|entry| (entry, entry.life)) {
-            Some((entry, Life::Running)) => found(entry),
+        match entry.map(|entry| (entry, entry.lifecycle)) {
+            Some((entry, Lifecycle::Running)) => found(entry),
             _ if self.node_addresses.contains_key(&address) => AddressOwner::Node,
-            // The request is older than the pod's end: a short job reports its address and its end together.
-            Some((entry, Life::EndedAt(end))) if waiting_since.is_some_and(|since| since < end) => found(entry),
-            Some((entry, Life::EndedAt(end)))
+            // The request predates the termination. A short job reports its address and its termination together.
+            Some((entry, Lifecycle::EndedAt(end))) if waiting_since.is_some_and(|since| since < end) => found(entry),
+            Some((entry, Lifecycle::EndedAt(end)))
                 if is_watched && waiting_since.unwrap_or_else(Instant::now) < end + ENDED_GRACE =>
             {
                 if self.has_starting_pods() { AddressOwner::Contested } else { found(entry) }
@@ -203,29 +205,31 @@ impl Index {
         self.starting > 0
     }
 
-    /// A number that rises whenever another pod begins to start.
+    /// A counter that increases whenever another pod begins to start.
     pub(crate) fn starts(&self) -> u64 {
         self.starts
     }
 
     pub(crate) fn put(&mut self, pod: Arc<Pod>, now: Instant) {
-        self.insert(pod, now, Life::EndedAt(now));
+        self.insert(pod, now, Lifecycle::EndedAt(now));
     }
 
     pub(crate) fn remove(&mut self, uid: &str, now: Instant) {
-        self.delete(uid, now, Life::EndedAt(now));
+        self.delete(uid, now, Lifecycle::EndedAt(now));
     }
 
     pub(crate) fn replace_all(&mut self, mut pods: Vec<Arc<Pod>>, now: Instant) {
-        self.runtimes.clear(); // nodes come and go as well
+        self.runtimes.clear(); // Nodes may have been removed too.
         let uids: HashSet<&str> = pods.iter().map(|pod| pod.meta.uid.as_str()).collect();
-        let living = self.entries.iter().flatten().filter(|entry| entry.deleted_at.is_none());
-        let missing: Vec<Arc<Pod>> =
-            living.filter(|entry| !uids.contains(entry.pod.meta.uid.as_str())).map(|entry| entry.pod.clone()).collect();
-        missing.iter().for_each(|pod| self.delete(&pod.meta.uid, now, Life::Ended));
-        // Of two pods with the same address, the younger one owns it.
+        let existing = self.entries.iter().flatten().filter(|entry| entry.deleted_at.is_none());
+        let missing: Vec<Arc<Pod>> = existing
+            .filter(|entry| !uids.contains(entry.pod.meta.uid.as_str()))
+            .map(|entry| entry.pod.clone())
+            .collect();
+        missing.iter().for_each(|pod| self.delete(&pod.meta.uid, now, Lifecycle::Ended));
+        // Of two pods with the same address, the newer one owns it.
         pods.sort_by(|a, b| (!a.has_ended(), &a.started).cmp(&(!b.has_ended(), &b.started)));
-        pods.into_iter().for_each(|pod| self.insert(pod, now, Life::Ended));
+        pods.into_iter().for_each(|pod| self.insert(pod, now, Lifecycle::Ended));
     }
 
     fn slot_of(&self, uid: &str) -> Option<u32> {
@@ -233,22 +237,22 @@ impl Index {
         self.entry(at).filter(|entry| entry.pod.meta.uid == uid).map(|_| at)
     }
 
-    /// `end` becomes the pod's life if this is the first news of its end.
-    fn insert(&mut self, pod: Arc<Pod>, now: Instant, end: Life) {
+    /// Adds or updates a pod. `end` becomes its lifecycle state if this is the first report of its termination.
+    fn insert(&mut self, pod: Arc<Pod>, now: Instant, end: Lifecycle) {
         self.expire(now);
-        self.note_runtime(&pod);
+        self.record_runtime(&pod);
         let known = self.slot_of(&pod.meta.uid);
         if known.and_then(|at| self.entry(at)).is_some_and(|entry| entry.deleted_at.is_none() && entry.pod == pod) {
             return;
         }
         let at = known.or_else(|| self.free.pop()).unwrap_or(self.entries.len() as u32);
         let before = self.take(at);
-        let life = match before.as_ref().map(|before| before.life) {
-            _ if !pod.has_ended() => Life::Running,
-            None | Some(Life::Running) => end,
+        let lifecycle = match before.as_ref().map(|before| before.lifecycle) {
+            _ if !pod.has_ended() => Lifecycle::Running,
+            None | Some(Lifecycle::Running) => end,
             Some(ended) => ended,
         };
-        let entry = PodEntry { pod: pod.clone(), role: Role::of(&pod), life, deleted_at: None };
+        let entry = PodEntry { pod: pod.clone(), role: Role::of(&pod), lifecycle, deleted_at: None };
         self.starts += u64::from(entry.is_starting() && !before.as_ref().is_some_and(PodEntry::is_starting));
         self.place(at, entry);
         if let Some(before) = &before {
@@ -257,12 +261,12 @@ impl Index {
         for key in keys(&pod) {
             let hash = self.seed.hash_one(key);
             let holder = self.by_key.get(&hash).and_then(|&holder| self.entry(holder));
-            // The pod that got a key last owns it: a change in another field does not reclaim it.
+            // The pod that got a key last owns it, so a change in another field does not reclaim it.
             let is_new = before.as_ref().is_none_or(|before| !key.is_of(&before.pod));
-            let takes_over = holder.is_none_or(|holder| match (holder.life, life) {
-                (Life::Running, Life::Running) => is_new,
-                (Life::Running, _) => false,
-                (_, Life::Running) => true,
+            let takes_over = holder.is_none_or(|holder| match (holder.lifecycle, lifecycle) {
+                (Lifecycle::Running, Lifecycle::Running) => is_new,
+                (Lifecycle::Running, _) => false,
+                (_, Lifecycle::Running) => true,
                 _ => is_new,
             });
             if takes_over {
@@ -271,15 +275,15 @@ impl Index {
         }
     }
 
-    fn delete(&mut self, uid: &str, now: Instant, end: Life) {
+    fn delete(&mut self, uid: &str, now: Instant, end: Lifecycle) {
         self.expire(now);
         let Some(at) = self.slot_of(uid) else { return };
         let Some(Some(entry)) = self.entries.get_mut(at as usize) else { return };
         if entry.deleted_at.is_none() {
             self.starting -= usize::from(entry.is_starting());
             entry.deleted_at = Some(now);
-            if entry.life == Life::Running {
-                entry.life = end;
+            if entry.lifecycle == Lifecycle::Running {
+                entry.lifecycle = end;
             }
             self.deleted.push_back((now, at));
         }
@@ -288,7 +292,7 @@ impl Index {
     /// Evicts pods that were deleted long enough ago.
     fn expire(&mut self, now: Instant) {
         while let Some(&(since, at)) = self.deleted.front()
-            && (self.deleted.len() > KEPT_MAX || now.saturating_duration_since(since) >= KEPT)
+            && (self.deleted.len() > DELETED_MAX || now.saturating_duration_since(since) >= DELETED_RETENTION)
         {
             self.deleted.pop_front();
             if self.entry(at).is_some_and(|entry| entry.deleted_at == Some(since))
@@ -341,9 +345,9 @@ impl Index {
         Some(entry)
     }
 
-    /// Removes the keys of a pod that `which` selects and that still point to its slot `at`.
-    fn remove_keys(&mut self, at: u32, pod: &Pod, which: impl Fn(&Key<'_>) -> bool) {
-        for key in keys(pod).filter(which) {
+    /// Removes the keys of a pod that `is_selected` selects and that still point to its slot `at`.
+    fn remove_keys(&mut self, at: u32, pod: &Pod, is_selected: impl Fn(&Key<'_>) -> bool) {
+        for key in keys(pod).filter(is_selected) {
             let hash = self.seed.hash_one(key);
             if self.by_key.get(&hash) == Some(&at) {
                 self.by_key.remove(&hash);
@@ -351,7 +355,7 @@ impl Index {
         }
     }
 
-    fn note_runtime(&mut self, pod: &Pod) {
+    fn record_runtime(&mut self, pod: &Pod) {
         let runtime = pod.containers.iter().find_map(|c| c.id.split_once("://")).map(|(runtime, _)| runtime);
         if let Some(runtime) = runtime
             && self.runtimes.get(&pod.node).is_none_or(|known| **known != *runtime)

@@ -3,18 +3,18 @@ use crate::{PodIndex, sample as pod};
 
 const LATER: Duration = Duration::from_secs(1);
 
-fn who(found: Option<Arc<Pod>>) -> Option<String> {
+fn uid_of(found: Option<Arc<Pod>>) -> Option<String> {
     found.map(|pod| pod.meta.uid.clone())
 }
 
 fn at(index: &Index, ip: &str) -> Option<String> {
     match index.owner(ip.parse().unwrap(), None, true) {
-        AddressOwner::Pod(pod, _) => who(Some(pod)),
+        AddressOwner::Pod(pod, _) => uid_of(Some(pod)),
         _ => None,
     }
 }
 
-/// The uid of the address's pod, or the reason for which there is none.
+/// Returns the UID of the address's pod, or the reason why there is none.
 fn owner(index: &Index, ip: &str, waiting_since: Instant) -> String {
     match index.owner(ip.parse().unwrap(), Some(waiting_since), true) {
         AddressOwner::Pod(pod, _) => pod.meta.uid.clone(),
@@ -40,10 +40,10 @@ fn pod_is_found_by_each_of_its_keys() {
         pods.by_container("containerd://c-a"),
         pods.by_name("shop", "cart-a"),
     ];
-    assert_eq!(found.map(who), [const { "a" }; 6].map(|uid| Some(uid.to_owned())));
+    assert_eq!(found.map(uid_of), [const { "a" }; 6].map(|uid| Some(uid.to_owned())));
     assert_eq!(pods.runtime_of("n1").as_deref(), Some("containerd"));
     let absent = [pods.by_uid(""), pods.by_container("c"), pods.by_name("cart-a", "shop"), pods.by_uid("c-a")];
-    assert_eq!(absent.map(who), [const { None }; 4]);
+    assert_eq!(absent.map(uid_of), [const { None }; 4]);
 }
 
 #[test]
@@ -58,8 +58,8 @@ fn a_pod_in_its_nodes_network_is_not_found_by_the_nodes_address() {
 fn a_static_pod_is_found_by_the_hash_in_its_logs_path() {
     let pods = PodIndex::default();
     pods.put(Arc::new(Pod { mirror: Some("0123abcd".into()), ..pod("a", "10.0.0.1") }));
-    assert_eq!(who(pods.by_uid("0123abcd")).as_deref(), Some("a"));
-    assert_eq!(who(pods.by_uid("a")).as_deref(), Some("a"));
+    assert_eq!(uid_of(pods.by_uid("0123abcd")).as_deref(), Some("a"));
+    assert_eq!(uid_of(pods.by_uid("a")).as_deref(), Some("a"));
 }
 
 #[test]
@@ -67,12 +67,12 @@ fn deleted_pod_is_found_for_a_while_and_its_address_is_reassigned_immediately() 
     let (mut index, now) = (Index::default(), Instant::now());
     index.put(Arc::new(pod("a", "10.0.0.1")), now);
     index.remove("a", now);
-    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("a"), "its last spans come after its end");
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("a"), "a pod's last spans may arrive after its deletion");
     index.put(Arc::new(pod("b", "10.0.0.1")), now + LATER);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"));
-    assert_eq!(who(index.find(&Key::Uid("a"))).as_deref(), Some("a"), "it keeps its other keys");
-    index.put(Arc::new(pod("c", "10.0.0.3")), now + KEPT);
-    assert_eq!(who(index.find(&Key::Uid("a"))), None);
+    assert_eq!(uid_of(index.find(&Key::Uid("a"))).as_deref(), Some("a"), "the deleted pod keeps its other keys");
+    index.put(Arc::new(pod("c", "10.0.0.3")), now + DELETED_RETENTION);
+    assert_eq!(uid_of(index.find(&Key::Uid("a"))), None);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"), "evicting the old pod keeps the new one's address");
     assert_eq!(index.entries.len(), 2, "the slot is reused");
 }
@@ -85,45 +85,49 @@ fn address_belongs_to_the_pod_that_got_it_last() {
     index.put(Arc::new(Pod { ready: Some(false), ..pod("old", "10.0.0.1") }), now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"));
     index.put(Arc::new(Pod { phase: "Succeeded".into(), ..pod("new", "10.0.0.1") }), now);
-    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"), "nothing else has requested it");
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"), "no other pod has claimed the address");
     index.put(Arc::new(pod("old", "10.0.0.1")), now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"));
     index.put(Arc::new(Pod { phase: "Failed".into(), ..pod("late", "10.0.0.1") }), now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"), "a terminated pod does not displace a running one");
     index.put(Arc::new(pod("old", "10.0.0.9")), now);
-    assert_eq!(at(&index, "10.0.0.1"), None, "it has moved");
+    assert_eq!(at(&index, "10.0.0.1"), None, "the pod has another address now");
 }
 
 #[test]
 fn a_new_list_removes_pods_that_are_not_on_it() {
     let (mut index, now) = (Index::default(), Instant::now());
     let started = |uid, at: &str| Pod { started: Some(at.into()), ..pod(uid, "10.0.0.1") };
-    let over = Pod { phase: "Succeeded".into(), ..started("over", "2026-01-01T00:00:09Z") };
-    let pods = [started("young", "2026-01-01T00:00:02Z"), over, started("old", "2026-01-01T00:00:01Z")];
+    let terminated = Pod { phase: "Succeeded".into(), ..started("over", "2026-01-01T00:00:09Z") };
+    let pods = [started("young", "2026-01-01T00:00:02Z"), terminated, started("old", "2026-01-01T00:00:01Z")];
     index.replace_all(pods.into_iter().map(Arc::new).collect(), now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"));
     index.replace_all(vec![Arc::new(pod("b", "10.0.0.2"))], now);
-    assert_eq!(who(index.find(&Key::Uid("young"))).as_deref(), Some("young"), "deleted, and still findable");
-    assert_eq!(at(&index, "10.0.0.1"), None, "it may have released its address long ago");
+    assert_eq!(
+        uid_of(index.find(&Key::Uid("young"))).as_deref(),
+        Some("young"),
+        "a deleted pod is still found by its UID"
+    );
+    assert_eq!(at(&index, "10.0.0.1"), None, "the pod may have released its address long ago");
     assert_eq!(index.entries.iter().flatten().filter(|entry| entry.deleted_at.is_none()).count(), 1);
     index.put(Arc::new(started("young", "2026-01-01T00:00:02Z")), now);
-    index.expire(now + KEPT);
-    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"), "it came back, so its deletion is forgotten");
+    index.expire(now + DELETED_RETENTION);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"), "a pod that reappears is not evicted");
 }
 
 #[test]
 fn pod_churn_does_not_grow_the_index() {
     let (mut index, now) = (Index::default(), Instant::now());
-    for n in 0..3 * KEPT_MAX {
+    for n in 0..3 * DELETED_MAX {
         let uid = n.to_string();
         let host_ip = Some(IpAddr::from([192, 168, (n / 256) as u8, n as u8]));
         index.put(Arc::new(pod(&uid, "")), now);
         index.put(Arc::new(Pod { host_ip, ..pod(&uid, &format!("10.0.{}.{}", n / 256, n % 256)) }), now);
         index.remove(&uid, now);
     }
-    assert!(index.entries.len() <= KEPT_MAX + 2, "{}", index.entries.len());
-    assert!(index.by_key.len() <= 4 * (KEPT_MAX + 2), "{}", index.by_key.len());
-    assert!(index.by_short_name.len().max(index.node_addresses.len()) <= KEPT_MAX + 2);
+    assert!(index.entries.len() <= DELETED_MAX + 2, "{}", index.entries.len());
+    assert!(index.by_key.len() <= 4 * (DELETED_MAX + 2), "{}", index.by_key.len());
+    assert!(index.by_short_name.len().max(index.node_addresses.len()) <= DELETED_MAX + 2);
     assert!(!index.has_starting_pods());
 }
 
@@ -139,7 +143,7 @@ fn an_ended_or_deleted_pod_keeps_its_address_for_a_few_seconds() {
     let late = now + ENDED_GRACE;
     index.put(Arc::new(Pod { ready: Some(false), ..(*ended("job", "10.0.0.3")).clone() }), late);
     index.remove("listed", late);
-    assert_eq!(owners(&index, late), ["Ended"; 3], "later news of an ended pod does not renew its address");
+    assert_eq!(owners(&index, late), ["Ended"; 3], "a later update of a terminated pod does not renew its address");
 }
 
 #[test]
@@ -150,13 +154,13 @@ fn the_address_of_an_ended_pod_is_contested_while_another_pod_starts() {
     assert_eq!(owner(&index, "10.0.0.1", now + LATER), "first");
     index.put(Arc::new(pod("second", "")), now);
     assert_eq!(owner(&index, "10.0.0.1", now + LATER), "Contested");
-    assert_eq!(owner(&index, "10.0.0.1", now), "first", "the request came before its end");
+    assert_eq!(owner(&index, "10.0.0.1", now), "first", "the request predates the pod's termination");
     index.remove("second", now);
     assert_eq!(owner(&index, "10.0.0.1", now + LATER), "first");
 }
 
 #[test]
-fn a_public_address_may_be_a_pods_only_near_those_of_other_pods() {
+fn a_public_address_outside_the_pod_networks_is_external() {
     let (mut index, now) = (Index::default(), Instant::now());
     index.put(Arc::new(pod("a", "198.51.100.1")), now);
     let addresses = ["198.51.100.2", "172.16.0.1", "100.64.0.1", "fd00::1", "203.0.113.1", "2001:db8::1"];
