@@ -17,7 +17,7 @@ pub(crate) const REQUESTS_MAX: usize = 4_096;
 pub(crate) struct Key {
     /// The bytes that were pushed before the request that this one is a part of.
     pub(crate) offset: u64,
-    /// Orders the parts. Parts with the same offset and place share no stream and may be sent at the same time.
+    /// The order among the parts. Parts with the same offset and place share no stream and may be sent concurrently.
     pub(crate) place: u64,
     id: u64,
 }
@@ -28,22 +28,22 @@ pub(crate) struct Entry<R> {
     pub(crate) group: Option<GroupId>,
     /// The number of places from its own on that are reserved for its parts.
     pub(crate) span: u64,
-    /// When its records began to wait: for the first time, and in their group.
+    /// This field is when the records began to wait, and the next one is when they were first isolated.
     pub(crate) waiting_since: Instant,
     pub(crate) isolated_at: Option<Instant>,
     pub(crate) failures: Failures,
-    /// When it, or the request that it is a part of, first failed, and the hash of its own last response.
+    /// The first failure of this request or its parent. The next field is the hash of this request's last response.
     pub(crate) failed_at: Option<Instant>,
     pub(crate) response: Option<u64>,
-    /// It, or the request that it is a part of, has failed more often than chance explains.
+    /// Whether this request or its parent has failed more often than chance explains.
     pub(crate) is_suspect: bool,
-    /// Other requests were accepted between those failures, so its failures do not mean that the destination is down.
+    /// Whether other requests were accepted between those failures, so that they do not indicate an outage.
     pub(crate) is_explained: bool,
-    /// It is known to have one record, or cannot be split.
+    /// Whether the request is known to have one record, or cannot be split.
     pub(crate) is_single: bool,
-    /// Its group has counted it among the records that failed.
+    /// Whether the group has counted this record in [`Group::failed_records`].
     pub(crate) has_failed_alone: bool,
-    /// When it is sent again if another request has been accepted since it failed, and when in any case.
+    /// The retry time if another request has been accepted since the failure, and the retry time otherwise.
     pub(crate) retry_at: Option<(Instant, Instant)>,
     pub(crate) is_in_flight: bool,
     pub(crate) is_withdrawn: bool,
@@ -114,7 +114,7 @@ impl<R: Request> Backlog<R> {
         self.insert(key, entry);
     }
 
-    /// Inserts an entry behind the others at the offset and place of `at`.
+    /// Inserts an entry after the others at the offset and place of `at`.
     pub(crate) fn insert(&mut self, at: Key, entry: Entry<R>) {
         let bytes = entry.request.bytes();
         match entry.group.and_then(|id| self.groups.get_mut(&id)) {
@@ -158,12 +158,12 @@ impl<R: Request> Backlog<R> {
         group
     }
 
-    /// Dissolves the groups that are no longer needed; `only` limits this to one group.
-    pub(crate) fn tidy(&mut self, only: Option<GroupId>, now: Instant) {
+    /// Removes the groups that are no longer needed; `only` limits this to one group.
+    pub(crate) fn prune(&mut self, only: Option<GroupId>, now: Instant) {
         let before = self.groups.len();
         match only {
-            None => self.groups.retain(|id, group| group.tidy(*id, now)),
-            Some(id) if self.groups.get_mut(&id).is_some_and(|group| !group.tidy(id, now)) => {
+            None => self.groups.retain(|id, group| group.prune(*id, now)),
+            Some(id) if self.groups.get_mut(&id).is_some_and(|group| !group.prune(id, now)) => {
                 self.groups.remove(&id);
             }
             Some(_) => {}

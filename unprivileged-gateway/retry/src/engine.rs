@@ -10,17 +10,17 @@ use fastrand::Rng;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// The maximum number of concurrent requests of failing sources. They do not count against the concurrency of others.
+/// The maximum number of concurrent requests of failing sources. They do not count against [`Options::concurrency`].
 const SUSPECTS_IN_FLIGHT_MAX: usize = 4;
 /// An isolated request is overdue after this time, unless its failure is transient.
 const SEARCH_FOR: Duration = Duration::from_secs(60);
-/// While nothing is isolated, the search for the next request ends after this many that have to wait.
+/// While nothing is isolated, the search for the next request ends after this many blocked ones.
 const BLOCKED_MAX: usize = 64;
 /// While the destination is down, at most one trial in this many repeats an accepted record.
 const CONTROL_EVERY: u32 = 8;
 /// Transient failures are nearly always an outage unless a source is known to fail, and a repeat may be stored twice.
 const CONTROL_EVERY_TRANSIENT: u32 = 64;
-const TIDY_EVERY: Duration = Duration::from_secs(1);
+const PRUNE_EVERY: Duration = Duration::from_secs(1);
 
 /// The requests to one destination, for one signal.
 #[derive(Debug)]
@@ -32,19 +32,20 @@ pub struct Engine<R> {
     pub(crate) rng: Rng,
     /// The last accepted request. If nothing else can show that the destination works, one of its records is repeated.
     pub(crate) control: Option<R>,
-    /// Only a repeated record has been accepted lately, so further failures are more likely the records' than an outage.
+    /// Whether only a repeated record has been accepted lately. Further failures are then more likely caused by the
+    /// records than by an outage.
     pub(crate) relies_on_control: bool,
     /// The number of requests in flight, by [`Slot`].
     pub(crate) in_flight: [usize; 3],
-    tidied_at: Option<Instant>,
+    pruned_at: Option<Instant>,
 }
 
-/// What the caller has to do next.
+/// The caller's next action.
 #[derive(Debug)]
 pub enum Next<R> {
     /// Send [`Ticket::request`], and pass the ticket to [`Engine::respond`].
     Send(Ticket<R>),
-    /// Ask again after a response, after a push, or at this time.
+    /// Call [`Engine::next`] again after a response, after a push, or at this time.
     Wait(Option<Instant>),
 }
 
@@ -62,7 +63,7 @@ pub struct Ticket<R> {
 #[derive(Debug)]
 pub(crate) enum Purpose<R> {
     Entry(Key),
-    /// It is one record of an entry. `rest` replaces the entry if that record is settled.
+    /// The request is one record of an entry. `rest` replaces the entry if that record is settled.
     Trial {
         key: Key,
         rest: Option<R>,
@@ -102,7 +103,7 @@ pub struct Suspect<'a, R> {
     pub others_accepted: bool,
 }
 
-/// What orders an entry against others.
+/// A queue in which entries are sent in order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Queue {
     Ordinary(u64),
@@ -120,11 +121,11 @@ impl<R: Request> Engine<R> {
             control: None,
             relies_on_control: false,
             in_flight: [0; 3],
-            tidied_at: None,
+            pruned_at: None,
         }
     }
 
-    /// Adds a request behind all others. The caller reads more only while [`Engine::has_capacity`].
+    /// Adds a request after all others. The caller reads more only while [`Engine::has_capacity`].
     pub fn push(&mut self, request: R, waiting_since: Instant) {
         self.backlog.push(Entry::new(request, waiting_since));
     }
@@ -133,7 +134,7 @@ impl<R: Request> Engine<R> {
         self.backlog.has_capacity(&self.options)
     }
 
-    /// Every request that is held, whether it waits or is in flight.
+    /// Returns every request that is held, including those in flight.
     pub fn requests(&self) -> impl Iterator<Item = &R> {
         self.backlog.entries.values().map(|entry| &entry.request)
     }
@@ -185,23 +186,23 @@ impl<R: Request> Engine<R> {
 
     /// Returns the requests that have failed. Those in flight are returned by [`Engine::respond`] if they fail again.
     ///
-    /// If the memory is full and nothing was ever accepted, all requests are returned, because those that have not been
-    /// tried only wait behind the others, and the records that could show that the destination works lie beyond them.
+    /// If the memory is full and nothing was ever accepted, all requests are returned. The unsent ones are only blocked
+    /// by the others, and any records that could show that the destination works come after them.
     pub fn withdraw_failing(&mut self) -> Vec<Settled<R>> {
         let is_stuck = self.control.is_none() && !self.has_capacity();
         self.backlog.entries.values_mut().for_each(|entry| entry.is_withdrawn = is_stuck || entry.failed_at.is_some());
         self.withdraw_entries(|_, entry| entry.is_withdrawn)
     }
 
-    /// Returns the requests against which the proof is complete, without waiting for the patience to end.
+    /// Returns the requests that are proven to fail, without waiting for [`Options::patience`] to expire.
     pub fn withdraw_proven(&mut self, now: Instant) -> Vec<Settled<R>> {
         self.withdraw_entries(|engine, entry| {
             let Engine { backlog, health, .. } = engine;
             let group = entry.group.map(|id| &backlog.groups[&id]).filter(|_| !health.is_down);
             let is_proven = entry.is_single && entry.failures.confirmed >= health.noise.proof(false);
-            // A known reason, such as the age of samples, says nothing about the requests that were not sent yet.
+            // A known reason, such as the age of samples, proves nothing about the requests that were not sent yet.
             let group = group.filter(|group| group.last_failure.is_some());
-            // Nor does one record that fails again and again, and keeps those behind it waiting.
+            // Neither does a single record that fails repeatedly and blocks those after it.
             let fails_entirely =
                 |group: &Group| group.failed_records >= SAMPLES && group.fails_entirely(&health.noise, now);
             group.is_some_and(|group| is_proven || fails_entirely(group))
@@ -219,9 +220,9 @@ impl<R: Request> Engine<R> {
     }
 
     pub fn next(&mut self, now: Instant) -> Next<R> {
-        if self.tidied_at.is_none_or(|at| now >= at + TIDY_EVERY) {
-            self.tidied_at = Some(now);
-            self.backlog.tidy(None, now);
+        if self.pruned_at.is_none_or(|at| now >= at + PRUNE_EVERY) {
+            self.pruned_at = Some(now);
+            self.backlog.prune(None, now);
         }
         if self.is_empty() {
             return Next::Wait(None);
@@ -291,7 +292,8 @@ impl<R: Request> Engine<R> {
             Order::Strict => true,
             _ if entry.is_single && entry.is_suspect => false,
             Order::Within(_) => true,
-            // A source without budget sends one request at a time, or all of its overdue ones would be retried together.
+            // A source without budget sends one request at a time, or all of its overdue ones would be retried
+            // together.
             Order::Any => entry.group.is_some_and(|id| self.backlog.groups[&id].affordable_at().is_some()),
         };
         let ordinary = if is_ordered && entry.group.is_none() { entry.request.queues() } else { &[] };
@@ -303,7 +305,7 @@ impl<R: Request> Engine<R> {
         let can_confirm = entry.failures.can_confirm(self.health.serials);
         let retry_at = entry.retry_at.map(|(soon, due)| if can_confirm { soon } else { due });
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return retry_at };
-        // A throttled request that has waited too long is offered at once, so that it is either accepted or given up.
+        // A throttled request that has waited too long is sent immediately, so that it is either accepted or given up.
         let paced = group
             .pace
             .as_ref()
@@ -337,7 +339,8 @@ impl<R: Request> Engine<R> {
     /// Returns when the next trial is due, if one is needed.
     fn trial_at(&self, now: Instant) -> Option<Instant> {
         let Health { is_down, awaits_proof, trial_at, worked_at, .. } = self.health;
-        // The search for a trial record reads the whole backlog, so ordinary traffic gets time to give the proof first.
+        // The search for a trial record reads the whole backlog, so ordinary traffic gets time to provide the proof
+        // first.
         let idle = match self.control {
             _ if is_down => Duration::ZERO,
             Some(_) if !self.has_capacity() => Duration::ZERO,
@@ -350,7 +353,7 @@ impl<R: Request> Engine<R> {
 
     fn trial(&mut self, now: Instant) -> Option<Next<R>> {
         let Health { is_down, trials, last_failure, .. } = self.health;
-        // A repeated record may be stored twice, so that is the last resort unless the destination ignores it.
+        // A repeated record may be stored twice, so that is the last resort unless the destination ignores duplicates.
         let may_repeat = self.options.is_idempotent || !self.has_capacity();
         let is_turn = match is_down {
             true if last_failure == Failure::Unreachable => false,

@@ -7,13 +7,13 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// The confirmed failures that are proof while no request fails by chance. When random failures have just begun, each
-/// of them has a probability of at most 1/4, because the request in between must succeed at its first attempt.
+/// The number of confirmed failures that is proof while no request fails by chance. When random failures have just
+/// begun, each has a probability of at most 1/4, because the request in between must succeed at its first attempt.
 const PROOF_MIN: u32 = 12;
-/// The proof against further records of a source, once one was rejected for the same response.
+/// The number that is proof against further records of a source, once one was rejected for the same response.
 const PROOF_AGAIN_MIN: u32 = 2;
-/// With noise, a proof is a run of failures whose chance is 2 to the power of minus these. The estimate of the noise is
-/// low at first, so the first one is much larger than would otherwise be needed.
+/// With noise, proof is a run of failures whose probability is 2^-bits. The noise is underestimated at first, so the
+/// first proof needs many more bits than it otherwise would.
 const PROOF_BITS: f64 = 80.0;
 const PROOF_AGAIN_BITS: f64 = 12.0;
 /// A request becomes a suspect after a run of failures with this chance.
@@ -62,13 +62,13 @@ impl Failures {
         self.previous.is_some_and(|previous| serials.accepted > previous)
     }
 
-    /// Lets the first failure of a request be confirmed by what was accepted since a related request failed.
+    /// Lets the first failure of a request be confirmed by the requests accepted since a related request failed.
     pub(crate) fn follow(&mut self, related: &Failures) {
         self.previous = self.previous.or(related.previous);
     }
 }
 
-/// Estimates the share of requests that fail whatever they hold.
+/// Estimates the share of requests that fail regardless of their contents.
 #[derive(Debug, Default)]
 pub(crate) struct Noise {
     failures_per_accepted: f64,
@@ -96,7 +96,7 @@ impl Noise {
         if is_suspect { self.run(-SPLIT_CHANCE.log2()).max(1) } else { self.run(-SUSPECT_CHANCE.log2()).max(2) }
     }
 
-    /// Whether so many confirmed failures make the records a more likely cause than the destination.
+    /// Whether this many confirmed failures make the records a more likely cause than the destination.
     pub(crate) fn explains(&self, confirmed: u32) -> bool {
         confirmed + 1 >= self.unlikely_run(false)
     }
@@ -131,7 +131,7 @@ impl Precedents {
         self.0.values().any(|(_, at)| now < *at + PRECEDENT_FOR)
     }
 
-    /// A request that got this response was accepted later, so the response proves nothing.
+    /// Removes the precedents with this response. A request that got it was accepted later, so it proves nothing.
     pub(crate) fn overrule(&mut self, response: u64) {
         self.0.retain(|_, (known, _)| *known != response);
     }

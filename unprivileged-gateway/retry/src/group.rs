@@ -1,7 +1,8 @@
-//! An isolated source: the evidence against it, its budget of failed requests, and its rate limit.
+//! Tracks an isolated source: the evidence against it, its budget of failed requests, and its rate limit.
 //!
-//! A source with series has up to two groups. The first holds all of its records while a failing series is searched for.
-//! The second holds only the series that have failed alone, so that the others can travel with other sources again.
+//! A source with series has up to two groups. The first holds all of its records while a failing series is searched
+//! for. The second holds only the series that have failed alone, so that the others can share requests with other
+//! sources again.
 
 use crate::evidence::{Failures, Noise};
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, backoff, requested_pause};
@@ -15,7 +16,7 @@ const BUDGET_MAX: f64 = 256.0;
 const BUDGET_PER_S: f64 = 10.0;
 /// An accepted request pays for this many failed ones, so a search that finds good records is not slowed.
 const BUDGET_PER_ACCEPTED: f64 = 4.0;
-/// A failure costs one more for each of these periods that it took.
+/// A failure costs one more unit of budget for each such period that the request took.
 const COST_PERIOD: Duration = Duration::from_millis(50);
 /// A failure with a known reason needs no proof, so the search is sure to end and may be longer.
 const COST_OF_INVALID: f64 = 0.125;
@@ -23,7 +24,7 @@ const COST_OF_INVALID: f64 = 0.125;
 pub(crate) const SAMPLES: usize = 32;
 /// A group without requests is kept this long after a failure, because its next records are likely to fail too.
 const REMEMBER_FOR: Duration = Duration::from_secs(600);
-/// A source is paced for this long after the last refusal, and then tried at full speed again.
+/// A source is paced for this long after the last refusal, and then returns to full speed.
 const THROTTLE_FOR: Duration = Duration::from_secs(15);
 /// The maximum number of series in a group.
 const STREAMS_MAX: usize = 50_000;
@@ -39,21 +40,22 @@ pub(crate) struct Group {
     /// The number and size of its requests, which [`crate::backlog::Backlog`] maintains.
     pub(crate) requests: usize,
     pub(crate) bytes: usize,
-    /// The queues in which its records have come.
+    /// The queues in which its records have arrived.
     pub(crate) queues: HashSet<u64>,
     /// The series of a [`GroupId::Streams`], and whether each has been accepted since it failed.
     pub(crate) streams: HashMap<u64, bool>,
     pub(crate) failures: Failures,
-    /// The failures of single records among them, with and without a known reason. Neither kind is proof of the other.
+    /// This field and the next count the failures of single records with and without a known reason. Neither kind is
+    /// proof of the other.
     invalid_singles: usize,
     failed_singles: usize,
     /// The number of different records that have failed alone.
     pub(crate) failed_records: usize,
-    /// It is `None` for a response with a known reason.
+    /// The kind of the last failure, or `None` for a response with a known reason.
     pub(crate) last_failure: Option<Failure>,
     failed_at: Instant,
     accepted_at: Option<Instant>,
-    /// Other requests were accepted between its failures, so they do not mean that the destination is down.
+    /// Whether other requests were accepted between its failures, so that they do not indicate an outage.
     pub(crate) is_explained: bool,
     pub(crate) is_sampled: bool,
     budget: f64,
@@ -65,7 +67,8 @@ pub(crate) struct Group {
 #[derive(Debug)]
 pub(crate) struct Pace {
     pub(crate) due: Instant,
-    /// It is halved by each refusal, because a request above the burst, which is not stated, is never accepted.
+    /// The maximum request size. Repeated refusals halve it, because a request above the unknown burst limit is never
+    /// accepted.
     pub(crate) request_bytes: usize,
     bytes_per_s: Option<u64>,
     refusals: u32,
@@ -98,7 +101,7 @@ impl Group {
         self.streams.len() < STREAMS_MAX
     }
 
-    /// Adds the budget that has accrued. It gets none for an overdue request, so the search soon ends.
+    /// Adds the budget that has accrued. Nothing accrues for an overdue request, so that the search ends soon.
     pub(crate) fn refill(&mut self, is_overdue: bool, now: Instant) {
         let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.budget_at, now));
         if !is_overdue {
@@ -147,7 +150,7 @@ impl Group {
             && (self.last_failure.is_none() || self.failures.confirmed >= noise.proof(false))
     }
 
-    /// Records that the destination has refused `bytes` of this source for its rate.
+    /// Records that the destination has refused `bytes` of this source because of a rate limit.
     pub(crate) fn throttle(&mut self, throttle: Throttle, bytes: usize, now: Instant, rng: &mut Rng) {
         let first = Pace { due: now, request_bytes: usize::MAX, bytes_per_s: None, refusals: 0, until: now };
         let pace = self.pace.get_or_insert(first);
@@ -156,13 +159,13 @@ impl Group {
         let halved = if pace.refusals > 1 { (bytes / 2).max(LEARNT_BYTES_MIN) } else { usize::MAX };
         let one_second = pace.bytes_per_s.and_then(|rate| usize::try_from(rate).ok()).unwrap_or(usize::MAX);
         pace.request_bytes = pace.request_bytes.min(halved).min(one_second);
-        let usual = backoff(FIRST_PAUSE * 4, pace.refusals, rng);
-        pace.due = now + requested_pause(throttle.retry_after, rng).unwrap_or(usual);
+        let default_pause = backoff(FIRST_PAUSE * 4, pace.refusals, rng);
+        pace.due = now + requested_pause(throttle.retry_after, rng).unwrap_or(default_pause);
         pace.until = pace.due + THROTTLE_FOR;
     }
 
-    /// Forgets what is outdated, and returns whether the group is still needed.
-    pub(crate) fn tidy(&mut self, id: GroupId, now: Instant) -> bool {
+    /// Removes expired state, and returns whether the group is still needed.
+    pub(crate) fn prune(&mut self, id: GroupId, now: Instant) -> bool {
         self.pace.take_if(|pace| now >= pace.until);
         if self.requests > 0 {
             return true;

@@ -1,33 +1,33 @@
-//! Whether the destination is up, how long to pause, and how many and how large the requests may be.
+//! Tracks whether the destination is up, how long to pause, and the allowed concurrency and size of requests.
 
 use crate::evidence::{Noise, Serials};
 use crate::{Failed, Failure, Options};
 use fastrand::Rng;
 use std::time::{Duration, Instant};
 
-/// Trials without a real pause. They find a good record if the failures are caused by other records.
+/// The number of trials with only a minimal pause. They find a good record if other records cause the failures.
 const QUICK_TRIALS: u32 = 24;
 const QUICK_TRIALS_FEW: u32 = 4;
 pub(crate) const QUICK_PAUSE: Duration = Duration::from_millis(4);
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// A destination that returns is noticed within this time.
+/// The maximum backoff. A destination that recovers is noticed within this time.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The longest pause that a destination may ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
-/// No smaller size limit is learnt, because a failure that looks like a limit may have another cause.
+/// The minimum learnt size limit. A failure that looks like a smaller limit may have another cause.
 pub(crate) const LEARNT_BYTES_MIN: usize = 32 << 10;
 /// A learnt size limit is doubled after this many accepted requests, in case the destination's limit was raised.
 const RAISE_AFTER: u32 = 64;
 /// A destination that has responded this recently counts as working.
 pub(crate) const WORKING_FOR: Duration = Duration::from_secs(1);
 
-/// Returns a pause that doubles with each attempt up to [`PAUSE_MAX`], less up to a half at random.
+/// Returns a pause that doubles with each attempt up to [`PAUSE_MAX`], randomly shortened by up to a half.
 pub(crate) fn backoff(first: Duration, attempt: u32, rng: &mut Rng) -> Duration {
     let ceiling = first.saturating_mul(1 << attempt.saturating_sub(1).min(16)).min(PAUSE_MAX);
     ceiling.mul_f64(0.5 + rng.f64() / 2.0)
 }
 
-/// Returns the pause that a destination has asked for, and a little more, so that gateways do not retry together.
+/// Returns the pause that a destination has requested, plus jitter so that gateways do not retry together.
 pub(crate) fn requested_pause(retry_after: Option<Duration>, rng: &mut Rng) -> Option<Duration> {
     retry_after.map(|after| after.min(RETRY_AFTER_MAX) + FIRST_PAUSE.mul_f64(5.0 * rng.f64()))
 }
@@ -39,7 +39,7 @@ pub(crate) struct Health {
     pub(crate) is_down: bool,
     /// Nothing is sent before this time.
     pub(crate) paused_until: Option<Instant>,
-    /// A suspect has failed, and nothing has been accepted since.
+    /// Whether a suspect has failed and nothing has been accepted since.
     pub(crate) awaits_proof: bool,
     /// No trial is sent before this time.
     pub(crate) trial_at: Option<Instant>,
@@ -85,7 +85,7 @@ impl Health {
         self.awaits_proof = false;
     }
 
-    /// Returns when a wait of `period` ends that began at `since`. It begins again after an outage, which is not the
+    /// Returns the end of a wait of `period` that began at `since`. The wait restarts after an outage, which is not the
     /// fault of any source.
     pub(crate) fn deadline(&self, since: Instant, period: Duration) -> Instant {
         self.recovered_at.map_or(since, |at| at.max(since)) + period
@@ -111,7 +111,7 @@ impl Health {
 
     /// Records a failure of request number `serial` that no isolated source explains.
     pub(crate) fn failed(&mut self, serial: u64, failed: Failed, now: Instant, rng: &mut Rng) {
-        // Requests that were sent together fail together, which is one failure.
+        // Requests that were sent together fail together, so they count as one failure.
         if serial > self.run.1.max(self.serials.accepted) {
             self.run = (self.run.0 + 1, self.serials.sent);
         }
@@ -128,8 +128,9 @@ impl Health {
             Failure::TooLarge | Failure::Refused | Failure::ServerError if self.is_down => QUICK_TRIALS,
             _ => QUICK_TRIALS_FEW,
         };
-        let usual = if self.trials <= quick { QUICK_PAUSE } else { backoff(FIRST_PAUSE, self.trials - quick, rng) };
-        self.trial_at = Some(now + requested_pause(failed.retry_after, rng).unwrap_or(usual));
+        let default_pause =
+            if self.trials <= quick { QUICK_PAUSE } else { backoff(FIRST_PAUSE, self.trials - quick, rng) };
+        self.trial_at = Some(now + requested_pause(failed.retry_after, rng).unwrap_or(default_pause));
         if failed.failure == Failure::TooLarge {
             // Even one record is too large, so the size was not the cause.
             self.learnt_bytes = (usize::MAX, 0);

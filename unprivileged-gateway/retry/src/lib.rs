@@ -1,4 +1,4 @@
-//! Decides which request goes to a destination next, and what follows from its response: a retry, a split or the
+//! Decides which request goes to a destination next, and whether its response leads to a retry, a split or the
 //! quarantine. One [`Engine`] serves every protocol. It has no I/O, and time and randomness are arguments.
 //!
 //! The destination is up or down:
@@ -25,7 +25,7 @@
 //! ```
 //!
 //! An isolated source has a queue of its own, and its records are taken out of all later requests, so it delays no
-//! other source. [`evidence`] defines the proof, and [`group`] limits what a failing source may cost.
+//! other source. [`evidence`] defines the proof, and [`group`] limits the cost of a failing source.
 //!
 //! Invariants (ADR 24):
 //! - A request is [`Fate::Stored`] only after the verdict that it was stored.
@@ -34,8 +34,8 @@
 //! - Every record that was pushed is either held or has been returned, exactly once.
 //! - The records of a stream are sent in the [`Order`] that the protocol needs.
 //!
-//! Limit: the engine sees only the requests in its memory. If all of their records fail and the destination has
-//! accepted nothing since the start, that cannot be told from an outage, and it is waited for.
+//! Limitation: the engine sees only the requests in its memory. If all of their records fail and the destination has
+//! accepted nothing since the start, the engine cannot distinguish that from an outage, and keeps retrying.
 
 mod backlog;
 mod engine;
@@ -56,7 +56,8 @@ use std::time::Duration;
 pub trait Request: Clone {
     /// The size that counts against the engine's memory and against a limit of the destination.
     fn bytes(&self) -> usize;
-    /// Two requests that share a queue are sent one after the other. The records of a stream always have the same queue.
+    /// Two requests that share a queue are sent one after the other. The records of a stream always have the same
+    /// queue.
     fn queues(&self) -> &[u64];
     /// Lists the records in order. This may be slow, because it is called only when requests fail.
     fn records(&self) -> Vec<Record>;
@@ -64,7 +65,7 @@ pub trait Request: Clone {
     fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Self>>;
 }
 
-/// What the engine knows of a record.
+/// The properties of a record that the engine needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// Identifies the program, target or Loki stream that the record comes from.
@@ -97,28 +98,29 @@ pub struct Options {
     pub request_bytes: usize,
     /// The size of the requests that are held in memory. Isolated sources may hold twice as much in addition.
     pub window_bytes: usize,
-    /// How many bytes may be pushed behind a request that fails. It keeps them in the WAL, and a crash repeats them.
+    /// How many bytes may be pushed after a request that fails. That request keeps them in the WAL, and they are sent
+    /// again after a crash.
     pub lead_bytes: u64,
-    /// How long a source is retried that gets [`Failure::Unavailable`], [`Failure::Limited`] or a [`Throttle`].
+    /// How long to retry a source that gets [`Failure::Unavailable`], [`Failure::Limited`] or a [`Throttle`].
     pub patience: Duration,
 }
 
-/// What a response means.
+/// The interpretation of a response.
 #[derive(Clone, Debug)]
 pub enum Verdict<R> {
     Stored,
-    /// The response names the records that were not stored. `again` holds those that are to be sent again, and the
-    /// caller deals with the others.
+    /// The response identifies the records that were not stored. `again` holds those to be retried, and the caller
+    /// handles the others.
     PartlyStored {
         is_any_stored: bool,
         again: Vec<(R, Option<Throttle>)>,
     },
-    /// The response gives a known reason that lies in the records, but does not say in which.
+    /// The response gives a known reason for invalid records, but does not identify them.
     Invalid,
     Failed(Failed),
 }
 
-/// A failure that says nothing certain about the records.
+/// A failure that proves nothing about the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failed {
     pub failure: Failure,
@@ -128,7 +130,7 @@ pub struct Failed {
     pub response: u64,
 }
 
-/// The kind of a failure. It decides about pauses, and never by itself about a record.
+/// The kind of a failure. It determines the pauses, but never by itself whether a record is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// No request was sent, so its records cannot be the cause.
@@ -138,7 +140,7 @@ pub enum Failure {
     /// The destination limits the rate.
     Limited,
     TooLarge,
-    /// The destination, or a proxy before it, does not accept the request.
+    /// The destination, or a proxy in front of it, does not accept the request.
     Refused,
     /// The destination failed without a known reason.
     ServerError,
@@ -167,15 +169,15 @@ pub struct Settled<R> {
     pub is_last: bool,
 }
 
-/// Why the engine no longer holds a request.
+/// The reason why the engine no longer holds a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// The destination has stored it, apart from what the verdict named.
+    /// The destination has stored the request, except for the records in [`Verdict::PartlyStored`].
     Stored,
-    /// It belongs in quarantine, with the response that was just handled.
+    /// The request must be quarantined, with the response that was just handled.
     Rejected,
-    /// It belongs in quarantine, because its source was throttled for longer than [`Options::patience`].
+    /// The request must be quarantined, because its source was throttled for longer than [`Options::patience`].
     OverLimit,
-    /// The caller has asked for it.
+    /// The caller has withdrawn the request.
     Withdrawn,
 }

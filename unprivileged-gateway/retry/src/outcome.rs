@@ -1,4 +1,4 @@
-//! Decides what follows from a response: the request is stored, retried, split or rejected.
+//! Handles responses. A request is stored, retried, split or rejected.
 
 use crate::backlog::{Entry, Key, REQUESTS_MAX};
 use crate::engine::Purpose;
@@ -13,15 +13,16 @@ use std::time::{Duration, Instant};
 const SAMPLE_AFTER: u32 = 3;
 /// A request that gets [`Failure::Limited`] this often may be above the destination's burst.
 const ABOVE_BURST_AFTER: u32 = 3;
-/// After every this many confirmed failures, a request is attempted this many more times in a row.
+/// After every `RUN_EVERY` confirmed failures, a request is attempted `RUN_LENGTH` more times in a row.
 const RUN_EVERY: u32 = 4;
 const RUN_LENGTH: u32 = 6;
 /// The number of trials, about two seconds, after which a refused record counts as left over.
 const LEFT_OVER_TRIALS: u32 = 9;
-/// For this long after an accepted request, the failures of a source that is known to fail are put down to its records.
+/// For this long after an accepted request, the failures of a source that is known to fail are attributed to its
+/// records.
 const EXPLAINED_FOR: Duration = Duration::from_secs(10);
 
-/// What happens to a request that has failed.
+/// The action for a request that has failed.
 enum Step {
     Retry,
     Split,
@@ -31,7 +32,7 @@ enum Step {
 /// A response that is not a success.
 #[derive(Clone, Copy)]
 struct Response {
-    /// It is `None` for [`Verdict::Invalid`].
+    /// The failure, or `None` for [`Verdict::Invalid`].
     failed: Option<Failed>,
     took: Duration,
     is_overdue: bool,
@@ -53,7 +54,7 @@ impl<R: Request> Engine<R> {
         let Ticket { request, purpose, slot, serial, sent_at, .. } = ticket;
         self.in_flight[slot as usize] -= 1;
         let is_trial = !matches!(purpose, Purpose::Entry(_));
-        // The trials that have failed since the destination went down are noise too, as far as anyone can tell.
+        // The trials that have failed since the destination went down are indistinguishable from noise, so they count.
         let failed_trials = if is_trial && self.health.is_down { self.health.trials } else { 0 };
         if let Verdict::Failed(failed) = verdict {
             self.health.last_failure = failed.failure;
@@ -102,8 +103,8 @@ impl<R: Request> Engine<R> {
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::Invalid => {
-                // After a crash, repeats that are all refused may fill the memory behind a record that fails. Nothing
-                // can be accepted then, so a response that judges other records has to serve as the proof.
+                // After a crash, refused repeats may fill the memory behind a failing record. Nothing can be accepted
+                // then, so a response that rejects other records for a known reason has to serve as the proof.
                 match is_trial && self.control.is_none() && was_full {
                     true => self.health.accepted(serial, failures, now),
                     false => self.health.works(now),
@@ -127,7 +128,7 @@ impl<R: Request> Engine<R> {
             }
         }
         if group.is_some() {
-            self.backlog.tidy(group, now);
+            self.backlog.prune(group, now);
         }
         let (last, is_done) = (settled.len().saturating_sub(1), !self.backlog.holds(key.offset));
         let settle = |(i, (request, fate))| Settled { request, fate, is_last: is_done && i == last };
@@ -137,7 +138,8 @@ impl<R: Request> Engine<R> {
     fn control_responded(&mut self, request: R, serial: u64, verdict: &Verdict<R>, now: Instant) {
         match *verdict {
             Verdict::Stored => {
-                // Failures before the first repeat may have been an outage. Later ones are noise only if they were trials.
+                // Failures before the first repeat may have been an outage. Later ones are noise only if they were
+                // trials.
                 let is_again = std::mem::replace(&mut self.relies_on_control, true);
                 let failures = if is_again { self.health.trials } else { self.health.failures_in_a_row() };
                 self.health.accepted(serial, failures, now);
@@ -169,7 +171,8 @@ impl<R: Request> Engine<R> {
         }
     }
 
-    /// Isolates the sources of a request that were refused for their rate. Returns the request if it has waited too long.
+    /// Isolates the sources of a request that were refused because of a rate limit. Returns the request if it has
+    /// waited too long.
     fn throttle(&mut self, key: Key, entry: Entry<R>, throttle: Throttle, now: Instant) -> Option<(R, Fate)> {
         if now >= self.health.deadline(entry.waiting_since, self.options.patience) {
             return Some((entry.request, Fate::OverLimit));
@@ -185,7 +188,7 @@ impl<R: Request> Engine<R> {
         None
     }
 
-    /// Puts an entry back, or returns it if the caller has asked for it meanwhile.
+    /// Puts an entry back, or returns it if the caller has withdrawn it meanwhile.
     fn put_back(&mut self, key: Key, entry: Entry<R>) -> Option<(R, Fate)> {
         if entry.is_withdrawn {
             return Some((entry.request, Fate::Withdrawn));
@@ -309,7 +312,7 @@ impl<R: Request> Engine<R> {
     /// Whether everything else was accepted and only single records like this one keep failing. On a quiet system no
     /// further request comes that could complete the usual proof.
     fn is_left_over(&self, entry: &Entry<R>) -> bool {
-        // A record that first failed after the last accepted request may have met an outage.
+        // A record that first failed after the last accepted request may have failed because of an outage.
         let has_failed_alone =
             |entry: &Entry<R>| entry.is_single && entry.is_explained && self.health.worked_at > entry.failed_at;
         self.health.trials >= LEFT_OVER_TRIALS
@@ -325,7 +328,7 @@ impl<R: Request> Engine<R> {
         })
     }
 
-    /// Returns when to retry if another request is accepted meanwhile, and when in any case.
+    /// Returns the retry time if another request is accepted meanwhile, and the retry time otherwise.
     fn retry_at(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> Option<(Instant, Instant)> {
         let failed = response.failed?;
         if let Some(pause) = requested_pause(failed.retry_after, &mut self.rng) {
@@ -339,10 +342,10 @@ impl<R: Request> Engine<R> {
         };
         let due = backoff(first, entry.failures.unconfirmed, &mut self.rng);
         let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof(false));
-        // A balancer that takes its replicas in turn could give every attempt between two accepted requests to a broken
-        // one. A run of attempts without a pause reaches each replica.
+        // A round-robin load balancer could route every attempt between two accepted requests to a broken replica. A
+        // run of attempts without a pause reaches each replica.
         let Failures { confirmed, unconfirmed, .. } = entry.failures;
-        // A destination that limits the rate is spared this until only a single record keeps failing.
+        // Under a rate limit, such runs are sent only when a single record keeps failing.
         if (!is_limited || entry.is_single && confirmed > RUN_EVERY)
             && confirmed % RUN_EVERY == RUN_EVERY - 1
             && unconfirmed < RUN_LENGTH

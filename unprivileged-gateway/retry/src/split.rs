@@ -1,4 +1,4 @@
-//! Splits requests: to search for the records that fail, to fit a size limit, and to take out isolated sources.
+//! Splits requests to find the records that fail, to fit a size limit, and to separate isolated sources.
 
 use crate::backlog::{Backlog, Entry, Key};
 use crate::group::{GroupId, SAMPLES};
@@ -89,13 +89,13 @@ impl<R: Request> Backlog<R> {
             let mut part = entry.part(request);
             match group.filter(|_| group != current) {
                 Some(id) => drop(self.isolate(&mut part, id, now)),
-                // The records that were taken out are the likely cause of its failures.
+                // The records that were removed are the likely cause of its failures.
                 None => (part.is_suspect, part.is_explained, part.failed_at) = (false, false, None),
             }
             self.insert(key, part);
         }
         if current.is_some() {
-            self.tidy(current, now);
+            self.prune(current, now);
         }
         true
     }

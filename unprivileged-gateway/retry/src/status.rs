@@ -1,16 +1,16 @@
-//! The table that says what a status means, for every protocol.
+//! Maps response statuses to their meaning, for every protocol.
 //!
-//! A status alone never blames a record. That takes a phrase by which a backend is known to report wrong data, and
-//! each backend lists its phrases as [`Override`]s.
+//! A status alone never marks a record as invalid. That requires a phrase by which a backend is known to report invalid
+//! data, and each backend lists its phrases as [`Override`]s.
 
 use crate::Failure;
 use std::ops::RangeInclusive;
 
-/// How a request has ended.
+/// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     Http(u16),
-    /// The response is a web page, so it is not from the backend's API.
+    /// The response is an HTML document, so it is not from the backend's API.
     WebPage(u16),
     Grpc(u8),
     /// The request was sent, or may have been, and no response came.
@@ -22,7 +22,7 @@ pub enum Status {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
     Success,
-    /// The records are wrong. The text is the reason under which they are counted.
+    /// The records are invalid. The text is the reason under which they are counted.
     Invalid(&'static str),
     Failed(Failure),
 }

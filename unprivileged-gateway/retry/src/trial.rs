@@ -1,17 +1,17 @@
 //! Chooses the record for a trial: a small request that shows whether the destination accepts anything.
 //!
-//! Trials take the sources in turn, so records that fail cannot hide those that would be accepted. A trial that fails
-//! leaves the backlog as it was, so an outage of any length splits nothing.
+//! Trials rotate through the sources, so records that fail cannot hide those that would be accepted. A failed trial
+//! leaves the backlog unchanged, so an outage of any length splits nothing.
 
 use crate::backlog::{Backlog, Key};
 use crate::{Failure, Order, Request};
 use fastrand::Rng;
 use std::collections::HashMap;
 
-/// While the failure is transient, only every this many rounds of trials depart from the order of the records.
+/// While the failure is transient, only one round of trials in this many departs from the order of the records.
 const ANY_RECORD_EVERY: usize = 4;
 
-/// A record by its request and its index there.
+/// A record, identified by its request and its index in that request.
 type Candidate = (Key, usize);
 
 /// The records of a source that may be sent now.

@@ -1,4 +1,4 @@
-//! A backend that has the scenario's faults and knows what it has stored.
+//! A simulated backend that has the scenario's faults and tracks the records that it has stored.
 
 use crate::request::{Item, Protocol, Request};
 use crate::scenario::{Fault, Scenario};
@@ -85,8 +85,8 @@ impl Backend {
             }
             _ => {}
         }
-        if request.items.iter().any(|item| item.is_hated) {
-            return match scenario.hatred {
+        if request.items.iter().any(|item| item.is_poison) {
+            return match scenario.poison_response {
                 (_, true) => Response::new(Status::Http(400), "a known reason"),
                 (status, false) => failure(status),
             };

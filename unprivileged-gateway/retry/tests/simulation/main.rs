@@ -1,4 +1,5 @@
-//! The engine against simulated backends, in virtual time. Each seed draws a protocol, a load and a sequence of faults.
+//! Tests the engine against simulated backends in virtual time. Each seed selects a protocol, a load and a sequence of
+//! faults.
 //!
 //! The rules of ADR 24 and the ledger are checked after every step (`oracle.rs`). `BULKHEAD_SEEDS=FROM..TO` runs other
 //! seeds than the first 1,000, and `BULKHEAD_TRACE=1` prints every request.
@@ -36,8 +37,8 @@ fn rare_mixes_of_faults_break_no_rule() {
 #[test]
 fn no_mix_of_faults_breaks_a_rule() {
     let seeds = std::env::var("BULKHEAD_SEEDS").unwrap_or_else(|_| "0..1000".into());
-    let (from, to) = seeds.split_once("..").expect("BULKHEAD_SEEDS is FROM..TO");
-    let seeds = from.parse::<u64>().expect("a number")..to.parse().expect("a number");
+    let (from, to) = seeds.split_once("..").expect("BULKHEAD_SEEDS must be FROM..TO");
+    let seeds = from.parse::<u64>().expect("FROM must be a number")..to.parse().expect("TO must be a number");
     let (mut stored, mut rejected, mut requests, mut broken) = (0, 0, 0, Vec::new());
     for seed in seeds.clone() {
         match World::new(Scenario::random(seed)).run() {

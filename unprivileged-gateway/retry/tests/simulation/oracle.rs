@@ -1,21 +1,21 @@
-//! Checks the four rules and the ledger against what the backend really did.
+//! Checks the four rules and the ledger against the backend's actual state.
 
 use crate::backend::{Backend, Response};
 use crate::request::{Item, Protocol, Request};
-use crate::scenario::{BAD_SOURCE, Fault, Hated, Scenario};
+use crate::scenario::{BAD_SOURCE, Fault, Poison, Scenario};
 use retry::{Engine, Fate, Settled};
 use std::collections::HashSet;
 use std::time::Duration;
 
 /// Good records arrive within this time once the faults are over. It covers the longest pause and the backlog.
-const PROMPT: Duration = Duration::from_secs(40);
+const DELAY_MAX: Duration = Duration::from_secs(40);
 
-/// A tiny window can fill with records that fail. Only rare trials then end the wait, which is a stated limit.
-const WINDOW_OF_FAILURES: Duration = Duration::from_secs(400);
+/// A tiny window can fill with records that fail. Only rare trials then end the wait, which is a documented limitation.
+const FULL_WINDOW_DELAY_MAX: Duration = Duration::from_secs(400);
 
 pub(crate) type Checked = Result<(), String>;
 
-/// Why the engine has returned requests.
+/// The reason why the engine has returned requests.
 pub(crate) enum Cause<'a> {
     Response(&'a Response),
     Reload,
@@ -29,7 +29,8 @@ pub(crate) struct Oracle {
     held: HashSet<usize>,
     pub(crate) quarantined: HashSet<usize>,
     pub(crate) dropped: HashSet<usize>,
-    /// When a request with a record of [`BAD_SOURCE`] first failed, and when the backend last stored or judged records.
+    /// When a request with a record of [`BAD_SOURCE`] first failed, and when the backend last stored records or
+    /// rejected them for a known reason.
     first_failure: Option<Duration>,
     last_accepted: Option<Duration>,
     /// Whether the backend has accepted a request of the current engine.
@@ -53,8 +54,8 @@ impl Oracle {
         self.has_accepted = false;
     }
 
-    /// Whether the engine is at its stated limit: its memory is full, it holds no record that a good source still has to
-    /// deliver, and nothing was accepted since its start.
+    /// Whether the engine is at its documented limitation: its memory is full, it holds no record that a good source
+    /// still has to deliver, and nothing was accepted since its start.
     pub(crate) fn needs_operator(&self, engine: &Engine<Request>, backend: &Backend) -> bool {
         let cannot_arrive = |item: &Item| item.source == BAD_SOURCE || backend.stored.contains(&item.id);
         !self.has_accepted
@@ -85,7 +86,9 @@ impl Oracle {
             require(self.held.remove(&item.id), || format!("ledger: {item:?} was returned twice"))?;
             match (fate, cause) {
                 (Fate::Stored, _) => {
-                    require(backend.stored.contains(&item.id), || format!("rule 1: {item:?} counts as sent"))?;
+                    require(backend.stored.contains(&item.id), || {
+                        format!("rule 1: {item:?} counts as sent but was not stored")
+                    })?;
                     self.check_delay(item, scenario, now)?;
                 }
                 (Fate::Withdrawn, Cause::OperatorsRule) => drop(self.dropped.insert(item.id)),
@@ -111,10 +114,14 @@ impl Oracle {
         scenario: &Scenario,
         backend: &Backend,
     ) -> Checked {
-        let violation = |why: &str| format!("rule 2: {item:?} was rejected, one of {}, {why}", request.items.len());
-        require(request.items.iter().all(|other| other.source == item.source), || violation("with another source"))?;
+        let violation =
+            |why: &str| format!("rule 2: {item:?} was rejected in a request of {} records {why}", request.items.len());
+        require(request.items.iter().all(|other| other.source == item.source), || {
+            violation("that includes another source")
+        })?;
         let gives_reason = matches!(cause, Cause::Response(response) if response.gives_reason());
-        // Samples that are sent again after a restart are refused as out of order, and take their source's others along.
+        // Samples that are resent after a restart are refused as out of order, together with other samples of their
+        // source.
         let is_repeat = |item: &Item| backend.stored.contains(&item.id) || self.quarantined.contains(&item.id);
         let is_old = |item: &Item| scenario.restarts.iter().any(|(at, _)| item.arrival <= *at);
         if request.items.iter().any(|item| is_old(item) && is_repeat(item))
@@ -128,17 +135,19 @@ impl Oracle {
         {
             return Ok(());
         }
-        require(item.source == BAD_SOURCE && scenario.hated != Hated::None, || violation("but its source is good"))?;
+        require(item.source == BAD_SOURCE && scenario.poison != Poison::None, || {
+            violation("although its source is good")
+        })?;
         let others_accepted = self.first_failure.is_some() && self.last_accepted > self.first_failure;
         require(gives_reason || others_accepted, || violation("while nothing was accepted"))?;
-        // Good records of the failing source may be taken along only by a flood, or if a fault gives the same response.
+        // Good records of the failing source may be rejected only in a flood, or if a fault gives the same response.
         let is_searchable =
-            matches!(scenario.hated, Hated::Few) && scenario.faults.iter().all(|(_, fault)| *fault == Fault::None);
-        require(item.is_hated || !is_searchable, || violation("but it is good"))
+            matches!(scenario.poison, Poison::Few) && scenario.faults.iter().all(|(_, fault)| *fault == Fault::None);
+        require(item.is_poison || !is_searchable, || violation("although it is valid"))
     }
 
     fn check_delay(&mut self, item: &Item, scenario: &Scenario, now: Duration) -> Checked {
-        if item.source == BAD_SOURCE && scenario.hated != Hated::None {
+        if item.source == BAD_SOURCE && scenario.poison != Poison::None {
             return Ok(());
         }
         let begins = std::iter::once(Duration::ZERO).chain(scenario.faults.iter().map(|(until, _)| *until));
@@ -147,18 +156,18 @@ impl Oracle {
         let restarted = scenario.restarts.iter().map(|(at, _)| *at).filter(|at| *at <= now);
         let delay = now.saturating_sub(restarted.fold(free_since, Duration::max));
         self.worst_delay = self.worst_delay.max(delay);
-        let may_fill_window = scenario.hated != Hated::None && scenario.window_bytes < 1 << 20;
-        let limit = if may_fill_window { WINDOW_OF_FAILURES } else { PROMPT };
+        let may_fill_window = scenario.poison != Poison::None && scenario.window_bytes < 1 << 20;
+        let limit = if may_fill_window { FULL_WINDOW_DELAY_MAX } else { DELAY_MAX };
         require(delay <= limit, || format!("rule 4: {item:?} was delayed by {delay:?}"))
     }
 
-    /// The engine holds exactly the records that it was given and has not returned.
+    /// Checks that the engine holds exactly the records that it was given and has not returned.
     pub(crate) fn check_ledger(&self, engine: &Engine<Request>) -> Checked {
         let held: usize = engine.requests().map(|request| request.items.len()).sum();
         require(held == self.held.len(), || format!("ledger: {held} records are held instead of {}", self.held.len()))
     }
 
-    /// The cursor passes a request, so the WAL deletes it.
+    /// Checks a request that the cursor passes, which the WAL then deletes.
     pub(crate) fn check_deleted(&self, request: &Request, backend: &Backend) -> Checked {
         let is_safe = |id| backend.stored.contains(id) || self.quarantined.contains(id) || self.dropped.contains(id);
         let lost = request.items.iter().find(|item| !is_safe(&item.id));

@@ -34,8 +34,8 @@ pub(crate) struct Item {
     pub(crate) queue: u64,
     pub(crate) bytes: usize,
     pub(crate) arrival: Duration,
-    /// The backend fails every request that holds it.
-    pub(crate) is_hated: bool,
+    /// Whether the backend fails every request that holds this record.
+    pub(crate) is_poison: bool,
 }
 
 #[derive(Clone, Debug)]

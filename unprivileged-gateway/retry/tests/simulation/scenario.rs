@@ -1,4 +1,4 @@
-//! What a run consists of: the load, the records that the backend fails on, and the faults over time.
+//! The parameters of a run: the load, the poison records on which the backend fails, and the faults over time.
 
 use crate::request::{Item, Protocol, Request};
 use fastrand::Rng;
@@ -7,17 +7,17 @@ use std::time::Duration;
 
 /// Requests arrive at this interval.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(250);
-/// The only source that can have hated records.
+/// The only source that can have poison records.
 pub(crate) const BAD_SOURCE: u64 = 1;
 
-/// A fault that does not depend on what the records are.
+/// A fault that does not depend on the records.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Fault {
     None,
     Everything(Status),
     /// This share of the requests fails.
     Random(f64, Status),
-    /// A balancer takes this many replicas in turn, and only one of them works.
+    /// A load balancer rotates through this many replicas, of which only one works.
     RoundRobin(u64, Status),
     /// This share of the requests is stored, but its response is lost.
     LostResponses(f64),
@@ -33,13 +33,13 @@ pub(crate) enum Fault {
     },
 }
 
-/// Which records of [`BAD_SOURCE`] are hated.
+/// Selects the poison records of [`BAD_SOURCE`].
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Hated {
+pub(crate) enum Poison {
     None,
     Few,
     OneSeries,
-    /// Every record with this probability, too many to search for each.
+    /// Each record is poison with this probability. They are too many to search for individually.
     Share(f64),
 }
 
@@ -50,11 +50,11 @@ pub(crate) struct Scenario {
     pub(crate) sources: u64,
     /// The records of each source in a request, and those of [`BAD_SOURCE`].
     pub(crate) records: (usize, usize),
-    pub(crate) hated: Hated,
-    /// The status for a hated record, and whether the response gives a known reason.
-    pub(crate) hatred: (Status, bool),
+    pub(crate) poison: Poison,
+    /// The status for a poison record, and whether the response gives a known reason.
+    pub(crate) poison_response: (Status, bool),
     /// From the first time to the second, only [`BAD_SOURCE`] sends.
-    pub(crate) night: (Duration, Duration),
+    pub(crate) bad_source_only: (Duration, Duration),
     /// Each fault lasts until its time. The load ends with the last one.
     pub(crate) faults: Vec<(Duration, Fault)>,
     /// The times at which the engine is replaced, and whether that is a crash rather than a reload.
@@ -83,9 +83,9 @@ impl Scenario {
             protocol,
             sources: 3,
             records: (5, 5),
-            hated: Hated::None,
-            hatred: (Status::Http(500), false),
-            night: Default::default(),
+            poison: Poison::None,
+            poison_response: (Status::Http(500), false),
+            bad_source_only: Default::default(),
             faults: vec![(Duration::from_secs(30), Fault::None)],
             restarts: Vec::new(),
             drop_at: None,
@@ -101,7 +101,8 @@ impl Scenario {
         for _ in 0..rng.usize(1..6) {
             let fault = match rng.u8(..11) {
                 0 => Fault::Everything(Status::NotSent),
-                // The seeds take every status in turn. A success with an empty body would be a lie that no sender can detect.
+                // The seeds cycle through all statuses. A false success with an empty body is omitted, because no
+                // sender can detect it.
                 1 | 2 => match 200 + (seed % 400) as u16 {
                     status @ ..300 => Fault::Everything(Status::WebPage(status)),
                     status => Fault::Everything(Status::Http(status)),
@@ -120,27 +121,32 @@ impl Scenario {
             end += Duration::from_millis(rng.u64(200..12_000));
             faults.push((end, fault));
         }
-        let hated = match rng.u8(..8) {
-            0 => Hated::Few,
-            1 => Hated::OneSeries,
-            2 => Hated::Share(1.0),
-            3 => Hated::Share(rng.f64()),
-            _ => Hated::None,
+        let poison = match rng.u8(..8) {
+            0 => Poison::Few,
+            1 => Poison::OneSeries,
+            2 => Poison::Share(1.0),
+            3 => Poison::Share(rng.f64()),
+            _ => Poison::None,
         };
         let time = |rng: &mut Rng| end.mul_f64(rng.f64());
         let mut restarts: Vec<_> = (0..rng.usize(..6).saturating_sub(2)).map(|_| (time(rng), rng.bool())).collect();
         restarts.sort_unstable();
         let records = if protocol == Protocol::Pyroscope { 1 } else { rng.usize(1..6) };
-        // After a restart in the night nothing could show that the backend works, which is the engine's stated limit.
-        let has_night = restarts.is_empty() && faults[0].1 == Fault::None && rng.bool();
+        // After a restart while only the bad source sends, nothing could show that the backend works. That is the
+        // engine's documented limitation.
+        let has_bad_source_only = restarts.is_empty() && faults[0].1 == Fault::None && rng.bool();
         Scenario {
             seed,
             protocol,
-            sources: rng.u64(if hated == Hated::None { 1 } else { 2 }..5),
+            sources: rng.u64(if poison == Poison::None { 1 } else { 2 }..5),
             records: (records, records * if rng.u8(..4) == 0 { 8 } else { 1 }),
-            hated,
-            hatred: (any_failure(rng), rng.u8(..4) == 0),
-            night: if has_night { (faults[0].0.max(INTERVAL), time(rng)) } else { Default::default() },
+            poison,
+            poison_response: (any_failure(rng), rng.u8(..4) == 0),
+            bad_source_only: if has_bad_source_only {
+                (faults[0].0.max(INTERVAL), time(rng))
+            } else {
+                Default::default()
+            },
             faults,
             restarts,
             drop_at: (rng.u8(..8) == 0).then(|| time(rng)),
@@ -161,16 +167,18 @@ impl Scenario {
     pub(crate) fn load(&self, at: Duration, (ids, frames): (usize, usize), rng: &mut Rng) -> Vec<Request> {
         let mut items = Vec::new();
         let is_over = at >= self.end();
-        let is_night = (self.night.0..self.night.1).contains(&at);
-        for source in (1..=self.sources).filter(|source| if *source == BAD_SOURCE { !is_over } else { !is_night }) {
+        let is_bad_source_only = (self.bad_source_only.0..self.bad_source_only.1).contains(&at);
+        for source in
+            (1..=self.sources).filter(|source| if *source == BAD_SOURCE { !is_over } else { !is_bad_source_only })
+        {
             let count = if source == BAD_SOURCE { self.records.1 } else { self.records.0 };
             for series in 0..if is_over { 1 } else { count as u64 } {
-                let is_hated = source == BAD_SOURCE
-                    && match self.hated {
-                        Hated::None => false,
-                        Hated::Few => rng.u32(..200) == 0,
-                        Hated::OneSeries => series == 0,
-                        Hated::Share(share) => rng.f64() < share,
+                let is_poison = source == BAD_SOURCE
+                    && match self.poison {
+                        Poison::None => false,
+                        Poison::Few => rng.u32(..200) == 0,
+                        Poison::OneSeries => series == 0,
+                        Poison::Share(share) => rng.f64() < share,
                     };
                 let (stream, queue) = match self.protocol {
                     Protocol::Loki => (source, source),
@@ -179,7 +187,7 @@ impl Scenario {
                     Protocol::RemoteWrite => (source << 32 | series, 1 + source / 3),
                 };
                 let (id, bytes) = (ids + items.len(), rng.usize(50..500));
-                items.push(Item { id, source, stream, queue, bytes, arrival: at, is_hated });
+                items.push(Item { id, source, stream, queue, bytes, arrival: at, is_poison });
             }
         }
         let size = if self.protocol == Protocol::Pyroscope { 1 } else { rng.usize(8..200) };

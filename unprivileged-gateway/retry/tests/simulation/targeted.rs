@@ -1,7 +1,7 @@
-//! Single faults, with bounds on what they may cost.
+//! Tests single faults, with bounds on their cost.
 
 use crate::request::Protocol;
-use crate::scenario::{Fault, Hated, Scenario};
+use crate::scenario::{Fault, Poison, Scenario};
 use crate::world::{Run, World};
 use retry::Status;
 use std::time::Duration;
@@ -46,13 +46,13 @@ fn an_outage_does_not_use_up_the_patience_of_a_throttled_stream() {
 }
 
 #[test]
-fn a_thousand_failing_records_a_second_do_not_delay_the_others() {
+fn a_thousand_failing_records_per_second_do_not_delay_the_others() {
     for protocol in [Protocol::Loki, Protocol::Otlp, Protocol::RemoteWrite] {
         for status in [400, 403, 413, 429, 500, 503] {
             let run = run(Scenario {
                 records: (5, 250),
-                hated: Hated::Share(1.0),
-                hatred: (Status::Http(status), false),
+                poison: Poison::Share(1.0),
+                poison_response: (Status::Http(status), false),
                 ..Scenario::healthy(protocol)
             });
             let limit = if status == 429 { seconds(3) } else { Duration::from_millis(500) };
@@ -65,9 +65,10 @@ fn a_thousand_failing_records_a_second_do_not_delay_the_others() {
 #[test]
 fn a_flood_while_the_others_are_silent_does_not_block_them() {
     for protocol in Protocol::ALL {
-        let night = (Duration::from_millis(300), seconds(25));
-        let scenario = Scenario { records: (1, 40), night, window_bytes: 60_000, ..Scenario::healthy(protocol) };
-        let run = run(Scenario { hated: Hated::Share(1.0), ..scenario });
+        let bad_source_only = (Duration::from_millis(300), seconds(25));
+        let scenario =
+            Scenario { records: (1, 40), bad_source_only, window_bytes: 60_000, ..Scenario::healthy(protocol) };
+        let run = run(Scenario { poison: Poison::Share(1.0), ..scenario });
         assert!(run.worst_delay < seconds(6), "{protocol:?} {run:?}");
     }
 }
@@ -85,13 +86,13 @@ fn a_backend_that_fails_half_of_the_requests_gets_everything_at_about_twice_the_
 }
 
 #[test]
-fn a_few_hated_records_take_no_good_one_along() {
+fn a_few_poison_records_cause_no_good_record_to_be_rejected() {
     for protocol in Protocol::ALL {
-        for (hated, gives_reason) in [(Hated::Few, false), (Hated::OneSeries, false), (Hated::OneSeries, true)] {
-            let hatred = (Status::Http(500), gives_reason);
-            let run = run(Scenario { records: (5, 100), hated, hatred, ..Scenario::healthy(protocol) });
-            assert!(run.rejected > 0 && run.rejected_good == 0, "{protocol:?} {hated:?} {run:?}");
-            assert!(run.behind < run.stored / 20, "{protocol:?} {hated:?} {run:?}");
+        for (poison, gives_reason) in [(Poison::Few, false), (Poison::OneSeries, false), (Poison::OneSeries, true)] {
+            let poison_response = (Status::Http(500), gives_reason);
+            let run = run(Scenario { records: (5, 100), poison, poison_response, ..Scenario::healthy(protocol) });
+            assert!(run.rejected > 0 && run.rejected_good == 0, "{protocol:?} {poison:?} {run:?}");
+            assert!(run.behind < run.stored / 20, "{protocol:?} {poison:?} {run:?}");
         }
     }
 }

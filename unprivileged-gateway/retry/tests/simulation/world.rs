@@ -12,19 +12,19 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(90);
 /// After the load has ended, the good sources send a little until everything is settled, for at most this long.
 const DRAIN_MAX: Duration = Duration::from_secs(600);
-/// The operator looks at this interval once the faults are over.
+/// The operator checks the destination at this interval once the faults are over.
 const OPERATOR_EVERY: Duration = Duration::from_secs(60);
 
 enum Event {
     Load,
-    /// A request reaches the backend, and its response reaches the gateway. The number is that of the engine.
+    /// A request reaches the backend, or its response reaches the gateway. The number is the engine's generation.
     Received(u32, Ticket<Request>),
     Responded(u32, Ticket<Request>, Response),
     Restart {
         is_crash: bool,
     },
     Drop,
-    /// The operator looks at the destination, and runs `gateway wal set-aside` if the manual says so.
+    /// The operator checks the destination, and runs `gateway wal set-aside` if the manual recommends it.
     Operator,
 }
 
@@ -128,7 +128,7 @@ impl World {
 
     fn good_records(&self, is_counted: impl Fn(&usize) -> bool) -> usize {
         let items = self.wal.iter().flat_map(|(request, _)| request.items.iter());
-        items.filter(|item| !item.is_hated && is_counted(&item.id)).count()
+        items.filter(|item| !item.is_poison && is_counted(&item.id)).count()
     }
 
     /// Advances to the next event or to the engine's timer, whichever is first.
@@ -138,7 +138,7 @@ impl World {
         }
         let next = self.events.first_entry().filter(|event| wake.is_none_or(|wake| event.key().0 <= wake));
         let Some(((at, _), event)) = next.map(|event| event.remove_entry()) else {
-            self.now = wake.expect("the load never ends");
+            self.now = wake.expect("a load event is always scheduled");
             return Ok(());
         };
         self.now = at;
@@ -162,7 +162,7 @@ impl World {
                 let settled = self.engine.respond(ticket, response.verdict(&request), self.start + at);
                 if self.is_traced {
                     let items: Vec<_> =
-                        request.items.iter().map(|item| (item.id, item.source, item.is_hated)).collect();
+                        request.items.iter().map(|item| (item.id, item.source, item.is_poison)).collect();
                     let fates: Vec<_> = settled.iter().map(|settled| settled.fate).collect();
                     let (count, first, down) = (items.len(), &items[..items.len().min(3)], self.engine.is_down());
                     println!("{at:.3?} {count} {first:?} -> {:?} {fates:?}, down: {down}", response.status);
