@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 use scenarios::Report;
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<String> = std::env::args().skip(1).collect();
     let number = |flag: &str| {
-        let at = words.iter().position(|word| word == flag)?;
-        words.get(at + 1)?.parse::<u64>().ok()
+        let at = args.iter().position(|arg| arg == flag)?;
+        args.get(at + 1)?.parse::<u64>().ok()
     };
     if let Some(seed) = number("--seed") {
         return match scenarios::run(seed, true) {
@@ -33,15 +33,15 @@ fn main() -> ExitCode {
         };
     }
     if let Some(seed) = number("--hand-over") {
-        let notified = hand_over::run(seed, hand_over::InjectedBug::None, true);
-        println!("{}", notified.as_ref().map_or_else(Clone::clone, |report| format!("{report:?}")));
-        return if notified.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+        let result = hand_over::run(seed, hand_over::InjectedBug::None, true);
+        println!("{}", result.as_ref().map_or_else(Clone::clone, |report| format!("{report:?}")));
+        return if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     if let Some(seeds) = number("--hand-overs") {
         return hand_overs(number("--from").unwrap_or(0), seeds);
     }
     let Some(seeds) = number("--seeds") else {
-        eprintln!("give --seeds N or --hand-overs N to run seeds 0 to N, --seed S or --hand-over S to trace one");
+        eprintln!("use --seeds N or --hand-overs N to run N seeds, or --seed S or --hand-over S to trace one");
         return ExitCode::from(2);
     };
     let from = number("--from").unwrap_or(0);
@@ -59,10 +59,10 @@ fn main() -> ExitCode {
     let took = started.elapsed();
     let time: Duration = reports.iter().map(|report| report.time).sum();
     println!("{seeds} runs, {broken} violated guarantees, {:.1} s", took.as_secs_f64());
-    println!("{:.0} cluster-hours an hour", time.as_secs_f64() / took.as_secs_f64());
-    emit("crash known to all", &reports, |report| report.crash);
-    emit("leave known to all", &reports, |report| report.leave);
-    emit("one ring after a split", &reports, |report| report.heal);
+    println!("{:.0} simulated hours per hour", time.as_secs_f64() / took.as_secs_f64());
+    print_summary("crash detected by all members", &reports, |report| report.crash);
+    print_summary("departure detected by all members", &reports, |report| report.leave);
+    print_summary("convergence after a partition", &reports, |report| report.heal);
     for (size, loss) in [(2, 0), (3, 0), (6, 0), (6, 50), (30, 0), (30, 50)] {
         let runs = (from..from + seeds.min(200)).map(|seed| scenarios::crash_in(seed, size, loss));
         let (known, lost): (Vec<_>, Vec<_>) = runs.partition(Result::is_ok);
@@ -71,7 +71,7 @@ fn main() -> ExitCode {
             broken += 1;
         }
         let known: Vec<Report> = known.into_iter().map(|run| Report { crash: run.ok(), ..Report::default() }).collect();
-        emit(&format!("crash, {size} nodes, {} % loss", loss / 10), &known, |report| report.crash);
+        print_summary(&format!("crash, {size} nodes, {} % loss", loss / 10), &known, |report| report.crash);
     }
     for what in
         [scenarios::MembershipChange::Joins, scenarios::MembershipChange::Leaves, scenarios::MembershipChange::Crashes]
@@ -80,13 +80,13 @@ fn main() -> ExitCode {
         let worst = |side: fn(&(Duration, Duration)) -> Duration| runs.iter().map(side).max().unwrap_or_default();
         let (unowned, shared) = (worst(|run| run.0), worst(|run| run.1));
         println!(
-            "one {what:?}: a target has no owner for {unowned:.3?}, two for {shared:.3?} at worst, {} times",
+            "{what:?}: a target has no owner for up to {unowned:.3?} and two owners for up to {shared:.3?} ({} runs)",
             runs.len()
         );
     }
     for size in [2, 3, 6, 30] {
         match scenarios::idle(1, size) {
-            Ok(bytes) => println!("idle, {size} nodes: {bytes:.0} bytes/s sent by each"),
+            Ok(bytes) => println!("idle, {size} nodes: {bytes:.0} bytes/s sent per node"),
             Err(why) => {
                 fail(&why);
                 broken += 1;
@@ -110,10 +110,10 @@ fn hand_overs(from: u64, seeds: u64) -> ExitCode {
     }
     let took = started.elapsed().as_secs_f64();
     println!("{seeds} hand-over runs, {broken} violated guarantees, {took:.1} s");
-    println!("{:.0} cluster-hours an hour", sum.time.as_secs_f64() / took);
+    println!("{:.0} simulated hours per hour", sum.time.as_secs_f64() / took);
     let hand_over::Report { records, handed_over, twice, left: (clean, rest), .. } = sum;
     println!("{records} records acknowledged, {handed_over} handed over, {twice} permitted duplicates");
-    println!("{clean} members left with nothing, {rest} with a rest that no member could take in time");
+    println!("{clean} members left without a backlog, {rest} with one that no member could accept in time");
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -122,10 +122,10 @@ fn fail(broken: &scenarios::InvariantViolation) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn emit(what: &str, reports: &[Report], figure: impl Fn(&Report) -> Option<Duration>) {
-    let mut all: Vec<Duration> = reports.iter().filter_map(figure).collect();
+fn print_summary(what: &str, reports: &[Report], measure: impl Fn(&Report) -> Option<Duration>) {
+    let mut all: Vec<Duration> = reports.iter().filter_map(measure).collect();
     all.sort_unstable();
     if let (Some(worst), Some(median)) = (all.last(), all.get(all.len() / 2)) {
-        println!("{what}: median {median:.3?}, worst {worst:.3?}, {} times", all.len());
+        println!("{what}: median {median:.3?}, worst {worst:.3?} ({} runs)", all.len());
     }
 }

@@ -1,8 +1,8 @@
-//! A bounds-checked reader of untrusted bytes. Little-endian.
+//! A bounds-checked reader of untrusted little-endian data.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// The unread bytes. `None` from any method: the input is truncated or invalid.
+/// The unread bytes. Every method returns `None` if the input is truncated or invalid.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -24,7 +24,6 @@ impl<'a> Reader<'a> {
         self.array().map(u16::from_le_bytes)
     }
 
-    /// Six bytes.
     pub(crate) fn u48(&mut self) -> Option<u64> {
         let [a, b, c, d, e, f] = self.array()?;
         Some(u64::from_le_bytes([a, b, c, d, e, f, 0, 0]))
@@ -43,7 +42,7 @@ impl<'a> Reader<'a> {
         Some(SocketAddr::new(ip, self.u16()?))
     }
 
-    /// One byte of length, then UTF-8.
+    /// Reads a one-byte length and a UTF-8 string.
     pub(crate) fn text(&mut self, bytes_max: usize) -> Option<&'a str> {
         let length = usize::from(self.u8()?);
         std::str::from_utf8(self.take(length).filter(|b| b.len() <= bytes_max)?).ok()
@@ -54,7 +53,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Writes what [`Reader`] reads.
+/// Writes the encodings that [`Reader`] reads.
 pub(crate) trait Put {
     fn bytes(&mut self, bytes: &[u8]);
 

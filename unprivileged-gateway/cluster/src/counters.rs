@@ -1,27 +1,27 @@
-//! The counters of a node. The metrics made from them are listed in `docs/metrics.md`.
+//! The counters of a node. The metrics derived from them are listed in `docs/metrics.md`.
 
 use std::fmt;
 
-/// Why bytes from the network were not used. Nothing changes when one is returned, except its counter.
+/// The reason why a message was rejected. A rejected message changes nothing but a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refused {
-    /// Too long or too short.
+    /// The message is too long or too short.
     Length,
-    /// Not our format, or one of a later version.
+    /// The format is unknown, or from a later version.
     Format,
-    /// Of a cluster with another name.
+    /// The sender's cluster has another name.
     Cluster,
-    /// One side has a key, the other has none.
+    /// Only one side has a cluster key.
     Unsealed,
-    /// Addressed to an earlier start of this node; the sender will soon learn of the current one.
+    /// The message is addressed to an earlier start of this node. The sender will soon learn of the current one.
     Stale,
-    /// Authentication failed: another key, forged, or corrupted in transit.
+    /// Authentication failed. The message has another key, is forged, or was corrupted in transit.
     Seal,
-    /// It was received before.
+    /// The message was received before.
     Replay,
-    /// Its sender has not joined, or this node has not learned of it yet.
+    /// The sender has not joined, or this node has not learned of it yet.
     Foreign,
-    /// Authentic but invalid: from a member of another version, or a broken one.
+    /// The message is authentic but invalid. The sender has another version, or a bug.
     Malformed,
     /// The cluster has reached its member limit.
     Full,
@@ -69,22 +69,20 @@ impl Refused {
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Refused::Length => "longer or shorter than any message of ours",
-            Refused::Format => "not our format; a peer of another version, or no peer at all",
-            Refused::Cluster => "from a cluster of another name; compare `cluster.name`",
-            Refused::Unsealed => {
-                "one side has a cluster key, the other has none; give both the same `cluster.key_file`"
-            }
-            Refused::Stale => "meant for an earlier start of this node",
-            Refused::Seal => "the seal does not fit; compare the contents of `cluster.key_file`",
-            Refused::Replay => "it was received before",
-            Refused::Foreign => "its sender has not joined this cluster",
-            Refused::Malformed => "authentic but invalid; do all members run the same version?",
+            Refused::Length => "the message is too long or too short",
+            Refused::Format => "unknown message format; the sender runs another version or is not a gateway",
+            Refused::Cluster => "the sender's cluster has another name; check that `cluster.name` is the same on both",
+            Refused::Unsealed => "only one side has a cluster key; set the same `cluster.key_file` on both",
+            Refused::Stale => "the message is addressed to an earlier start of this node",
+            Refused::Seal => "authentication failed; check that `cluster.key_file` has the same contents on both sides",
+            Refused::Replay => "the message was already received",
+            Refused::Foreign => "the sender has not joined this cluster",
+            Refused::Malformed => "the message is authentic but invalid; check that all members run the same version",
             Refused::Full => {
                 let max = crate::Settings::default().members_max;
                 return write!(f, "a cluster has at most {max} members; give further gateways another `cluster.name`");
             }
-            Refused::Rate => "too many newcomers at a time; it will try again",
+            Refused::Rate => "too many nodes are joining at once; the sender will retry",
             Refused::Left => "this node has left the cluster",
         })
     }
@@ -92,37 +90,37 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Totals since the start, unless a field states otherwise. Bytes are those handed over, without the headers of UDP or TCP.
+/// Totals since the start, except for the gauges. Byte counts exclude the UDP and TCP headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub packets_in: u64,
     pub packets_out: u64,
     pub packet_bytes_in: u64,
     pub packet_bytes_out: u64,
-    /// Requests and answers of exchanges.
+    /// This field and the next three count the requests and responses of exchanges.
     pub exchanges_in: u64,
     pub exchanges_out: u64,
     pub exchange_bytes_in: u64,
     pub exchange_bytes_out: u64,
-    /// Own requests that were not answered.
+    /// The number of this node's requests that got no valid response.
     pub exchanges_failed: u64,
-    /// Updates of a member's state.
+    /// The number of received updates of a member's state.
     pub state_changes: u64,
-    /// Full states sent and received.
+    /// This field and the next count the full states that were sent and received.
     pub states_given: u64,
     pub states_merged: u64,
     pub joined: u64,
     pub left: u64,
     pub updated: u64,
-    /// Two live members with one name were seen.
+    /// The number of times that two live members had the same name.
     pub conflicts: u64,
-    /// Updates queued for gossip.
+    /// The number of broadcasts of updates.
     pub broadcasts: u64,
-    /// Gauge: 0 is healthy; rises by one with each probe that was not answered in time, up to 8.
+    /// A gauge that is 0 when healthy, and increases with each probe that times out, up to 8.
     pub health: u64,
-    /// Gauge: the cluster's logical clock.
+    /// A gauge of the cluster's logical clock.
     pub lamport: u64,
-    /// Unexpected errors of the failure detector. Anything but 0 is a bug in this crate.
+    /// The number of unexpected errors of the failure detector. Any value but 0 is a bug in this crate.
     pub faults: u64,
     refused: [u64; Refused::ALL.len()],
 }
@@ -133,7 +131,7 @@ impl Counters {
         why
     }
 
-    /// Every reason with how often it was given; zeros too.
+    /// Returns every reason with its count, including zeros.
     pub fn refused(&self) -> impl Iterator<Item = (Refused, u64)> {
         Refused::ALL.into_iter().zip(self.refused)
     }

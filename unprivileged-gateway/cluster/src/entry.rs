@@ -9,10 +9,10 @@ use crate::id::Id;
 use crate::member::{MemberInfo, MemberState, NAME_BYTES_MAX};
 use crate::ring::Name;
 
-/// A [`MemberInfo`] without the identity, and when it was written.
+/// A [`MemberInfo`] without the identity, and with the time at which it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberRecord {
-    /// Lamport time: of two records of one session the later wins.
+    /// The Lamport time. Of two records of one session, the later one wins.
     pub(crate) time: u64,
     pub(crate) state: MemberState,
     pub(crate) http: SocketAddr,
@@ -22,7 +22,7 @@ pub(crate) struct MemberRecord {
 }
 
 impl MemberRecord {
-    /// Cuts a name that is too long, between characters.
+    /// Creates a record. A name that is too long is truncated at a character boundary.
     pub(crate) fn new(info: &MemberInfo) -> MemberRecord {
         let cut = (0..=NAME_BYTES_MAX.min(info.name.len())).rev().find(|at| info.name.is_char_boundary(*at));
         MemberRecord {
@@ -77,7 +77,7 @@ impl MemberRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) member: Member<Id>,
-    /// `None`: dead, or not received yet.
+    /// The record, or `None` if the member is dead or its record has not arrived.
     pub(crate) info: Option<MemberRecord>,
 }
 
@@ -90,7 +90,7 @@ impl Entry {
         }
     }
 
-    /// All entries until the end. `None` if anything is wrong with any of them.
+    /// Reads entries until the end of the input. Returns `None` if any of them is invalid.
     pub(crate) fn read_all(mut r: Reader<'_>) -> Option<Vec<Entry>> {
         let mut all = Vec::new();
         while !r.is_empty() {

@@ -7,14 +7,14 @@ use rand_core::TryRng;
 
 use crate::bytes::{Put, Reader};
 
-/// One incarnation of one node. Of two at one address the later start is the live one.
+/// One incarnation of one node. If two have the same address, the later start is the live one.
 ///
-/// `start` rises by one when a node that was wrongly declared dead comes back; `session` stays the same for the lifetime of the process, so that
-/// members that still know the old identity can read the new one's messages.
+/// `start` increases by one when a node that was wrongly declared dead rejoins. `session` stays the same for the
+/// lifetime of the process, so that members that still know the old identity can read the new one's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id {
     pub(crate) addr: SocketAddr,
-    /// Below 2^48: unix milliseconds until the year 10889.
+    /// The start time in Unix milliseconds. It has 48 bits, which last until the year 10889.
     pub(crate) start: u64,
     pub(crate) session: u64,
 }
@@ -53,7 +53,7 @@ impl foca::Identity for Id {
     }
 }
 
-/// Random numbers for choices that need not be secret (SplitMix64).
+/// A SplitMix64 generator for choices that need not be secret.
 #[derive(Clone)]
 pub(crate) struct Prng(pub(crate) u64);
 
@@ -65,7 +65,7 @@ impl Prng {
         z ^ (z >> 31)
     }
 
-    /// At most `wanted` of `all`, in random order.
+    /// Returns up to `wanted` random items of `all`, in random order.
     pub(crate) fn sample<T>(&mut self, mut all: Vec<T>, wanted: usize) -> Vec<T> {
         for at in 0..wanted.min(all.len()) {
             let other = at + (self.next_u64() % (all.len() - at) as u64) as usize;

@@ -1,7 +1,7 @@
 //! Cluster membership and ownership of targets, without sockets, clock or randomness of its own.
 //!
-//! A [`Node`] takes packets, exchanges and the time, and returns [`Effect`]. From the participants every node computes the same [`Ring`].
-//! [`LeavePlan`] and [`ReturnPlan`] decide the hand-over of undelivered data.
+//! A [`Node`] receives packets, exchanges and the time, and returns [`Effect`]s. Every node computes the same [`Ring`]
+//! from the participants. [`LeavePlan`] and [`ReturnPlan`] control the hand-over of undelivered data.
 //!
 //! Time is a [`Duration`](std::time::Duration) since an origin that the caller chooses.
 #![forbid(unsafe_code)]

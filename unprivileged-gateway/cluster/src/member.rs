@@ -8,11 +8,11 @@ use crate::ring::Name;
 /// A member's role. It only advances in the order below; a viewer may stay one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum MemberState {
-    /// Joined, but takes no work: its configuration is still loading, or it never will.
+    /// The member has joined but owns no targets, either while its configuration loads or permanently.
     Viewer,
-    /// Owns its share of the ring.
+    /// The member owns its share of the ring.
     Participant,
-    /// Shutting down: owns nothing, still counts as a peer.
+    /// The member is shutting down. It owns nothing, but still counts as a peer.
     Terminating,
 }
 
@@ -27,26 +27,26 @@ impl MemberState {
     }
 }
 
-/// What a member announces of itself.
+/// The information that a member announces about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Unique in the cluster; at most [`NAME_BYTES_MAX`] bytes, longer ones are cut. Its place on the ring follows from it.
+    /// The unique name, which determines the member's position on the ring. It is truncated to [`NAME_BYTES_MAX`].
     pub name: Name,
-    /// Where others reach it: packets and exchanges.
+    /// The address for packets and exchanges.
     pub addr: SocketAddr,
-    /// Address of its web UI and API. For display only.
+    /// The address of the web UI and API, for display only.
     pub http: SocketAddr,
-    /// UDP port of its hand-over listener, on the IP of `addr`; 0: none.
+    /// The UDP port of the hand-over listener on the IP address of `addr`, or 0 if there is none.
     pub hand_over: u16,
     pub state: MemberState,
-    /// Which start of the node this is; of two with one address the larger is the live one. Use Unix milliseconds at start; a clock that went
-    /// backwards does no harm.
+    /// Identifies this start of the node. If two have the same address, the larger is the live one. Use the start time
+    /// in Unix milliseconds; a clock that went backwards does no harm.
     pub incarnation: u64,
-    /// Two members with different ones run different configurations.
+    /// Members with different hashes run different configurations.
     pub config_hash: u64,
 }
 
-/// Unit: bytes.
+/// The maximum length of a member's name.
 pub const NAME_BYTES_MAX: usize = 128;
 
 /// A member as this node sees it.
@@ -54,18 +54,18 @@ pub const NAME_BYTES_MAX: usize = 128;
 pub struct Member {
     pub info: MemberInfo,
     pub is_self: bool,
-    /// Smoothed round-trip time. `None`: this node itself, or not measured yet.
+    /// The smoothed round-trip time, or `None` for this node itself and before the first measurement.
     pub rtt: Option<Duration>,
-    /// When this node learned of it, on the clock that the caller passes in.
+    /// The time at which this node learned of the member, on the caller's clock.
     pub since: Duration,
 }
 
 /// A peer's view of the cluster at its last exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerView {
-    /// The peer.
+    /// The peer's name.
     pub of: Name,
     pub at: Duration,
-    /// Sorted by name; the dead are left out.
+    /// The live members, sorted by name.
     pub members: Vec<(Name, MemberState)>,
 }

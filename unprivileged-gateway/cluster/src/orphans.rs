@@ -1,12 +1,12 @@
-//! The last known backlog of each member, and which of them are orphaned WALs.
+//! Tracks the last known backlog of each member, and which backlogs are orphaned WALs.
 //!
-//! Members report their own backlog and pass on the reports of absent members, so one that was away itself learns what
-//! became of the others. A backlog is orphaned when its member has declared that it stays behind, or has been absent
-//! for some time. It is cleared when the member returns.
+//! Members report their own backlog and relay the reports of absent members, so that a node that was itself absent
+//! catches up. A backlog is orphaned when its member has declared that it leaves it behind, or has been absent for some
+//! time. It is cleared when the member returns.
 //!
-//! Invariant: of two reports about a member the later wins, by incarnation and number. A member that is present
-//! overrides that order, since clocks may go back. Limitations: a member that reached no other is not listed, the figures
-//! of one that crashed are seconds old, and one that is cut off cannot be told from one that is gone.
+//! Invariant: of two reports about a member, the later one by incarnation and number wins. A member that is present
+//! overrides that order, since clocks may go backwards. Limitations: a member that reached no other is not listed, the
+//! figures of one that crashed are seconds old, and a partitioned member cannot be distinguished from a dead one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,18 +15,19 @@ use crate::bytes::{Put, Reader};
 use crate::member::{Member, NAME_BYTES_MAX};
 use crate::ring::Name;
 
-/// Limit of the list, even for peers that have the cluster key.
+/// The maximum length of the list. It applies even to peers that have the cluster key.
 pub const ORPHANS_MAX: usize = 1_000;
-/// Reports about other members in one packet: with the sender's own they fit, whatever the names.
+/// The maximum number of relayed reports in a packet. With the sender's own report, they fit even with the longest
+/// names.
 const RELAYED_MAX: usize = 5;
 
-/// What a member holds undelivered on a disk that outlives it.
+/// The size of a member's backlog on a persistent disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BacklogReport {
     pub member: Name,
-    /// Which start of the member that was.
+    /// The start of the member that made the report.
     pub incarnation: u64,
-    /// Counts the member's reports from 1; 0 stands for a member that has not reported yet.
+    /// The number of the report, from 1. It is 0 for a member that has not reported yet.
     pub number: u64,
     pub records: u64,
     pub bytes: u64,
@@ -50,7 +51,7 @@ impl BacklogReport {
         out.bytes(name.as_bytes());
     }
 
-    /// All reports until the end. `None` if any of them is invalid.
+    /// Reads reports until the end of the input. Returns `None` if any of them is invalid.
     pub(crate) fn read_all(mut r: Reader<'_>) -> Option<Vec<BacklogReport>> {
         let mut all = Vec::new();
         while !r.is_empty() {
@@ -61,48 +62,50 @@ impl BacklogReport {
     }
 }
 
-/// The last report about a member, and what follows from it.
+/// The last report about a member, and whether its backlog is orphaned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownBacklog {
     pub report: BacklogReport,
-    /// When the member was first missed, in Unix milliseconds; only shown. 0: it is not missed.
+    /// The time in Unix milliseconds at which the member's absence was noticed, or 0 if it is present. It is for
+    /// display only.
     pub since_ms: u64,
     pub is_orphaned: bool,
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct BacklogEntry {
     known: KnownBacklog,
-    /// On the caller's clock. After a restart the wait begins again, since this node has yet to meet the others.
+    /// The start of the absence, on the caller's clock. It is reset by a restart, since this node has yet to contact
+    /// the others.
     absent_since: Option<Duration>,
 }
 
-impl From<BacklogReport> for Entry {
-    fn from(report: BacklogReport) -> Entry {
-        Entry { known: KnownBacklog { report, since_ms: 0, is_orphaned: false }, absent_since: None }
+impl From<BacklogReport> for BacklogEntry {
+    fn from(report: BacklogReport) -> BacklogEntry {
+        BacklogEntry { known: KnownBacklog { report, since_ms: 0, is_orphaned: false }, absent_since: None }
     }
 }
 
-/// The list, by the names of the other members.
+/// The known backlogs of the other members, by name.
 #[derive(Clone, Debug, Default)]
 pub struct OrphanedLogs {
-    entries: BTreeMap<Name, Entry>,
+    entries: BTreeMap<Name, BacklogEntry>,
     /// The members, this one included, with their incarnations.
     present: BTreeMap<Name, u64>,
-    /// Members about which a peer has sent an outdated report.
+    /// The members about which a peer has sent an outdated report.
     corrections: BTreeSet<Name>,
-    /// Where the next packet continues among the reports of absent members.
+    /// The round-robin position among the reports of absent members.
     turn: usize,
 }
 
 impl OrphanedLogs {
-    /// The list as [`OrphanedLogs::known`] gave it before a restart.
+    /// Restores the list from the result of [`OrphanedLogs::known`] before a restart.
     pub fn restore(known: impl IntoIterator<Item = KnownBacklog>) -> OrphanedLogs {
-        let entry = |known: KnownBacklog| (known.report.member.clone(), Entry { known, absent_since: None });
+        let entry = |known: KnownBacklog| (known.report.member.clone(), BacklogEntry { known, absent_since: None });
         OrphanedLogs { entries: known.into_iter().take(ORPHANS_MAX).map(entry).collect(), ..OrphanedLogs::default() }
     }
 
-    /// The members that this node sees now, itself included.
+    /// Sets the current members, including this node.
     pub fn set_members(&mut self, members: &[Member]) {
         self.present.clear();
         for Member { info, .. } in members {
@@ -113,7 +116,7 @@ impl OrphanedLogs {
         let own = members.iter().find(|member| member.is_self).map(|member| &member.info.name);
         for (member, incarnation) in self.present.clone().into_iter().filter(|(name, _)| Some(name) != own) {
             match self.entries.get_mut(&member).filter(|entry| entry.known.report.incarnation == incarnation) {
-                // It is still about to leave.
+                // The member has declared its backlog and has not left yet.
                 Some(entry) if entry.known.report.number == BacklogReport::DECLARED => {}
                 Some(entry) => *entry = entry.known.report.clone().into(),
                 None => self.insert(BacklogReport { member, incarnation, number: 0, records: 0, bytes: 0 }),
@@ -121,7 +124,7 @@ impl OrphanedLogs {
         }
     }
 
-    /// Takes a report, from its member or passed on by another.
+    /// Applies a report from its member, or one that another member relayed.
     pub fn receive(&mut self, report: BacklogReport) {
         let known = self.entries.get(&report.member).map(|entry| entry.known.report.order());
         let is_current = match self.present.get(&report.member) {
@@ -136,12 +139,12 @@ impl OrphanedLogs {
         }
     }
 
-    /// Takes the report that a leaving member has brought itself, which is current whatever this node has heard.
+    /// Applies the final report of a leaving member, which overrides all other reports.
     pub fn declare(&mut self, report: BacklogReport) {
         self.insert(BacklogReport { number: BacklogReport::DECLARED, ..report });
     }
 
-    /// If the list is full, the oldest absent member without a backlog makes room.
+    /// Inserts a report. If the list is full, the oldest absent member without a backlog is evicted.
     fn insert(&mut self, report: BacklogReport) {
         if self.entries.len() >= ORPHANS_MAX && !self.entries.contains_key(&report.member) {
             let reports = self.entries.values().map(|entry| &entry.known.report);
@@ -155,10 +158,10 @@ impl OrphanedLogs {
         self.entries.insert(report.member.clone(), report.into());
     }
 
-    /// Notes who is absent, and returns the backlogs that have become orphaned. Call it about every second.
+    /// Tracks absent members, and returns the backlogs that have become orphaned. Call it about every second.
     pub fn tick(&mut self, now: Duration, now_ms: u64, orphaned_after: Duration) -> Vec<BacklogReport> {
         let mut orphaned = Vec::new();
-        for (member, Entry { known, absent_since }) in &mut self.entries {
+        for (member, BacklogEntry { known, absent_since }) in &mut self.entries {
             let is_declared = known.report.number == BacklogReport::DECLARED;
             if known.report.records == 0 || known.is_orphaned || (self.present.contains_key(member) && !is_declared) {
                 continue;
@@ -174,7 +177,8 @@ impl OrphanedLogs {
         orphaned
     }
 
-    /// The reports to pass on with this node's next own one: corrections, then the backlogs of absent members in turn.
+    /// Returns the reports to relay with this node's next report: corrections first, then the backlogs of absent
+    /// members in turn.
     pub fn take_relayed(&mut self) -> Vec<BacklogReport> {
         let corrected = std::iter::from_fn(|| self.corrections.pop_first()).take(RELAYED_MAX);
         let mut relayed: Vec<&BacklogReport> =
@@ -188,7 +192,7 @@ impl OrphanedLogs {
         relayed.into_iter().cloned().collect()
     }
 
-    /// Everything that must survive a restart.
+    /// Returns the state that must survive a restart.
     pub fn known(&self) -> impl Iterator<Item = &KnownBacklog> {
         self.entries.values().map(|entry| &entry.known)
     }
@@ -211,7 +215,7 @@ mod tests {
         BacklogReport { member: member.into(), incarnation, number, records, bytes: records * 100 }
     }
 
-    /// The node `me` sees these others, with their incarnations.
+    /// Sets the members to the node `me` and these others, with their incarnations.
     fn sees(list: &mut OrphanedLogs, others: &[(&str, u64)]) {
         let member = |(name, incarnation): &(&str, u64)| {
             let (addr, state) = (([127, 0, 0, 1], 1).into(), MemberState::Participant);
@@ -223,7 +227,7 @@ mod tests {
         list.set_members(&[("me", 1)].iter().chain(others).map(member).collect::<Vec<_>>());
     }
 
-    /// The orphans after this many seconds, with their records.
+    /// Returns the orphans after this many seconds, with their numbers of records.
     fn orphans_at(list: &mut OrphanedLogs, seconds: u64) -> Vec<(String, u64)> {
         list.tick(Duration::from_secs(seconds), 1 + seconds * 1000, AFTER);
         list.orphans().map(|known| (known.report.member.to_string(), known.report.records)).collect()
@@ -231,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_backlog_is_orphaned_when_its_member_stays_away_and_cleared_when_it_returns() {
-        // It returns as the same process after a partition, as a new one, or with a clock that went back.
+        // The member returns as the same process after a partition, as a new one, or with a clock that went back.
         for returned in [40, 41, 30] {
             let mut list = OrphanedLogs::default();
             sees(&mut list, &[("a", 40), ("empty", 50)]);
@@ -239,7 +243,11 @@ mod tests {
             {
                 list.receive(one);
             }
-            assert_eq!((orphans_at(&mut list, 0), orphans_at(&mut list, 1000)), (vec![], vec![]), "it is present");
+            assert_eq!(
+                (orphans_at(&mut list, 0), orphans_at(&mut list, 1000)),
+                (vec![], vec![]),
+                "the backlog of a present member is not orphaned"
+            );
             sees(&mut list, &[]);
             assert_eq!((orphans_at(&mut list, 1001), orphans_at(&mut list, 1300)), (vec![], vec![]));
             assert_eq!(orphans_at(&mut list, 1301), [("a".to_owned(), 7)]);
@@ -257,13 +265,13 @@ mod tests {
         list.receive(report("a", 40, 9, 7));
         assert_eq!(orphans_at(&mut list, 0).len(), 1);
         sees(&mut list, &[("a", 40), ("b", 99)]);
-        assert_eq!(orphans_at(&mut list, 1).len(), 1, "it is still about to leave");
+        assert_eq!(orphans_at(&mut list, 1).len(), 1, "a declared backlog stays orphaned while its member is leaving");
         sees(&mut list, &[("a", 30)]);
         assert_eq!(orphans_at(&mut list, 2), []);
     }
 
     #[test]
-    fn a_node_that_was_away_learns_what_became_of_the_others() {
+    fn a_node_that_was_absent_catches_up_through_relayed_reports() {
         let (mut away, mut stayed) = (OrphanedLogs::default(), OrphanedLogs::default());
         away.receive(report("handed-over", 40, 1, 7));
         stayed.receive(report("handed-over", 40, 2, 0));
@@ -277,21 +285,21 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_bounded_and_every_backlog_is_passed_on_in_packets_that_fit() {
+    fn the_list_is_bounded_and_every_backlog_is_relayed_in_packets_that_fit() {
         let mut list = OrphanedLogs::default();
         let name = |n: usize| format!("{n:0>NAME_BYTES_MAX$}");
         list.receive(report("empty", 1, 1, 0));
         (0..=ORPHANS_MAX).for_each(|n| list.receive(report(&name(n), 1, 1, 1)));
         assert_eq!(list.known().map(|known| known.report.records).sum::<u64>(), ORPHANS_MAX as u64);
-        let mut passed_on = BTreeSet::new();
+        let mut relayed_members = BTreeSet::new();
         for _ in 0..ORPHANS_MAX / RELAYED_MAX {
             let (mut body, reports) = (Vec::new(), [vec![report(&name(0), 1, 1, 1)], list.take_relayed()].concat());
             reports.iter().for_each(|report| report.write(&mut body));
             assert!(body.len() + OVERHEAD <= PACKET_BYTES_MAX);
             assert_eq!(BacklogReport::read_all(Reader(&body)).as_ref(), Some(&reports));
             assert_eq!(BacklogReport::read_all(Reader(&body[..body.len() - 1])), None);
-            passed_on.extend(reports.into_iter().map(|report| report.member));
+            relayed_members.extend(reports.into_iter().map(|report| report.member));
         }
-        assert_eq!(passed_on.len(), ORPHANS_MAX);
+        assert_eq!(relayed_members.len(), ORPHANS_MAX);
     }
 }

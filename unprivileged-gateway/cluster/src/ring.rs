@@ -1,32 +1,33 @@
-//! The hash ring, computed alike on every node.
+//! The hash ring, which every node computes identically.
 //!
-//! Each participant has 512 tokens, and a key belongs to the next token. A change of membership moves only the keys of that member.
-//! Tokens are those of Grafana Alloy, so a migrated fleet keeps its distribution: the running xxHash64 of the name and then of one more
-//! byte for each.
+//! Each participant has 512 tokens, and a key belongs to the next token. A change of membership moves only the keys of
+//! that member. The tokens are those of Grafana Alloy, so a migrated fleet keeps its distribution. They are a running
+//! xxHash64 of the name, with one more byte added for each token.
 //!
-//! Limitation: with 200 targets the busiest of three nodes has about 11 % more than its fair share, the busiest of six about 24 %.
+//! Limitation: with 200 targets the busiest of three nodes has about 11 % more than its fair share, the busiest of six
+//! about 24 %.
 
 use std::sync::Arc;
 
 use xxhash_rust::xxh64::Xxh64;
 
-/// A member's name on the ring. Cheap to clone.
+/// A member's name on the ring. It is cheap to clone.
 pub type Name = Arc<str>;
 
-/// Tokens of one participant on the ring.
+/// The number of tokens of each participant.
 pub const TOKENS_A_NODE: usize = 512;
 
 /// The owners of all keys, for one set of participants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ring {
-    /// Sorted, without duplicates.
+    /// The participants, sorted and without duplicates.
     names: Vec<Name>,
-    /// Token and its owner's place in `names`; ascending, ties by name.
+    /// Each token and its owner's index in `names`, sorted by token and then by name.
     tokens: Vec<(u64, u32)>,
 }
 
 impl Ring {
-    /// The ring of these participants. Order and repetitions do not matter.
+    /// Builds the ring of these participants. Their order and any duplicates do not matter.
     pub fn new(participants: impl IntoIterator<Item = Name>) -> Ring {
         let mut names: Vec<Name> = participants.into_iter().collect();
         names.sort_unstable();
@@ -39,14 +40,14 @@ impl Ring {
         Ring { names, tokens }
     }
 
-    /// The owner of the first token at or after the key, wrapping around. `None`: the ring is empty.
+    /// Returns the owner of the first token at or after the key, wrapping around, or `None` if the ring is empty.
     pub fn owner(&self, key: u64) -> Option<&str> {
         let at = self.tokens.partition_point(|(token, _)| *token < key);
         let (_, place) = self.tokens.get(at).or(self.tokens.first())?;
         self.names.get(*place as usize).map(|name| &**name)
     }
 
-    /// The part of all possible keys that `name` owns. Unit: 0 to 1; 0 for an unknown name.
+    /// Returns the fraction of all possible keys that `name` owns, which is 0 for an unknown name.
     pub fn share(&self, name: &str) -> f64 {
         let Some(mut before) = self.tokens.last().map(|(token, _)| *token) else { return 0.0 };
         if self.names.len() == 1 {
@@ -62,8 +63,8 @@ impl Ring {
         keys as f64 / 2f64.powi(64)
     }
 
-    /// Equal on two nodes exactly when their participants are: what to compare when two nodes disagree on an owner.
-    /// xxHash64 over the sorted names, each followed by a zero byte.
+    /// Returns the xxHash64 of the sorted names, each followed by a zero byte. It is equal on two nodes exactly when
+    /// their participants are, so compare it when they disagree on an owner.
     pub fn version_hash(&self) -> u64 {
         let mut hash = Xxh64::new(0);
         for name in &self.names {
@@ -73,7 +74,7 @@ impl Ring {
         hash.digest()
     }
 
-    /// Tokens on the ring: [`TOKENS_A_NODE`] per participant.
+    /// The number of tokens on the ring, which is [`TOKENS_A_NODE`] per participant.
     pub fn tokens(&self) -> usize {
         self.tokens.len()
     }
@@ -84,7 +85,7 @@ impl Ring {
     }
 }
 
-/// The hasher is never reset: each token is the hash of the name and all bytes so far.
+/// The hasher is never reset, so each token is the hash of the name and all bytes so far.
 fn tokens_of(name: &str) -> impl Iterator<Item = u64> {
     let mut hash = Xxh64::new(0);
     hash.update(name.as_bytes());

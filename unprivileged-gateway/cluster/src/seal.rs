@@ -1,14 +1,15 @@
 //! Authenticates and encrypts gossip, and rejects replays.
 //!
-//! Each process draws a session number at its start and numbers its messages. The key is derived from the cluster key, the cluster's
-//! name and the sender's session; the receiver's session is authenticated with the message. So a message is valid for one process,
-//! once.
+//! Each process generates a random session number at its start and numbers its messages. The key is derived from the
+//! cluster key, the cluster's name and the sender's session; the receiver's session is authenticated with the message.
+//! So a message is valid for one process, once.
 //!
-//! The seal is ChaCha20-Poly1305 with a key derived by HMAC-SHA256 for each sending session; the message's number is the
-//! nonce. Without a cluster key (loopback alone) the place of the seal holds a checksum, and the format is the same.
+//! The seal is ChaCha20-Poly1305 with a key derived by HMAC-SHA256 for each sending session; the message's number is
+//! the nonce. Without a cluster key (on loopback only) a checksum replaces the authentication tag, and the format is
+//! the same.
 //!
-//! Limitation: the holder of the key can act as any member (`docs/threat-model.md`). Two processes restored from one memory image share
-//! a session, and so reuse nonces.
+//! Limitation: the holder of the key can act as any member (`docs/threat-model.md`). Two processes restored from one
+//! memory image share a session, and so reuse nonces.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
@@ -18,36 +19,36 @@ use crate::bytes::{Put, Reader};
 use crate::counters::Refused;
 use crate::settings::Settings;
 
-/// First byte of every message: this format, version 1.
+/// The first byte of every message. It identifies version 1 of this format.
 const VERSION: u8 = 0xB1;
-/// Set in the second byte when there is a cluster key.
+/// This bit of the second byte is set if there is a cluster key.
 const SEALED: u8 = 0x80;
-/// Unit: bytes. The layout is in `docs/wire.md`.
-const HEAD: usize = 22;
-const TAG: usize = 16;
-/// What the seal adds to a body. Unit: bytes.
-pub(crate) const OVERHEAD: usize = HEAD + TAG;
+/// The size of the plaintext header. The layout is in `docs/wire.md`.
+const HEADER_BYTES: usize = 22;
+const TAG_BYTES: usize = 16;
+/// The number of bytes that sealing adds to a body.
+pub(crate) const OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 
-/// What kind of message the body is.
+/// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Packet: failure detection with piggybacked updates.
+    /// A packet for failure detection, with piggybacked updates.
     Swim = 1,
-    /// Packet: member records that have changed.
+    /// A packet with member records that have changed.
     News = 2,
-    /// Packet: reports of backlogs. Versions that do not know it refuse it, and nothing else depends on it.
+    /// A packet with reports of backlogs. Versions that do not know it reject it, and nothing else depends on it.
     Backlogs = 3,
-    /// Request of a node that does not know the other's session.
+    /// A request from a node that does not know the receiver's session.
     Hello = 16,
-    /// Request: a digest of the sender's state.
+    /// A request with a digest of the sender's state.
     Compare = 17,
-    /// Request: the sender's full state.
+    /// A request with the sender's full state.
     Push = 18,
-    /// Answer: a cookie to send back, as proof of freshness.
+    /// A response with a cookie, which must be sent back as proof of freshness.
     Challenge = 32,
-    /// Answer: the states are equal.
+    /// A response that confirms that the states are equal.
     Same = 33,
-    /// Answer: the responder's full state.
+    /// A response with the responder's full state.
     State = 34,
 }
 
@@ -67,7 +68,7 @@ pub(crate) struct MessageHeader {
     pub(crate) number: u64,
 }
 
-/// A message's addressee: the receiver's session (0: not known yet) and, in an answer, the number of the request.
+/// The recipient of a message: its session (0 if unknown) and, in a response, the number of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Recipient {
     pub(crate) session: u64,
@@ -81,8 +82,8 @@ pub(crate) struct SessionKey(Option<LessSafeKey>);
 pub(crate) struct Seal {
     key: Option<hmac::Key>,
     cluster: String,
-    /// Distinguishes clusters before anything is computed.
-    mark: u16,
+    /// A hash of the name, which distinguishes clusters before any cryptography runs.
+    name_hash: u16,
 }
 
 impl Seal {
@@ -90,11 +91,11 @@ impl Seal {
         Seal {
             key: settings.key.as_ref().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key.bytes())),
             cluster: settings.name.clone(),
-            mark: xxh64(settings.name.as_bytes(), 0) as u16,
+            name_hash: xxh64(settings.name.as_bytes(), 0) as u16,
         }
     }
 
-    /// The key of everything that `session` sends.
+    /// Derives the key for all messages that `session` sends.
     pub(crate) fn session(&self, session: u64) -> SessionKey {
         SessionKey(self.key.as_ref().map(|key| {
             let mut context = hmac::Context::with_key(key);
@@ -102,24 +103,24 @@ impl Seal {
             context.update(&session.to_le_bytes());
             context.update(self.cluster.as_bytes());
             let derived = UnboundKey::new(&CHACHA20_POLY1305, context.sign().as_ref());
-            LessSafeKey::new(derived.expect("HMAC-SHA256 gives the 32 bytes that ChaCha20 takes"))
+            LessSafeKey::new(derived.expect("HMAC-SHA256 returns the 32 bytes that ChaCha20 requires"))
         }))
     }
 
-    /// `key` is that of `head.from`; a number is used once in the lifetime of a session.
-    pub(crate) fn close(&self, key: &SessionKey, head: MessageHeader, to: Recipient, body: &[u8]) -> Vec<u8> {
+    /// Seals a message. `key` must be that of `head.from`, and each number may be used only once per session.
+    pub(crate) fn seal_message(&self, key: &SessionKey, head: MessageHeader, to: Recipient, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(OVERHEAD + body.len());
         out.bytes(&[VERSION, head.kind as u8 | if self.key.is_some() { SEALED } else { 0 }]);
-        out.bytes(&self.mark.to_le_bytes());
+        out.bytes(&self.name_hash.to_le_bytes());
         out.bytes(&(to.session as u16).to_le_bytes());
         out.bytes(&head.from.to_le_bytes());
         out.bytes(&head.number.to_le_bytes());
-        let aad = self.bound(&out, to);
+        let aad = self.associated_data(&out, to);
         out.bytes(body);
-        let tag: [u8; TAG] = match &key.0 {
+        let tag: [u8; TAG_BYTES] = match &key.0 {
             None => checksum(&aad, body),
             Some(key) => {
-                let tag = key.seal_in_place_separate_tag(nonce(head.number), Aad::from(&aad), &mut out[HEAD..]);
+                let tag = key.seal_in_place_separate_tag(nonce(head.number), Aad::from(&aad), &mut out[HEADER_BYTES..]);
                 let tag = tag.expect("a body is far below ChaCha20's limit of 256 GiB");
                 tag.as_ref().try_into().expect("Poly1305 tags have 16 bytes")
             }
@@ -128,16 +129,16 @@ impl Seal {
         out
     }
 
-    /// Reads the plaintext header. `me`: the session that this is for, or 0 where any node may send.
+    /// Reads and checks the plaintext header. `me` is this node's session, which every message but Hello must name.
     pub(crate) fn head(&self, bytes: &[u8], me: u64) -> Result<MessageHeader, Refused> {
         if bytes.len() < OVERHEAD {
             return Err(Refused::Length);
         }
         let mut r = Reader(bytes);
         let mut read = || Some((r.u8()?, r.u8()?, r.u16()?, r.u16()?, r.u64()?, r.u64()?));
-        let (version, kind, mark, to, from, number) = read().ok_or(Refused::Length)?;
+        let (version, kind, name_hash, to, from, number) = read().ok_or(Refused::Length)?;
         let known = Kind::of(kind & !SEALED).filter(|_| version == VERSION).ok_or(Refused::Format)?;
-        if mark != self.mark {
+        if name_hash != self.name_hash {
             return Err(Refused::Cluster);
         }
         if (kind & SEALED != 0) != self.key.is_some() {
@@ -150,7 +151,7 @@ impl Seal {
         Ok(MessageHeader { kind: known, from, number })
     }
 
-    /// The body, if it is authentic. `bytes` have passed [`Seal::head`].
+    /// Returns the body if it is authentic. `bytes` must have passed [`Seal::head`].
     pub(crate) fn open(
         &self,
         key: &SessionKey,
@@ -158,11 +159,11 @@ impl Seal {
         to: Recipient,
         bytes: &[u8],
     ) -> Result<Vec<u8>, Refused> {
-        let (front, body) = bytes.split_at_checked(HEAD).ok_or(Refused::Length)?;
-        let aad = self.bound(front, to);
+        let (front, body) = bytes.split_at_checked(HEADER_BYTES).ok_or(Refused::Length)?;
+        let aad = self.associated_data(front, to);
         match &key.0 {
             None => {
-                let (body, tag) = body.split_last_chunk::<TAG>().ok_or(Refused::Length)?;
+                let (body, tag) = body.split_last_chunk::<TAG_BYTES>().ok_or(Refused::Length)?;
                 if checksum(&aad, body) == *tag { Ok(body.to_vec()) } else { Err(Refused::Seal) }
             }
             Some(key) => {
@@ -176,7 +177,7 @@ impl Seal {
     }
 
     /// The associated data that is authenticated with the body.
-    fn bound(&self, head: &[u8], to: Recipient) -> Vec<u8> {
+    fn associated_data(&self, head: &[u8], to: Recipient) -> Vec<u8> {
         [head, &to.session.to_le_bytes(), &to.request.to_le_bytes(), self.cluster.as_bytes()].concat()
     }
 }
@@ -187,14 +188,14 @@ fn nonce(number: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-fn checksum(aad: &[u8], body: &[u8]) -> [u8; TAG] {
+fn checksum(aad: &[u8], body: &[u8]) -> [u8; TAG_BYTES] {
     xxh3_128(&[aad, body].concat()).to_le_bytes()
 }
 
-/// Stateless proof that a join is not a replay: the joining node must return a cookie issued moments ago.
+/// Stateless proof that a join is not a replay. The joining node must return a cookie issued moments ago.
 pub(crate) struct JoinCookies(hmac::Key);
 
-/// Unit: seconds. A cookie is good for one to two of these.
+/// A cookie is valid for one to two periods of this length.
 const COOKIE_SECONDS: u64 = 10;
 
 impl JoinCookies {
@@ -217,7 +218,7 @@ impl JoinCookies {
     }
 }
 
-/// Numbers of one sender that have been seen: the newest, and which of the 1,023 before it.
+/// The message numbers seen from one sender: the newest, and a bitmap of the 1,023 before it.
 ///
 /// The window is this large because a sender uses one counter for its messages to all members.
 #[derive(Clone, Debug)]
@@ -230,17 +231,18 @@ const WORDS: usize = 16;
 const SPAN: u64 = WORDS as u64 * 64;
 
 impl ReplayWindow {
-    /// For a member learned from others: messages just before `number` may still be in transit.
+    /// Creates a window for a member that was learned from others. Messages just before `number` may still be in
+    /// transit.
     pub(crate) fn around(number: u64) -> ReplayWindow {
         ReplayWindow { newest: number.saturating_sub(1), seen: [0; WORDS] }
     }
 
-    /// For a joining node: everything up to `number` counts as seen.
+    /// Creates a window for a joining node. Everything up to `number` counts as seen.
     pub(crate) fn after(number: u64) -> ReplayWindow {
         ReplayWindow { newest: number, seen: [u64::MAX; WORDS] }
     }
 
-    /// Marks a number as seen. `false`: it was seen before, or is too old to decide.
+    /// Marks a number as seen. Returns false if it was seen before, or is too old to decide.
     pub(crate) fn accept(&mut self, number: u64) -> bool {
         if number > self.newest {
             if number - self.newest >= SPAN {
@@ -284,14 +286,15 @@ mod tests {
         assert_eq!(lines.clone().count(), 6);
         for line in lines {
             let words: Vec<&str> = line.split(' ').collect();
-            let number = |at: usize| u64::from_str_radix(words[at], 16).expect("a number");
+            let number =
+                |at: usize| u64::from_str_radix(words[at], 16).expect("the field must be a hexadecimal number");
             let key = crate::settings::Secret::new(bytes(words[0]));
             let seal = Seal::new(&Settings { name: words[1].into(), key, ..Settings::default() });
-            let kind = Kind::of(number(2) as u8).expect("a kind");
+            let kind = Kind::of(number(2) as u8).expect("the message kind must be known");
             let head = MessageHeader { kind, from: number(3), number: number(5) };
             let to = Recipient { session: number(4), request: number(6) };
             let (key, body, sealed) = (seal.session(head.from), bytes(words[7]), bytes(words[8]));
-            assert_eq!(seal.close(&key, head, to, &body), sealed, "{line}");
+            assert_eq!(seal.seal_message(&key, head, to, &body), sealed, "{line}");
             assert!(seal.head(&sealed, to.session).is_ok());
             assert_eq!(seal.open(&key, head, to, &sealed), Ok(body), "{line}");
         }

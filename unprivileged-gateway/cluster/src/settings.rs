@@ -3,33 +3,34 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Largest datagram that a node sends or takes. Unit: bytes.
+/// The maximum size of a datagram that a node sends or accepts.
 pub const PACKET_BYTES_MAX: usize = 1_100;
 
-/// Largest request or answer of an exchange. Unit: bytes.
+/// The maximum size of a request or response in an exchange.
 pub const EXCHANGE_BYTES_MAX: usize = 256 * 1024;
 
-/// Upper limit of [`Settings::members_max`]: the records of so many members fit one exchange.
+/// The upper limit of [`Settings::members_max`]. The records of this many members fit into one exchange.
 pub const MEMBERS_MAX: usize = 1_000;
 
-/// The defaults were chosen by simulation: `docs/performance.md` has the figures.
+/// The defaults were chosen by simulation; `docs/performance.md` has the figures.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Clusters with different names refuse each other, also with the same key.
+    /// The cluster's name. Clusters with different names reject each other, even with the same key.
     pub name: String,
-    /// Seals all traffic. `None` is for loopback alone.
+    /// The key that seals all traffic. It may be `None` only on loopback.
     pub key: Option<Secret>,
-    /// Joins beyond it are refused. At most [`MEMBERS_MAX`].
+    /// The maximum number of members, up to [`MEMBERS_MAX`]. Further joins are refused.
     pub members_max: usize,
-    /// Interval between probes; members are probed in turn.
+    /// The interval between probes. Members are probed in turn.
     pub probe_every: Duration,
-    /// Timeout of a direct probe, after which indirect probes and a stream are tried. Below half of `probe_every`.
+    /// The timeout of a direct probe, after which indirect probes and a stream are tried. It must be below half of
+    /// `probe_every`.
     pub probe_rtt: Duration,
     /// How long a suspect has to refute the suspicion before it is declared dead.
     pub suspect_for: Duration,
-    /// Interval at which pending updates are sent to three members.
+    /// The interval at which pending updates are sent to three members.
     pub gossip_every: Duration,
-    /// Interval at which the full state is compared with one member.
+    /// The interval at which the full state is compared with one member.
     pub sync_every: Duration,
 }
 
@@ -48,15 +49,16 @@ impl Default for Settings {
     }
 }
 
-/// The cluster key. Prints as `(secret)`.
+/// The cluster key. It is printed as `(secret)`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 
-/// Unit: bytes.
+/// The minimum length of a cluster key.
 pub const KEY_BYTES_MIN: usize = 16;
 
 impl Secret {
-    /// `None`: shorter than [`KEY_BYTES_MIN`]. Any bytes do; `openssl rand -base64 32` makes good ones.
+    /// Returns `None` if the key is shorter than [`KEY_BYTES_MIN`]. Any bytes are valid; `openssl rand -base64 32`
+    /// generates a good key.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Option<Secret> {
         let bytes = bytes.into();
         (bytes.len() >= KEY_BYTES_MIN).then_some(Secret(bytes))

@@ -1,6 +1,7 @@
 //! Encodes the failure detector's messages; the detector itself is `foca`.
 //!
-//! The envelope already names sender and receiver, so a packet carries only their incarnations: a probe takes 12 bytes and not 50.
+//! The envelope already names sender and receiver, so a packet carries only their incarnations. A probe thus needs 12
+//! bytes instead of 50.
 
 use std::fmt;
 
@@ -19,7 +20,7 @@ pub(crate) struct Swim {
 }
 
 impl Swim {
-    /// The body of a packet.
+    /// Encodes the body of a packet.
     pub(crate) fn pack(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         out.u48(self.header.src.start);
@@ -30,11 +31,12 @@ impl Swim {
         out
     }
 
-    /// `from`: the owner of the envelope's session; `me`: the current identity of this node.
+    /// Decodes the body of a packet. `from` is the owner of the envelope's session, and `me` is this node's current
+    /// identity.
     pub(crate) fn unpack(body: &[u8], from: Id, me: Id) -> Option<Swim> {
         let mut r = Reader(body);
         let src = Id { start: r.u48()?, ..from };
-        // What was meant for an earlier incarnation must not end this one.
+        // A message for an earlier incarnation must not terminate this one.
         let dst = if r.u8()? == me.start as u8 { me } else { Id { start: me.start.wrapping_sub(1), ..me } };
         let header = Header { src, src_incarnation: r.u16()?, dst, message: read_message(&mut r)? };
         let mut updates = Vec::new();
@@ -47,8 +49,8 @@ impl Swim {
     pub(crate) fn to_foca(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(128);
         write_header(&self.header, &mut out);
-        if carries_news(&self.header.message) {
-            // Big-endian, as `foca` expects.
+        if carries_updates(&self.header.message) {
+            // `foca` expects a big-endian count.
             out.bytes(&(self.updates.len() as u16).to_be_bytes());
             self.updates.iter().for_each(|update| write_member(update, &mut out));
         }
@@ -69,7 +71,7 @@ impl Swim {
     }
 }
 
-fn carries_news(message: &Message<Id>) -> bool {
+fn carries_updates(message: &Message<Id>) -> bool {
     !matches!(message, Message::Announce | Message::TurnUndead | Message::Broadcast)
 }
 
@@ -85,7 +87,7 @@ fn read_header(r: &mut Reader<'_>) -> Option<Header<Id>> {
 }
 
 fn write_message(message: &Message<Id>, out: &mut Vec<u8>) {
-    let (word, number, third) = match *message {
+    let (tag, number, third) = match *message {
         Message::Ping(n) => (1, Some(n), None),
         Message::Ack(n) => (2, Some(n), None),
         Message::PingReq { target, probe_number } => (3, Some(probe_number), Some(target)),
@@ -98,7 +100,7 @@ fn write_message(message: &Message<Id>, out: &mut Vec<u8>) {
         Message::Broadcast => (10, None, None),
         Message::TurnUndead => (11, None, None),
     };
-    out.push(word);
+    out.push(tag);
     out.extend(number);
     if let Some(id) = third {
         id.write(out);
@@ -125,13 +127,13 @@ fn read_message(r: &mut Reader<'_>) -> Option<Message<Id>> {
 /// The codec for `foca`'s messages.
 pub(crate) struct Codec;
 
-/// Invalid bytes, or too small a buffer.
+/// The bytes are invalid, or the buffer is too small.
 #[derive(Debug)]
 pub(crate) struct CodecError;
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("not a message of the failure detector, or the buffer is too small")
+        f.write_str("the failure detector's message is invalid, or the buffer is too small")
     }
 }
 

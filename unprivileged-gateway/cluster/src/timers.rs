@@ -1,20 +1,20 @@
 //! A timer queue that tolerates a suspended process.
 //!
-//! If the first timer fires late, all others are postponed by as much. Otherwise a resumed node would declare its peers dead before
-//! reading their packets.
+//! If the first timer fires late, all others are postponed by as much. Otherwise a resumed node would declare its peers
+//! dead before reading their packets.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
 /// Delays up to this are normal on a busy machine and postpone nothing.
-const LATE: Duration = Duration::from_millis(200);
+const DELAY_TOLERANCE: Duration = Duration::from_millis(200);
 
 pub(crate) struct TimerQueue<T> {
-    /// Due time excluding suspensions, and a running number that keeps equal times in order.
+    /// Each timer with its due time excluding suspensions, and a running number that keeps equal times in order.
     items: BinaryHeap<Reverse<(Duration, T, u64)>>,
     added: u64,
-    /// Total time that the process was suspended.
+    /// The total time for which the process was suspended.
     suspended_for: Duration,
 }
 
@@ -23,26 +23,26 @@ impl<T: Ord> TimerQueue<T> {
         TimerQueue { items: BinaryHeap::new(), added: 0, suspended_for: Duration::ZERO }
     }
 
-    pub(crate) fn add(&mut self, at: Duration, what: T) {
+    pub(crate) fn add(&mut self, at: Duration, item: T) {
         self.added += 1;
-        self.items.push(Reverse((at.saturating_sub(self.suspended_for), what, self.added)));
+        self.items.push(Reverse((at.saturating_sub(self.suspended_for), item, self.added)));
     }
 
     pub(crate) fn next(&self) -> Option<Duration> {
         self.items.peek().map(|Reverse((at, ..))| *at + self.suspended_for)
     }
 
-    /// Call it first on every wake-up, so that timers added afterwards are not postponed.
+    /// Detects a suspension. Call it first on every wake-up, so that timers added afterwards are not postponed.
     pub(crate) fn resumed(&mut self, now: Duration) {
         let late = self.next().map_or(Duration::ZERO, |next| now.saturating_sub(next));
-        if late > LATE {
+        if late > DELAY_TOLERANCE {
             self.suspended_for += late;
         }
     }
 
     pub(crate) fn due(&mut self, now: Duration) -> Option<T> {
         self.next().filter(|next| *next <= now)?;
-        self.items.pop().map(|Reverse((_, what, _))| what)
+        self.items.pop().map(|Reverse((_, item, _))| item)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -62,7 +62,7 @@ mod tests {
         timers.add(SECOND, "probe");
         timers.add(3 * SECOND, "bury");
         assert_eq!(timers.due(SECOND - SECOND / 10), None);
-        // 59 s late.
+        // The process wakes up 59 s late.
         timers.resumed(60 * SECOND);
         timers.add(61 * SECOND, "new");
         timers.resumed(60 * SECOND);

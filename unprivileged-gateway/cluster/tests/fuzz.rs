@@ -5,7 +5,7 @@ mod gossip;
 #[path = "../../fuzz/bodies/smoke.rs"]
 mod smoke;
 
-/// An address, a start, a session, an incarnation: a live member, as `docs/wire.md` writes a member.
+/// Encodes a live member with its address, start, session and incarnation, as specified in `docs/wire.md`.
 fn member(n: u8, session: u64) -> Vec<u8> {
     let mut bytes = vec![4, 10, 0, 0, n, 0x0a, 0x1f, 0xe8, 3, 0, 0, 0, 0];
     bytes.extend(session.to_le_bytes());
@@ -33,6 +33,6 @@ fn arbitrary_streams() {
     let push = [vec![0; 16], entry(1, 0xfedc_ba98_7654_3210), entry(5, 55)].concat();
     let requests = [gossip::piece(16, &[]), gossip::piece(17, &[0; 8]), gossip::piece(18, &push)].concat();
     let state = [vec![0; 8], entry(3, 33), entry(6, 66)].concat();
-    let answers = [gossip::piece(32, &[0; 8]), gossip::piece(33, &[0; 2]), gossip::piece(34, &state)].concat();
-    smoke::run_case(&[requests, answers], gossip::streams);
+    let responses = [gossip::piece(32, &[0; 8]), gossip::piece(33, &[0; 2]), gossip::piece(34, &state)].concat();
+    smoke::run_case(&[requests, responses], gossip::streams);
 }

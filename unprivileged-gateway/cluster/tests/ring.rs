@@ -1,4 +1,4 @@
-//! The ring assigns keys as Grafana Alloy's does, everywhere the same, and moves no key that need not move.
+//! The ring assigns keys as Grafana Alloy's does, is the same on every node, and moves no key unnecessarily.
 
 use std::collections::BTreeSet;
 
@@ -9,27 +9,27 @@ fn ring<'a>(names: impl IntoIterator<Item = &'a str>) -> Ring {
     Ring::new(names.into_iter().map(Name::from))
 }
 
-/// The vectors come from `vectors/ring.py`: another language, another xxHash.
+/// The vectors come from `vectors/ring.py`, which uses another implementation of xxHash.
 #[test]
-fn owners_are_those_that_alloys_rule_gives() {
+fn owners_match_alloy() {
     let mut owners = 0;
     for line in include_str!("vectors/ring.txt").lines().filter(|l| l.starts_with("owner ")) {
         let words: Vec<&str> = line.split(' ').collect();
-        let key = u64::from_str_radix(words[1], 16).expect("a key");
+        let key = u64::from_str_radix(words[1], 16).expect("the key must be hexadecimal");
         assert_eq!(ring(words[3..].iter().copied()).owner(key), Some(words[2]), "{line}");
         owners += 1;
     }
     assert_eq!(owners, 192);
 }
 
-/// With one participant beside a node, a token is a key whose successor belongs to another node only by chance; so each token is found as the place
-/// where ownership ends.
+/// Tokens are not exposed, so each is checked as a key. In a ring with a second member, a token must belong to its own
+/// node.
 #[test]
-fn tokens_are_those_that_alloys_rule_gives() {
+fn tokens_match_alloy() {
     let mut tokens = 0;
     for line in include_str!("vectors/ring.txt").lines().filter(|l| l.starts_with("token ")) {
         let words: Vec<&str> = line.split(' ').collect();
-        let token = u64::from_str_radix(words[3], 16).expect("a token");
+        let token = u64::from_str_radix(words[3], 16).expect("the token must be hexadecimal");
         let both = ring([words[1], "another member"]);
         assert_eq!(both.owner(token), Some(words[1]), "{line}");
         tokens += 1;
@@ -49,15 +49,19 @@ fn some_names() -> impl Strategy<Value = BTreeSet<String>> {
 
 proptest! {
     #[test]
-    fn every_node_computes_the_same_owner(names in some_names(), seed in any::<u64>(), keys in prop::collection::vec(any::<u64>(), 50)) {
+    fn every_node_computes_the_same_owner(
+        names in some_names(),
+        seed in any::<u64>(),
+        keys in prop::collection::vec(any::<u64>(), 50),
+    ) {
         let sorted = ring(names.iter().map(String::as_str));
-        let mut notified: Vec<&str> = names.iter().map(String::as_str).chain(names.first().map(String::as_str)).collect();
-        let turn = seed as usize % notified.len();
-        notified.rotate_left(turn);
-        let received_at = ring(notified);
-        prop_assert_eq!(sorted.version_hash(), received_at.version_hash());
+        let mut shuffled: Vec<&str> = names.iter().chain(names.first()).map(String::as_str).collect();
+        let turn = seed as usize % shuffled.len();
+        shuffled.rotate_left(turn);
+        let unsorted = ring(shuffled);
+        prop_assert_eq!(sorted.version_hash(), unsorted.version_hash());
         for key in keys {
-            prop_assert_eq!(sorted.owner(key), received_at.owner(key));
+            prop_assert_eq!(sorted.owner(key), unsorted.owner(key));
         }
     }
 

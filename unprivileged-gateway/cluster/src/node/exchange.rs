@@ -1,4 +1,4 @@
-//! Exchanges over streams: how a node joins, and how two members merge their states.
+//! Exchanges over streams, by which a node joins and two members merge their states.
 //!
 //! ```text
 //!     newcomer                        member
@@ -12,13 +12,13 @@
 //!       |<------------------------------|
 //! ```
 //!
-//! Members begin with `Compare(digest)`, which is nearly always answered by `Same`. If the answer shows that the peer lacks something, or considers
-//! the requester dead, a `Push` follows.
+//! Members begin with `Compare(digest)`, to which the response is nearly always `Same`. If the response shows that the
+//! peer lacks something, or considers the requester dead, a `Push` follows.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Member as Notified, Message};
+use foca::{Member as FocaMember, Message};
 
 use super::{Effect, Node};
 use crate::bytes::Reader;
@@ -28,31 +28,31 @@ use crate::id::Id;
 use crate::seal::{Kind, MessageHeader, Recipient, ReplayWindow};
 use crate::settings::EXCHANGE_BYTES_MAX;
 
-/// A request under way.
+/// An exchange that is waiting for a response.
 #[derive(Clone, Debug)]
 pub(super) struct PendingExchange {
     number: u64,
     pub(super) at: Duration,
-    /// The other's session; 0: not known.
+    /// The peer's session, or 0 if it is unknown.
     session: u64,
     cookie: u64,
-    /// Requests made in this exchange.
+    /// The number of requests sent in this exchange.
     rounds: u8,
-    /// A peer considers this member dead and this node does not: the answer decides.
+    /// The member, if a peer considers it dead and this node does not. The response decides.
     disputed: Option<Id>,
 }
 
 const ROUNDS_MAX: u8 = 5;
-/// Disputes that are settled concurrently; the others are left to the failure detector.
+/// The maximum number of concurrent disputes. Further ones are left to the failure detector.
 const DISPUTES_MAX: usize = 8;
 
 impl Node {
     /// Starts an exchange, unless one with this address is in progress.
     pub(super) fn start_exchange(&mut self, now: Duration, to: SocketAddr, kind: Kind) {
-        self.refute_dispute(now, to, kind, None);
+        self.start_exchange_with_dispute(now, to, kind, None);
     }
 
-    fn refute_dispute(&mut self, now: Duration, to: SocketAddr, kind: Kind, disputed: Option<Id>) {
+    fn start_exchange_with_dispute(&mut self, now: Duration, to: SocketAddr, kind: Kind, disputed: Option<Id>) {
         if self.left || to == self.me.addr || self.pending_exchanges.contains_key(&to) {
             return;
         }
@@ -70,16 +70,16 @@ impl Node {
             _ => Vec::new(),
         };
         let session = if kind == Kind::Hello { 0 } else { requested.session };
-        let request = self.close(kind, Recipient { session, request: 0 }, &body);
+        let request = self.seal_message(kind, Recipient { session, request: 0 }, &body);
         self.counters.exchanges_out += 1;
         self.counters.exchange_bytes_out += request.len() as u64;
         self.pending_exchanges
             .insert(to, PendingExchange { number: self.number, rounds: requested.rounds + 1, ..requested });
-        self.todo.push_back(Effect::Exchange { to, request });
+        self.effects.push_back(Effect::Exchange { to, request });
     }
 
-    /// The response to a request.
-    pub(super) fn answer(&mut self, now: Duration, request: &[u8]) -> Result<Vec<u8>, Refused> {
+    /// Returns the response to a request.
+    pub(super) fn respond(&mut self, now: Duration, request: &[u8]) -> Result<Vec<u8>, Refused> {
         if self.left {
             return Err(Refused::Left);
         }
@@ -93,14 +93,14 @@ impl Node {
             Kind::Hello => self.challenge(now, head.from),
             Kind::Compare if !self.peers.contains_key(&head.from) => self.challenge(now, head.from),
             Kind::Compare => {
-                self.tick_off(now, head)?;
+                self.check_replay(now, head)?;
                 let theirs = Reader(&body).u64().ok_or(Refused::Malformed)?;
                 self.handle_compare(theirs)
             }
-            Kind::Push => self.take_push(now, head, &body)?,
+            Kind::Push => self.handle_push(now, head, &body)?,
             _ => return Err(Refused::Format),
         };
-        Ok(self.close(kind, Recipient { session: head.from, request: head.number }, &body))
+        Ok(self.seal_message(kind, Recipient { session: head.from, request: head.number }, &body))
     }
 
     fn challenge(&self, now: Duration, session: u64) -> (Kind, Vec<u8>) {
@@ -116,7 +116,7 @@ impl Node {
         (Kind::State, [&mine.to_le_bytes()[..], &self.full_state()].concat())
     }
 
-    fn take_push(&mut self, now: Duration, head: MessageHeader, body: &[u8]) -> Result<(Kind, Vec<u8>), Refused> {
+    fn handle_push(&mut self, now: Duration, head: MessageHeader, body: &[u8]) -> Result<(Kind, Vec<u8>), Refused> {
         let mut r = Reader(body);
         let (cookie, theirs) = r.u64().zip(r.u64()).ok_or(Refused::Malformed)?;
         if !self.peers.contains_key(&head.from) && !self.cookies.verify(cookie, head.from, now) {
@@ -126,7 +126,7 @@ impl Node {
         let sender = entries.first().map(|e| *e.member.id()).filter(|id| id.session == head.from);
         let sender = sender.ok_or(Refused::Malformed)?;
         if self.peers.contains_key(&head.from) {
-            self.tick_off(now, head)?;
+            self.check_replay(now, head)?;
         } else {
             if self.foca.num_members() + 1 >= self.settings.members_max && !self.knows(sender.addr) {
                 return Err(Refused::Full);
@@ -138,13 +138,13 @@ impl Node {
         }
         self.store_view(now, head.from, &entries);
         self.merge(now, entries);
-        // Process the updates first: refuting a suspicion raises the incarnation that the response carries.
+        // Process the updates first, because refuting a suspicion raises the incarnation that the response carries.
         self.run_detector(now);
         Ok(self.handle_compare(theirs))
     }
 
-    /// Checks the answer to `requested`, and continues the exchange if necessary.
-    pub(super) fn take_answer(
+    /// Checks the response to `requested`, and continues the exchange if necessary.
+    pub(super) fn handle_response(
         &mut self,
         now: Duration,
         with: SocketAddr,
@@ -163,7 +163,7 @@ impl Node {
         }
         let body = self.open(head, Recipient { session: self.me.session, request: requested.number }, bytes)?;
         if head.from == self.me.session || self.peers.get(&head.from).is_some_and(|peer| peer.id.addr != with) {
-            // A seed can be a second address of a known member, or of this node: no need to contact it again.
+            // A seed can be a second address of a known member, or of this node, which need not be contacted again.
             self.seeds.retain(|seed| *seed != with);
             if head.from == self.me.session {
                 return Ok(());
@@ -182,7 +182,7 @@ impl Node {
             Kind::Same => {
                 let incarnation = r.u16().ok_or(Refused::Malformed)?;
                 if let Some(peer) = self.peers.get(&head.from) {
-                    self.apply(vec![Notified::new(peer.id, incarnation, foca::State::Alive)]);
+                    self.apply(vec![FocaMember::new(peer.id, incarnation, foca::State::Alive)]);
                 }
                 self.store_same_view(now, head.from);
                 false
@@ -200,7 +200,7 @@ impl Node {
         };
         self.mark_alive(now, head.from);
         if let Some(id) = requested.disputed.filter(|id| id.session == head.from) {
-            // A peer has wrongly declared it dead. It comes back under a new identity once it knows.
+            // A peer has wrongly declared this member dead. It rejoins under a new identity when it gets this message.
             self.send_message(id, Message::TurnUndead, Vec::new());
         }
         if again && requested.rounds < ROUNDS_MAX {
@@ -209,14 +209,14 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn not_answered(&mut self, now: Duration, with: SocketAddr, requested: &PendingExchange) {
+    pub(super) fn handle_no_response(&mut self, now: Duration, with: SocketAddr, requested: &PendingExchange) {
         if requested.session != 0 && requested.rounds == 1 {
-            // It may have restarted: then it cannot read what was meant for its former incarnation.
+            // The peer may have restarted, and then cannot read a message for its former incarnation.
             return self.request(with, Kind::Hello, PendingExchange { at: now, session: 0, ..requested.clone() });
         }
         self.counters.exchanges_failed += 1;
         if let Some(id) = requested.disputed {
-            self.apply(vec![Notified::down(id)]);
+            self.apply(vec![FocaMember::down(id)]);
         }
     }
 
@@ -227,7 +227,7 @@ impl Node {
         }
     }
 
-    fn tick_off(&mut self, now: Duration, head: MessageHeader) -> Result<(), Refused> {
+    fn check_replay(&mut self, now: Duration, head: MessageHeader) -> Result<(), Refused> {
         let peer = self.peers.get_mut(&head.from).ok_or(Refused::Foreign)?;
         let window = peer.window.get_or_insert_with(|| ReplayWindow::around(head.number));
         peer.received_at = now;
@@ -237,18 +237,19 @@ impl Node {
     /// Merges another member's state.
     pub(super) fn merge(&mut self, now: Duration, entries: Vec<Entry>) {
         self.counters.states_merged += 1;
-        let (mut news, mut newcomers) = (Vec::new(), 0);
-        for notified in entries.iter().map(|entry| &entry.member) {
-            if notified.state() == foca::State::Down && self.is_living(notified.id()) {
-                // After a partition each side considers the other dead. Gossip alone must not remove a member that can be probed directly.
+        let (mut updates, mut newcomers) = (Vec::new(), 0);
+        for update in entries.iter().map(|entry| &entry.member) {
+            if update.state() == foca::State::Down && self.is_living(update.id()) {
+                // After a partition each side considers the other dead. Gossip alone must not remove a member that can
+                // be probed directly.
                 if self.pending_exchanges.values().filter(|a| a.disputed.is_some()).count() < DISPUTES_MAX {
-                    self.refute_dispute(now, notified.id().addr, Kind::Push, Some(*notified.id()));
+                    self.start_exchange_with_dispute(now, update.id().addr, Kind::Push, Some(*update.id()));
                 }
-            } else if self.accepts_update(now, notified, &mut newcomers) {
-                news.push(notified.clone());
+            } else if self.accepts_update(now, update, &mut newcomers) {
+                updates.push(update.clone());
             }
         }
-        self.apply(news);
+        self.apply(updates);
         self.run_detector(now);
         for entry in entries {
             if let Some(info) = entry.info {
@@ -257,7 +258,7 @@ impl Node {
         }
     }
 
-    /// Self first, then all known members, the dead too.
+    /// Encodes this node, followed by all known members including the dead ones.
     fn full_state(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.my_entry().write(&mut out);

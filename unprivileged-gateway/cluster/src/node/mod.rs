@@ -1,7 +1,8 @@
-//! One member of the cluster: SWIM with suspicion, by `foca`, and a periodic exchange of the full state.
+//! One member of the cluster. It runs SWIM with suspicion, using `foca`, and periodically exchanges the full state.
 //!
-//! [`packet`] handles datagrams; an unanswered probe is repeated over a stream, so blocked UDP marks no member dead. [`exchange`]
-//! handles joins and state exchanges, [`peers`] names, states and conflicts, [`periodic`] the timers.
+//! [`packet`] handles datagrams. A probe that times out is repeated over a stream, so blocked UDP marks no member dead.
+//! [`exchange`] handles joins and state exchanges, [`peers`] handles names, states and conflicts, and [`periodic`] runs
+//! the timers.
 //!
 //! Limitation: both halves of a partitioned cluster scrape every target.
 
@@ -17,7 +18,7 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use foca::{AccumulatingRuntime, Foca, Member as Notified, NoCustomBroadcast};
+use foca::{AccumulatingRuntime, Foca, Member as FocaMember, NoCustomBroadcast};
 
 use crate::counters::{Counters, Refused};
 use crate::entry::MemberRecord;
@@ -34,16 +35,16 @@ use packet::Probe;
 use peers::Peer;
 use periodic::{JoinLimiter, Task};
 
-/// What the caller should do now.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send one datagram. It may be lost.
     Send { to: SocketAddr, bytes: Vec<u8> },
-    /// Open a stream, send the request, and hand the answer or the failure to [`Node::exchanged`], within about 2 s.
+    /// Open a stream, send the request, and pass the response or the error to [`Node::exchanged`] within about 2 s.
     Exchange { to: SocketAddr, request: Vec<u8> },
-    /// Members or their states have changed: read [`Node::members`] again.
+    /// Read [`Node::members`] again, because members or their states have changed.
     Changed,
-    /// A member has sent these reports: pass them to [`OrphanedLogs::receive`](crate::OrphanedLogs::receive).
+    /// Pass these reports from a member to [`OrphanedLogs::receive`](crate::OrphanedLogs::receive).
     Backlogs(Vec<BacklogReport>),
 }
 
@@ -53,25 +54,25 @@ pub struct Node {
     seal: Seal,
     cookies: JoinCookies,
     key: SessionKey,
-    /// Number of the last sealed message.
+    /// The number of the last sealed message.
     number: u64,
     me: Id,
     info: MemberRecord,
     since: Duration,
-    /// How often this node has refuted a suspicion, as far as announced.
+    /// The number of suspicions that this node has refuted, as last announced.
     incarnation: u16,
     foca: Foca<Id, Codec, Prng, NoCustomBroadcast>,
     out: AccumulatingRuntime<Id>,
     rng: Prng,
     probe: Option<Probe>,
-    /// By session. Has all members in `foca`'s list, and for half a minute the nodes that requested to join.
+    /// All members in `foca`'s list, and for half a minute the nodes that requested to join, by session.
     peers: BTreeMap<u64, Peer>,
-    /// Requests under way.
     pending_exchanges: BTreeMap<SocketAddr, PendingExchange>,
     seeds: Vec<SocketAddr>,
-    /// Expected members that are missing: since when, and when to retry.
+    /// The expected members that are missing, with the time since which they are missing and the time of the next
+    /// retry.
     missing: BTreeMap<SocketAddr, (Duration, Duration)>,
-    /// Sessions whose records have changed, and how often they are still to be gossiped.
+    /// The sessions whose records have changed, with the remaining number of transmissions.
     pending_gossip: BTreeMap<u64, u8>,
     /// The body of the last packet with backlogs, which is repeated with the departure.
     backlogs: Vec<u8>,
@@ -79,10 +80,10 @@ pub struct Node {
     gossiped: Duration,
     newcomers: JoinLimiter,
     timers: TimerQueue<Task>,
-    todo: VecDeque<Effect>,
+    effects: VecDeque<Effect>,
     changed: bool,
     /// The members at the last [`Effect::Changed`].
-    shown: Vec<MemberInfo>,
+    published: Vec<MemberInfo>,
     last_conflict_at: Duration,
     left: bool,
     counters: Counters,
@@ -90,16 +91,17 @@ pub struct Node {
 
 /// Each node that receives an update piggybacks it on this many messages.
 const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(9).unwrap();
-/// How many members receive one round of gossip, or help with a probe.
+/// The number of members that receive one round of gossip, or that help with a probe.
 const FAN_OUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 
-/// Far in the future, yet small enough to add to any time without overflow.
+/// A time far in the future that can still be added to any time without overflow.
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Node {
-    /// A member that knows no peer yet.
+    /// Creates a member that knows no peer yet.
     ///
-    /// `random` must come from the operating system: freshness and the seal depend on it. It is used in here only.
+    /// `random` must come from the operating system, because replay protection and the seal depend on it. It is used
+    /// only during this call.
     pub fn new(
         mut settings: Settings,
         me: MemberInfo,
@@ -119,7 +121,7 @@ impl Node {
             remove_down_after: None,
             max_packet_size: NonZeroUsize::new(PACKET_BYTES_MAX - OVERHEAD).expect("a packet is larger than its seal"),
             notify_down_members: true,
-            // Done by `periodic`, which sends nothing when there is nothing to gossip.
+            // The module `periodic` does these tasks, and sends nothing when there is nothing to gossip.
             periodic_announce: None,
             periodic_announce_to_down_members: None,
             periodic_gossip: None,
@@ -147,9 +149,9 @@ impl Node {
             gossiped: now,
             newcomers: JoinLimiter::full(now),
             timers: TimerQueue::new(),
-            todo: VecDeque::new(),
+            effects: VecDeque::new(),
             changed: false,
-            shown: vec![me],
+            published: vec![me],
             last_conflict_at: Duration::ZERO,
             left: false,
             counters: Counters::default(),
@@ -164,7 +166,7 @@ impl Node {
         self.timers.resumed(now);
         self.counters.packets_in += 1;
         self.counters.packet_bytes_in += bytes.len() as u64;
-        let outcome = self.take_packet(now, from, bytes);
+        let outcome = self.handle_packet(now, from, bytes);
         self.run_detector(now);
         outcome.map_err(|why| self.counters.refuse(why))
     }
@@ -174,32 +176,32 @@ impl Node {
         self.timers.resumed(now);
         self.counters.exchanges_in += 1;
         self.counters.exchange_bytes_in += request.len() as u64;
-        let answer = self.answer(now, request);
+        let response = self.respond(now, request);
         self.run_detector(now);
-        let answer = answer.map_err(|why| self.counters.refuse(why))?;
-        self.counters.exchange_bytes_out += answer.len() as u64;
-        Ok(answer)
+        let response = response.map_err(|why| self.counters.refuse(why))?;
+        self.counters.exchange_bytes_out += response.len() as u64;
+        Ok(response)
     }
 
-    /// A [`Effect::Exchange`] was answered, or failed.
-    pub fn exchanged(&mut self, now: Duration, with: SocketAddr, answer: Result<&[u8], String>) {
+    /// Handles the response to an [`Effect::Exchange`], or its failure.
+    pub fn exchanged(&mut self, now: Duration, with: SocketAddr, response: Result<&[u8], String>) {
         self.timers.resumed(now);
         if let Some(requested) = self.pending_exchanges.remove(&with) {
-            match answer {
+            match response {
                 Ok(bytes) => {
                     self.counters.exchange_bytes_in += bytes.len() as u64;
-                    if let Err(why) = self.take_answer(now, with, &requested, bytes) {
+                    if let Err(why) = self.handle_response(now, with, &requested, bytes) {
                         self.counters.refuse(why);
-                        self.not_answered(now, with, &requested);
+                        self.handle_no_response(now, with, &requested);
                     }
                 }
-                Err(_) => self.not_answered(now, with, &requested),
+                Err(_) => self.handle_no_response(now, with, &requested),
             }
         }
         self.run_detector(now);
     }
 
-    /// Does what is due. Call it at [`Node::next_deadline`]; earlier does no harm.
+    /// Runs the timers that are due. Call it at [`Node::next_deadline`]; an earlier call does no harm.
     pub fn tick(&mut self, now: Duration) {
         self.timers.resumed(now);
         while let Some(task) = self.timers.due(now) {
@@ -213,9 +215,9 @@ impl Node {
         self.timers.next().unwrap_or(NEVER)
     }
 
-    /// What to do now; `None`: nothing more.
+    /// Returns the next pending action.
     pub fn poll(&mut self) -> Option<Effect> {
-        self.todo.pop_front()
+        self.effects.pop_front()
     }
 
     /// Announces this node's new state to all members.
@@ -243,8 +245,8 @@ impl Node {
         }
     }
 
-    /// Looks for the cluster at these addresses (what a name resolved to), now and until each is a member. Each call
-    /// replaces the addresses of the last.
+    /// Contacts these seed addresses now, and keeps doing so until each is a member. Each call replaces the previous
+    /// seeds.
     pub fn join(&mut self, now: Duration, seeds: &[SocketAddr]) {
         if self.left {
             return;
@@ -252,11 +254,12 @@ impl Node {
         self.seeds = seeds.iter().map(|s| SocketAddr::new(s.ip().to_canonical(), s.port())).collect();
         self.seeds.retain(|seed| *seed != self.me.addr);
         self.seeds.truncate(self.settings.members_max);
-        self.look_for_seeds(now);
+        self.contact_seeds(now);
         self.run_detector(now);
     }
 
-    /// Announces the departure to all members. Continue calling [`Node::tick`] for [`Node::LEAVE_DURATION`]: it is reported five times.
+    /// Announces the departure to all members. Continue calling [`Node::tick`] for [`Node::LEAVE_DURATION`], because it
+    /// is sent five times.
     pub fn leave(&mut self, now: Duration) {
         if !self.left {
             self.announce_leave(now);
@@ -271,7 +274,7 @@ impl Node {
         &self.counters
     }
 
-    /// Records held in memory, all kinds together. At most about a dozen for each of [`Settings::members_max`].
+    /// The number of entries in all of the node's tables. It is at most about a dozen times [`Settings::members_max`].
     pub fn tracked_count(&self) -> usize {
         self.peers.len()
             + self.pending_exchanges.len()
@@ -279,20 +282,20 @@ impl Node {
             + self.missing.len()
             + self.pending_gossip.len()
             + self.timers.len()
-            + self.todo.len()
+            + self.effects.len()
             + self.foca.iter_membership_state().len()
             + self.foca.updates_backlog()
     }
 
     /// Seals an outgoing message.
-    fn close(&mut self, kind: Kind, to: Recipient, body: &[u8]) -> Vec<u8> {
+    fn seal_message(&mut self, kind: Kind, to: Recipient, body: &[u8]) -> Vec<u8> {
         self.number += 1;
-        self.seal.close(&self.key, MessageHeader { kind, from: self.me.session, number: self.number }, to, body)
+        self.seal.seal_message(&self.key, MessageHeader { kind, from: self.me.session, number: self.number }, to, body)
     }
 
     /// Passes member updates to the failure detector.
-    fn apply(&mut self, news: Vec<Notified<Id>>) {
-        if self.foca.apply_many(news.into_iter(), true, &mut self.out).is_err() {
+    fn apply(&mut self, updates: Vec<FocaMember<Id>>) {
+        if self.foca.apply_many(updates.into_iter(), true, &mut self.out).is_err() {
             self.counters.faults += 1;
         }
     }

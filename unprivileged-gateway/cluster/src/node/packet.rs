@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Header, Member as Notified, Message, OwnedNotification as Note, Timer};
+use foca::{Header, Member as FocaMember, Message, OwnedNotification as Notification, Timer};
 
 use super::periodic::{RECHECKS, Task};
 use super::{Effect, Node};
@@ -24,7 +24,7 @@ pub(super) struct Probe {
 }
 
 impl Node {
-    pub(super) fn take_packet(&mut self, now: Duration, from: SocketAddr, bytes: &[u8]) -> Result<(), Refused> {
+    pub(super) fn handle_packet(&mut self, now: Duration, from: SocketAddr, bytes: &[u8]) -> Result<(), Refused> {
         if self.left {
             return Err(Refused::Left);
         }
@@ -34,13 +34,13 @@ impl Node {
         let head = self.seal.head(bytes, self.me.session)?;
         let to = Recipient { session: self.me.session, request: 0 };
         let Some(peer) = self.peers.get_mut(&head.from) else {
-            // An unknown member, or a replayed packet: only an exchange can distinguish them.
+            // This is an unknown member or a replayed packet. Only an exchange can distinguish them.
             self.seal.open(&self.seal.session(head.from), head, to, bytes)?;
             if self.newcomers.take(now) {
-                // Over HTTP `from` is no listener's address: then a known member is queried.
+                // Over HTTP, `from` is not a listener's address, so a known member is queried instead.
                 let known = self.knows(from) || self.seeds.contains(&from);
-                let whom = if known { Some(from) } else { self.random_alive_peer() };
-                whom.into_iter().for_each(|to| self.start_exchange(now, to, Kind::Push));
+                let target = if known { Some(from) } else { self.random_alive_peer() };
+                target.into_iter().for_each(|to| self.start_exchange(now, to, Kind::Push));
             }
             return Err(Refused::Foreign);
         };
@@ -51,7 +51,7 @@ impl Node {
         peer.received_at = now;
         let id = peer.id;
         match head.kind {
-            Kind::Swim => self.take_swim(now, id, &body),
+            Kind::Swim => self.handle_swim(now, id, &body),
             Kind::News => {
                 let entries = Entry::read_all(Reader(&body)).ok_or(Refused::Malformed)?;
                 self.counters.state_changes += 1;
@@ -60,29 +60,29 @@ impl Node {
             }
             Kind::Backlogs => {
                 let reports = BacklogReport::read_all(Reader(&body)).ok_or(Refused::Malformed)?;
-                self.todo.push_back(Effect::Backlogs(reports));
+                self.effects.push_back(Effect::Backlogs(reports));
                 Ok(())
             }
             _ => Err(Refused::Format),
         }
     }
 
-    fn take_swim(&mut self, now: Duration, from: Id, body: &[u8]) -> Result<(), Refused> {
+    fn handle_swim(&mut self, now: Duration, from: Id, body: &[u8]) -> Result<(), Refused> {
         let mut swim = Swim::unpack(body, from, self.me).ok_or(Refused::Malformed)?;
         if let Message::Ack(number) = swim.header.message {
-            self.take_ack(now, from, number);
+            self.handle_ack(now, from, number);
         }
         let own_departure =
-            |notified: &Notified<Id>| notified.id().session == from.session && notified.state() == foca::State::Down;
+            |update: &FocaMember<Id>| update.id().session == from.session && update.state() == foca::State::Down;
         if swim.updates.iter().any(own_departure) {
             self.peers.entry(from.session).and_modify(|peer| peer.left = true);
         }
         let mut newcomers = 0;
-        swim.updates.retain(|notified| self.accepts_update(now, notified, &mut newcomers));
+        swim.updates.retain(|update| self.accepts_update(now, update, &mut newcomers));
         self.foca.handle_data(&swim.to_foca(), &mut self.out).map_err(|_| Refused::Malformed)
     }
 
-    fn take_ack(&mut self, now: Duration, from: Id, number: u8) {
+    fn handle_ack(&mut self, now: Duration, from: Id, number: u8) {
         let Some(probe) = self.probe.take_if(|p| p.to.session == from.session && p.number == number) else { return };
         self.counters.health = self.counters.health.saturating_sub(1);
         if let Some(peer) = self.peers.get_mut(&from.session) {
@@ -91,12 +91,12 @@ impl Node {
         }
     }
 
-    /// Has the member that was probed not answered yet?
+    /// Whether the ack from the probed member is still outstanding.
     pub(super) fn awaits_ack(&self, probed: &Id) -> bool {
         self.probe.as_ref().is_some_and(|probe| probe.to == *probed)
     }
 
-    /// An exchange has shown that this member is alive; that counts as the ack of a probe.
+    /// Records that an exchange has shown a member to be alive. That counts as the ack of a probe.
     pub(super) fn mark_alive(&mut self, now: Duration, session: u64) {
         self.peers.entry(session).and_modify(|peer| peer.received_at = now);
         if let Some(probe) = self.probe.take_if(|probe| probe.to.session == session) {
@@ -109,19 +109,21 @@ impl Node {
         }
     }
 
-    /// Whether this update may go to the failure detector. `newcomers`: the number of unknown members passed to it together with this one.
-    pub(super) fn accepts_update(&mut self, now: Duration, notified: &Notified<Id>, newcomers: &mut usize) -> bool {
-        let id = notified.id();
+    /// Whether this update may be passed to the failure detector. `newcomers` counts the unknown members in the same
+    /// batch.
+    pub(super) fn accepts_update(&mut self, now: Duration, update: &FocaMember<Id>, newcomers: &mut usize) -> bool {
+        let id = update.id();
         if id.addr == self.me.addr {
             if id.session != self.me.session && foca::Identity::win_addr_conflict(id, &self.me) {
-                // This node restarted with a clock that went backwards: other members consider it the older incarnation.
+                // This node restarted with a clock that went backwards, so other members consider it the older
+                // incarnation.
                 self.reclaim_address(now, id.start);
             }
             return *id == self.me;
         }
-        let known = self.foca.iter_membership_state().find(|known| known.id().addr == id.addr).map(Notified::state);
+        let known = self.foca.iter_membership_state().find(|known| known.id().addr == id.addr).map(FocaMember::state);
         // A member that was declared dead and returns counts towards the limit again.
-        let returns = known == Some(foca::State::Down) && notified.state() != foca::State::Down;
+        let returns = known == Some(foca::State::Down) && update.state() != foca::State::Down;
         if known.is_some() && !returns {
             return true;
         }
@@ -129,12 +131,13 @@ impl Node {
         if !has_space {
             self.counters.refuse(Refused::Full);
         }
-        let comes = has_space && notified.state() != foca::State::Down;
-        *newcomers += usize::from(comes);
-        comes
+        let is_admitted = has_space && update.state() != foca::State::Down;
+        *newcomers += usize::from(is_admitted);
+        is_admitted
     }
 
-    /// At most once a second, so that two nodes that claim one address do not flood the cluster.
+    /// Takes a newer identity than `start`. This happens at most once per second, so that two nodes that claim one
+    /// address do not flood the cluster.
     fn reclaim_address(&mut self, now: Duration, start: u64) {
         if now >= self.last_conflict_at {
             self.last_conflict_at = now + Duration::from_secs(1);
@@ -145,7 +148,7 @@ impl Node {
         }
     }
 
-    /// This node continues under a new identity.
+    /// Switches this node to a new identity.
     fn renewed(&mut self, id: Id) {
         self.me = id;
         self.incarnation = 0;
@@ -157,8 +160,8 @@ impl Node {
     /// Runs the failure detector's actions until none is left.
     pub(super) fn run_detector(&mut self, now: Duration) {
         loop {
-            if let Some(note) = self.out.to_notify() {
-                self.handle_notification(now, note);
+            if let Some(notification) = self.out.to_notify() {
+                self.handle_notification(now, notification);
             } else if let Some((after, timer)) = self.out.to_schedule() {
                 if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
                     for part in 1..=RECHECKS {
@@ -176,14 +179,14 @@ impl Node {
         self.publish_changes();
     }
 
-    fn handle_notification(&mut self, now: Duration, note: Note<Id>) {
+    fn handle_notification(&mut self, now: Duration, notification: Notification<Id>) {
         self.changed = true;
-        match note {
-            Note::MemberUp(id) => {
+        match notification {
+            Notification::MemberUp(id) => {
                 self.counters.joined += 1;
                 self.add_peer(now, id);
             }
-            Note::Rename(before, id) => {
+            Notification::Rename(before, id) => {
                 self.counters.updated += 1;
                 // A restarted node keeps its record until it announces a new one.
                 let info = self.peers.get(&before.session).and_then(|peer| peer.info.clone());
@@ -192,12 +195,12 @@ impl Node {
                     peer.info = info.map(|info| MemberRecord { time: 0, ..info });
                 }
             }
-            Note::MemberDown(id) => {
+            Notification::MemberDown(id) => {
                 self.counters.left += 1;
                 self.peers.entry(id.session).and_modify(|peer| peer.down_since = Some(now));
             }
-            Note::Rejoin(id) => self.renewed(id),
-            Note::Active | Note::Idle | Note::Defunct => {}
+            Notification::Rejoin(id) => self.renewed(id),
+            Notification::Active | Notification::Idle | Notification::Defunct => {}
         }
     }
 
@@ -210,25 +213,24 @@ impl Node {
         if let Message::Ping(number) = swim.header.message {
             self.probe = Some(Probe { to, number, at: now });
         }
-        // A node that has changed its identity declares the old one dead. Announced like that, others would drop us for a moment.
-        let mine = Notified::new(self.me, self.incarnation, foca::State::Alive);
-        for notified in
-            swim.updates.iter_mut().filter(|notified| notified.id().session == self.me.session && !self.left)
-        {
-            *notified = mine.clone();
+        // After an identity change, foca declares the old identity dead. Sending that would make others drop this node
+        // briefly.
+        let mine = FocaMember::new(self.me, self.incarnation, foca::State::Alive);
+        for update in swim.updates.iter_mut().filter(|update| update.id().session == self.me.session && !self.left) {
+            *update = mine.clone();
         }
         self.send(to, Kind::Swim, &swim.pack());
     }
 
-    pub(super) fn send_message(&mut self, to: Id, message: Message<Id>, updates: Vec<Notified<Id>>) {
+    pub(super) fn send_message(&mut self, to: Id, message: Message<Id>, updates: Vec<FocaMember<Id>>) {
         let header = Header { src: self.me, src_incarnation: self.incarnation, dst: to, message };
         self.send(to, Kind::Swim, &Swim { header, updates }.pack());
     }
 
     pub(super) fn send(&mut self, to: Id, kind: Kind, body: &[u8]) {
-        let bytes = self.close(kind, Recipient { session: to.session, request: 0 }, body);
+        let bytes = self.seal_message(kind, Recipient { session: to.session, request: 0 }, body);
         self.counters.packets_out += 1;
         self.counters.packet_bytes_out += bytes.len() as u64;
-        self.todo.push_back(Effect::Send { to: to.addr, bytes });
+        self.effects.push_back(Effect::Send { to: to.addr, bytes });
     }
 }

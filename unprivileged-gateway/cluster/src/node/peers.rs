@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::Member as Notified;
+use foca::Member as FocaMember;
 use xxhash_rust::xxh64::xxh64;
 
 use super::{Effect, Node, TRANSMISSIONS};
@@ -19,24 +19,24 @@ use crate::seal::{Kind, ReplayWindow, SessionKey};
 pub(super) struct Peer {
     pub(super) id: Id,
     pub(super) key: SessionKey,
-    /// `None`: known from other members only; nothing was received from it yet.
+    /// The replay window, or `None` if the peer is only known from other members.
     pub(super) window: Option<ReplayWindow>,
     pub(super) info: Option<MemberRecord>,
     pub(super) rtt: Option<Duration>,
     pub(super) since: Duration,
-    /// When anything came from it that was sealed for this node.
+    /// The time of the last authentic message from the peer.
     pub(super) received_at: Duration,
     pub(super) down_since: Option<Duration>,
-    /// It has announced its departure and is not contacted again.
+    /// Whether the peer has announced its departure. It is then not contacted again.
     pub(super) left: bool,
     view: Option<PeerView>,
 }
 
 /// Up to this cluster size updates go to all members directly; above it they are gossiped.
-const STRAIGHT_MAX: usize = 32;
+const DIRECT_BROADCAST_MAX: usize = 32;
 
 impl Node {
-    /// Members as this node sees them, itself included, sorted by name. Those whose record has not arrived are left out.
+    /// Returns the members, including this node, sorted by name. Those whose record has not arrived are omitted.
     pub fn members(&self) -> Vec<Member> {
         let info = self.info.info(self.me);
         let mut all = vec![Member { info, is_self: true, rtt: None, since: self.since }];
@@ -63,8 +63,8 @@ impl Node {
 
     /// The address of an older member with this node's name. While there is one, this node owns nothing.
     pub fn conflict(&self) -> Option<SocketAddr> {
-        let namesakes = self.living().filter(|id| self.record_of(id).is_some_and(|info| info.name == self.info.name));
-        namesakes
+        let same_name = self.living().filter(|id| self.record_of(id).is_some_and(|info| info.name == self.info.name));
+        same_name
             .map(|id| (id.start, id.addr))
             .min()
             .filter(|oldest| *oldest < (self.me.start, self.me.addr))
@@ -80,7 +80,6 @@ impl Node {
         self.living().any(|living| living == *id)
     }
 
-    /// A random live member.
     pub(super) fn random_alive_peer(&mut self) -> Option<SocketAddr> {
         let all: Vec<Id> = self.living().collect();
         self.rng.sample(all, 1).first().map(|id| id.addr)
@@ -138,7 +137,7 @@ impl Node {
         self.changed = true;
     }
 
-    /// Own record: later than anything received, and to be gossiped.
+    /// Gives this node's record a later time than any received, and queues it for gossip.
     pub(super) fn update_own_record(&mut self) {
         self.counters.lamport = self.counters.lamport.max(self.info.time).saturating_add(1);
         self.info.time = self.counters.lamport;
@@ -147,7 +146,7 @@ impl Node {
     }
 
     pub(super) fn broadcast_to_all(&mut self) {
-        if self.foca.num_members() <= STRAIGHT_MAX {
+        if self.foca.num_members() <= DIRECT_BROADCAST_MAX {
             let mut body = Vec::new();
             self.my_entry().write(&mut body);
             let all: Vec<Id> = self.living().collect();
@@ -157,16 +156,17 @@ impl Node {
     }
 
     pub(super) fn my_entry(&self) -> Entry {
-        let member = Notified::new(self.me, self.incarnation, foca::State::Alive);
+        let member = FocaMember::new(self.me, self.incarnation, foca::State::Alive);
         Entry { member, info: Some(self.info.clone()) }
     }
 
-    pub(super) fn entry(&self, member: &Notified<Id>) -> Entry {
+    pub(super) fn entry(&self, member: &FocaMember<Id>) -> Entry {
         let info = self.record_of(member.id()).filter(|_| member.state() != foca::State::Down);
         Entry { member: member.clone(), info: info.cloned() }
     }
 
-    /// Equal on two members exactly when they see the same members with the same records. Dead members are excluded: some nodes forget them sooner.
+    /// Returns a hash that is equal on two members exactly when they see the same members with the same records. Dead
+    /// members are excluded, because some nodes forget them sooner.
     pub(super) fn digest(&self) -> u64 {
         let mut all: Vec<(Id, u64)> = self.living().map(|id| (id, self.record_of(&id).map_or(0, |c| c.time))).collect();
         all.push((self.me, self.info.time));
@@ -182,10 +182,10 @@ impl Node {
     /// Emits [`Effect::Changed`] if [`Node::members`] has changed.
     pub(super) fn publish_changes(&mut self) {
         if std::mem::take(&mut self.changed) {
-            let shown: Vec<MemberInfo> = self.members().into_iter().map(|member| member.info).collect();
-            if shown != self.shown {
-                self.shown = shown;
-                self.todo.push_back(Effect::Changed);
+            let published: Vec<MemberInfo> = self.members().into_iter().map(|member| member.info).collect();
+            if published != self.published {
+                self.published = published;
+                self.effects.push_back(Effect::Changed);
             }
         }
     }
@@ -197,7 +197,7 @@ impl Node {
         self.keep_view(now, session, members.collect());
     }
 
-    /// The other member sees what this one sees.
+    /// Stores this node's view as that of a member whose digest is equal.
     pub(super) fn store_same_view(&mut self, now: Duration, session: u64) {
         let members = self.members().into_iter().map(|member| (member.info.name, member.info.state));
         self.keep_view(now, session, members.collect());
@@ -212,8 +212,8 @@ impl Node {
         }
     }
 
-    /// Removes nodes that are in no list any more. Nodes whose join was refused stay until their cookie expires, so that a replay of their request is
-    /// still detected.
+    /// Removes nodes that are in no list any more. Nodes whose join was refused stay until their cookie expires, so
+    /// that a replay of their request is still detected.
     pub(super) fn remove_unlisted_peers(&mut self, now: Duration) {
         let listed: BTreeMap<u64, ()> = self.foca.iter_membership_state().map(|m| (m.id().session, ())).collect();
         let fresh = |peer: &Peer| now < peer.since + Duration::from_secs(30);

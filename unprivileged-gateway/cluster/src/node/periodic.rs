@@ -1,9 +1,9 @@
-//! A node's timers; each runs only while it has work.
+//! A node's timers. Each runs only while it has work.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Member as Notified, Message, Timer};
+use foca::{Member as FocaMember, Message, Timer};
 
 use super::{Effect, FAN_OUT, Node};
 use crate::id::Id;
@@ -27,37 +27,37 @@ pub(super) enum Task {
     AnnounceLeave(Vec<Id>),
 }
 
-/// Probes of a suspect over a stream, spread evenly over the suspicion timeout.
+/// The number of probes of a suspect over a stream. They are spread evenly over the suspicion timeout.
 pub(super) const RECHECKS: u32 = 2;
 
-const TIDY_EVERY: Duration = Duration::from_secs(1);
+const CLEANUP_EVERY: Duration = Duration::from_secs(1);
 /// How long dead members are retried.
-const LOOK_FOR: Duration = Duration::from_secs(3600);
-/// Addresses that `join` tries concurrently; the others follow one a second.
+const RETRY_DEAD_FOR: Duration = Duration::from_secs(3600);
+/// The number of addresses that `join` tries concurrently. The others follow at one per second.
 const CONCURRENT_SEEDS: usize = 5;
-/// A backstop: the caller should report a failed exchange long before.
+/// A fallback timeout. The caller should report a failed exchange long before it.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limits the rate of joins: 32 in a burst, 4 a second.
+/// Limits joins to 4 per second, with bursts of 32.
 pub(super) struct JoinLimiter {
     left: u32,
     filled: Duration,
 }
 
-const BUCKET: u32 = 32;
-const DROP_EVERY: Duration = Duration::from_millis(250);
+const BURST: u32 = 32;
+const REFILL_EVERY: Duration = Duration::from_millis(250);
 
 impl JoinLimiter {
     pub(super) fn full(now: Duration) -> JoinLimiter {
-        JoinLimiter { left: BUCKET, filled: now }
+        JoinLimiter { left: BURST, filled: now }
     }
 
     pub(super) fn take(&mut self, now: Duration) -> bool {
-        while self.left < BUCKET && now >= self.filled + DROP_EVERY {
+        while self.left < BURST && now >= self.filled + REFILL_EVERY {
             self.left += 1;
-            self.filled += DROP_EVERY;
+            self.filled += REFILL_EVERY;
         }
-        if self.left == BUCKET {
+        if self.left == BURST {
             self.filled = now;
         }
         let some = self.left > 0;
@@ -68,7 +68,7 @@ impl JoinLimiter {
 
 impl Node {
     pub(super) fn schedule_tasks(&mut self, now: Duration) {
-        self.timers.add(now + TIDY_EVERY, Task::Cleanup);
+        self.timers.add(now + CLEANUP_EVERY, Task::Cleanup);
         self.timers.add(now + self.settings.sync_every, Task::Sync);
     }
 
@@ -78,7 +78,7 @@ impl Node {
             _ if self.left => {}
             Task::Detect(timer) => self.detect(now, timer),
             Task::ProbeOverStream(addr) => {
-                let suspected = |m: &&Notified<Id>| m.id().addr == addr && m.state() == foca::State::Suspect;
+                let suspected = |m: &&FocaMember<Id>| m.id().addr == addr && m.state() == foca::State::Suspect;
                 let suspect = self.foca.iter_members().find(suspected).cloned();
                 if let Some(suspect) = suspect {
                     self.send_message(*suspect.id(), Message::Gossip, vec![suspect]);
@@ -97,7 +97,7 @@ impl Node {
                 }
             }
             Task::Cleanup => {
-                self.timers.add(now + TIDY_EVERY, Task::Cleanup);
+                self.timers.add(now + CLEANUP_EVERY, Task::Cleanup);
                 self.forget(now);
                 self.retry_missing(now);
             }
@@ -112,7 +112,7 @@ impl Node {
             self.start_exchange(now, probed_id.addr, Kind::Push);
         }
         if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
-            // It has restarted, or a packet arrived after all: that outweighs a missed probe.
+            // A restart, or a packet that arrived meanwhile, outweighs a missed probe.
             let received_at = self.peers.get(&member_id.session).map_or(Duration::ZERO, |peer| peer.received_at);
             if !self.is_living(member_id) || received_at + self.settings.suspect_for > now {
                 return;
@@ -139,7 +139,7 @@ impl Node {
         }
         let all = self.living().collect();
         for to in self.rng.sample(all, FAN_OUT.get()) {
-            let body = self.some_news();
+            let body = self.encode_pending_gossip();
             if !body.is_empty() {
                 self.counters.broadcasts += 1;
                 self.send(to, Kind::News, &body);
@@ -147,8 +147,8 @@ impl Node {
         }
     }
 
-    /// The updates that fit one packet, the least often sent first.
-    fn some_news(&mut self) -> Vec<u8> {
+    /// Encodes the updates that fit into one packet, starting with the least often sent.
+    fn encode_pending_gossip(&mut self) -> Vec<u8> {
         let mut sessions: Vec<(u8, u64)> =
             self.pending_gossip.iter().map(|(session, left)| (*left, *session)).collect();
         sessions.sort_unstable_by(|a, b| b.cmp(a));
@@ -173,25 +173,26 @@ impl Node {
         body
     }
 
-    pub(super) fn look_for_seeds(&mut self, now: Duration) {
+    pub(super) fn contact_seeds(&mut self, now: Duration) {
         let missing = self.seeds.iter().copied().filter(|seed| !self.living().any(|id| id.addr == *seed)).collect();
         for seed in self.rng.sample(missing, CONCURRENT_SEEDS) {
             self.start_exchange(now, seed, Kind::Push);
         }
     }
 
-    /// Retries a few at a time, less often the longer they are missing: a partition heals within seconds, and a machine that is off costs an
-    /// occasional packet.
+    /// Retries a few missing members at a time, less often the longer they are missing. A partition thus heals within
+    /// seconds, and a machine that is off costs an occasional packet.
     fn retry_missing(&mut self, now: Duration) {
-        let gone = |id: &Id| {
+        let is_abandoned = |id: &Id| {
             let peer = self.peers.get(&id.session);
             peer.is_none_or(|p| {
                 p.left
-                    || p.down_since.is_some_and(|down| down + LOOK_FOR < now)
+                    || p.down_since.is_some_and(|down| down + RETRY_DEAD_FOR < now)
                     || p.info.as_ref().is_some_and(|info| info.state == MemberState::Terminating)
             })
         };
-        let dead = self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down && !gone(m.id()));
+        let dead =
+            self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down && !is_abandoned(m.id()));
         let mut missing: Vec<SocketAddr> = self.seeds.iter().copied().chain(dead.map(|m| m.id().addr)).collect();
         missing.retain(|addr| !self.living().any(|id| id.addr == *addr));
         self.missing.retain(|addr, _| missing.contains(addr));
@@ -200,19 +201,20 @@ impl Node {
         }
         let mut due: Vec<SocketAddr> =
             self.missing.iter().filter(|(_, (_, next))| *next <= now).map(|(a, _)| *a).collect();
-        // Live members whose record has not arrived yet.
+        // Live members are contacted too if their record has not arrived yet.
         due.extend(
             self.living().filter(|id| self.peers.get(&id.session).is_none_or(|p| p.info.is_none())).map(|id| id.addr),
         );
         for (place, addr) in self.rng.sample(due, FAN_OUT.get()).into_iter().enumerate() {
             if let Some((since, next)) = self.missing.get_mut(&addr) {
                 let pause = (now - *since) / 60;
-                *next = now + pause.clamp(TIDY_EVERY / 2, Duration::from_secs(15));
+                *next = now + pause.clamp(CLEANUP_EVERY / 2, Duration::from_secs(15));
             }
             let dead =
                 self.foca.iter_membership_state().find(|m| m.id().addr == addr && m.state() == foca::State::Down);
             if let Some(id) = dead.map(|member| *member.id()) {
-                // If it is running, it learns of the suspicion from the answer: that is quicker than a stream that waits for its timeout.
+                // If the member is running, this makes it learn that it is considered dead sooner than a stream that
+                // has to time out.
                 self.send_message(id, Message::Gossip, Vec::new());
             }
             if place == 0 {
@@ -221,7 +223,8 @@ impl Node {
         }
     }
 
-    /// Dead members are kept, so that stale gossip cannot revive them, until they outnumber the member limit.
+    /// Removes expired state. Dead members are kept until they exceed the member limit, so that stale gossip cannot
+    /// revive them.
     fn forget(&mut self, now: Duration) {
         let mut dead: Vec<(Duration, Id)> = Vec::new();
         for member in self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down) {
@@ -247,9 +250,10 @@ impl Node {
         self.missing.clear();
         self.pending_gossip.clear();
         // Pending requests and updates are discarded.
-        self.todo.retain(|todo| !matches!(todo, Effect::Exchange { .. }));
+        self.effects.retain(|effect| !matches!(effect, Effect::Exchange { .. }));
         self.send_departure(&all);
-        // In a cluster of two no peer relays the announcement: at 5 % loss, all five copies are lost once in three million departures.
+        // In a cluster of two no peer relays the announcement. At 5 % loss, all five copies are lost once in three
+        // million departures.
         for part in 1..=4 {
             self.timers.add(now + Node::LEAVE_DURATION * part / 4, Task::AnnounceLeave(all.clone()));
         }
@@ -258,7 +262,7 @@ impl Node {
     fn send_departure(&mut self, all: &[Id]) {
         self.send_backlogs(all);
         for to in all {
-            let own_departure = Notified::new(self.me, self.incarnation, foca::State::Down);
+            let own_departure = FocaMember::new(self.me, self.incarnation, foca::State::Down);
             self.send_message(*to, Message::Gossip, vec![own_departure]);
         }
         self.counters.broadcasts += 1;

@@ -1,4 +1,4 @@
-//! Invalid messages from a member that has the cluster key.
+//! Tests invalid messages from a member that has the cluster key.
 
 use std::collections::BTreeSet;
 
@@ -26,19 +26,19 @@ fn node(n: u8) -> Node {
     Node::new(settings, info, move || rng.next_u64(), NOW)
 }
 
-/// Carries exchanges until none is pending.
+/// Joins `a` to `b`, delivering exchanges until none is pending.
 fn join(a: &mut Node, b: &mut Node) {
     a.join(NOW, &[b.me.addr]);
-    while let Some(todo) = a.poll() {
-        if let Effect::Exchange { to, request } = todo {
-            let answer = b.exchange(NOW, a.me.addr, &request).expect("an answer");
-            a.exchanged(NOW, to, Ok(&answer));
+    while let Some(effect) = a.poll() {
+        if let Effect::Exchange { to, request } = effect {
+            let response = b.exchange(NOW, a.me.addr, &request).expect("the request must be accepted");
+            a.exchanged(NOW, to, Ok(&response));
         }
     }
     assert_eq!((a.members().len(), b.members().len()), (2, 2));
 }
 
-/// Bodies of every kind, as real members write them.
+/// Returns bodies of every kind, as real members write them.
 fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
     let third = Id { addr: SocketAddr::from(([10, 0, 0, 77], 1)), start: 5, session: 6 };
     let (n, probe_number) = (1, 1);
@@ -55,7 +55,7 @@ fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
         foca::Message::Broadcast,
         foca::Message::TurnUndead,
     ];
-    let updates = vec![Notified::new(third, 0, foca::State::Alive), Notified::new(b.me, 0, foca::State::Suspect)];
+    let updates = vec![FocaMember::new(third, 0, foca::State::Alive), FocaMember::new(b.me, 0, foca::State::Suspect)];
     let swim = |message| {
         let header = foca::Header { src: a.me, src_incarnation: 0, dst: b.me, message };
         (Kind::Swim, Swim { header, updates: updates.clone() }.pack())
@@ -88,14 +88,14 @@ fn invalid_messages_from_a_member_break_nothing() {
                 _ => body.iter_mut().skip(at).take(1).for_each(|byte| *byte = rng.next_u64() as u8),
             }
         }
-        let bytes = a.close(kind, Recipient { session: b.me.session, request: 0 }, &body);
+        let bytes = a.seal_message(kind, Recipient { session: b.me.session, request: 0 }, &body);
         let outcome = match kind {
             Kind::Swim | Kind::News => b.packet(now, a.me.addr, &bytes).err(),
             _ => b.exchange(now, a.me.addr, &bytes).err(),
         };
         seen.insert(outcome.map(Refused::reason));
-        while let Some(todo) = b.poll() {
-            if let Effect::Exchange { to, .. } = todo {
+        while let Some(effect) = b.poll() {
+            if let Effect::Exchange { to, .. } = effect {
                 b.exchanged(now, to, Err("no member there".into()));
             }
         }
@@ -103,7 +103,7 @@ fn invalid_messages_from_a_member_break_nothing() {
         b.tick(now);
         assert!(
             b.members().len() <= 10 && b.tracked_count() < 400,
-            "{} members, {} held",
+            "{} members, {} tracked entries",
             b.members().len(),
             b.tracked_count()
         );
@@ -112,15 +112,14 @@ fn invalid_messages_from_a_member_break_nothing() {
     assert_eq!(b.counters.faults, 0);
 }
 
-/// Both decoders of a packet agree on what the encoders wrote.
 #[test]
 fn a_message_is_unchanged_by_encoding_and_decoding() {
     let (a, b) = (node(1), node(2));
     for (kind, body) in bodies(&a, &b).into_iter().filter(|(kind, _)| *kind == Kind::Swim) {
-        let swim = Swim::unpack(&body, a.me, b.me).expect("a real message");
+        let swim = Swim::unpack(&body, a.me, b.me).expect("the message must be valid");
         assert_eq!(swim.pack(), body, "{kind:?}");
-        let carries = Swim::of_foca(&swim.to_foca()).expect("a real message");
-        assert_eq!(carries.header, swim.header);
+        let decoded = Swim::of_foca(&swim.to_foca()).expect("the message must be valid");
+        assert_eq!(decoded.header, swim.header);
     }
 }
 
@@ -131,12 +130,12 @@ fn a_message_for_an_earlier_incarnation_does_not_end_this_one() {
     let before = b.me;
     a.send_message(before, foca::Message::TurnUndead, Vec::new());
     a.send_message(before, foca::Message::TurnUndead, Vec::new());
-    while let Some(todo) = a.poll() {
-        if let Effect::Send { bytes, .. } = todo {
+    while let Some(effect) = a.poll() {
+        if let Effect::Send { bytes, .. } = effect {
             let _ = b.packet(NOW, a.me.addr, &bytes);
         }
     }
-    assert_eq!(Some(b.me), before.renew(), "renewed once, not twice");
+    assert_eq!(Some(b.me), before.renew(), "the identity must be renewed only once");
 }
 
 #[test]
@@ -150,22 +149,22 @@ fn a_clock_that_went_backwards_does_not_keep_a_node_out() {
     assert!(again.me.start > b.me.start);
 }
 
-/// Lets `a` do what is due until `end`; its datagrams are lost, its requests reach `b`.
+/// Runs the timers of `a` until `end`. Its datagrams are lost, and its requests reach `b`.
 fn run_on_streams(a: &mut Node, b: &mut Node, end: Duration) {
     while a.next_deadline() <= end {
         let now = a.next_deadline();
         a.tick(now);
-        while let Some(todo) = a.poll() {
-            if let Effect::Exchange { to, request } = todo {
-                let answer = b.exchange(now, a.me.addr, &request).expect("an answer");
-                a.exchanged(now, to, Ok(&answer));
+        while let Some(effect) = a.poll() {
+            if let Effect::Exchange { to, request } = effect {
+                let response = b.exchange(now, a.me.addr, &request).expect("the request must be accepted");
+                a.exchanged(now, to, Ok(&response));
             }
         }
     }
 }
 
 #[test]
-fn a_stream_answers_for_a_lost_datagram_before_a_member_is_suspected() {
+fn a_stream_replaces_a_lost_datagram_before_a_member_is_suspected() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
     for second in 1..20 {
@@ -179,10 +178,10 @@ fn a_gossiped_death_is_checked_by_a_probe() {
     let (mut a, mut b, mut c) = (node(1), node(2), node(3));
     join(&mut a, &mut b);
     c.join(NOW, &[a.me.addr]);
-    while let Some(todo) = c.poll() {
-        if let Effect::Exchange { to, request } = todo {
-            let answer = if to == a.me.addr { a.exchange(NOW, c.me.addr, &request).ok() } else { None };
-            c.exchanged(NOW, to, answer.as_deref().ok_or_else(String::new));
+    while let Some(effect) = c.poll() {
+        if let Effect::Exchange { to, request } = effect {
+            let response = if to == a.me.addr { a.exchange(NOW, c.me.addr, &request).ok() } else { None };
+            c.exchanged(NOW, to, response.as_deref().ok_or_else(String::new));
         }
     }
     assert_eq!(a.members().len(), 3);
@@ -190,14 +189,14 @@ fn a_gossiped_death_is_checked_by_a_probe() {
 
     let mut rumour = [0; 16].to_vec();
     c.my_entry().write(&mut rumour);
-    Entry { member: Notified::down(b.me), info: None }.write(&mut rumour);
-    let rumour = c.close(Kind::Push, Recipient { session: a.me.session, request: 0 }, &rumour);
-    a.exchange(NOW, c.me.addr, &rumour).expect("an answer");
+    Entry { member: FocaMember::down(b.me), info: None }.write(&mut rumour);
+    let rumour = c.seal_message(Kind::Push, Recipient { session: a.me.session, request: 0 }, &rumour);
+    a.exchange(NOW, c.me.addr, &rumour).expect("the request must be accepted");
     assert_eq!(a.members().len(), 3, "b is a member until it was probed");
-    let requested =
-        std::iter::from_fn(|| a.poll()).find(|todo| matches!(todo, Effect::Exchange { to, .. } if *to == b.me.addr));
+    let requested = std::iter::from_fn(|| a.poll())
+        .find(|effect| matches!(effect, Effect::Exchange { to, .. } if *to == b.me.addr));
     assert!(requested.is_some());
-    // Neither the sealed request nor the Hello that follows is answered: it is dead.
+    // Neither the sealed request nor the Hello that follows gets a response, so `b` is dead.
     a.exchanged(NOW, b.me.addr, Err("refused".into()));
     a.exchanged(NOW, b.me.addr, Err("refused".into()));
     assert_eq!(a.members().len(), 2);

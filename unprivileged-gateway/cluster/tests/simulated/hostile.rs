@@ -1,5 +1,5 @@
 //! Scenario: unauthenticated peers send and replay messages.
-//! Guarantee: a counter rises and the membership is unchanged.
+//! Guarantee: a counter increases and the membership is unchanged.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -36,10 +36,10 @@ fn node(n: u32, settings: Settings) -> Node {
 
 const KEY: Option<&[u8]> = Some(b"sixteen bytes and more");
 
-/// The requests and packets that a node wants sent now.
-fn wants(node: &mut Node) -> Vec<(SocketAddr, bool, Vec<u8>)> {
+/// Drains the requests and packets that a node has queued.
+fn outgoing(node: &mut Node) -> Vec<(SocketAddr, bool, Vec<u8>)> {
     std::iter::from_fn(|| node.poll())
-        .filter_map(|todo| match todo {
+        .filter_map(|effect| match effect {
             Effect::Send { to, bytes } => Some((to, false, bytes)),
             Effect::Exchange { to, request } => Some((to, true, request)),
             Effect::Changed | Effect::Backlogs(_) => None,
@@ -53,7 +53,7 @@ fn introduce(a: &mut Node, b: &mut Node, now: Duration) -> Vec<(bool, Vec<u8>)> 
     a.join(now, &[at_b]);
     let mut carried = Vec::new();
     loop {
-        let (from_a, from_b) = (wants(a), wants(b));
+        let (from_a, from_b) = (outgoing(a), outgoing(b));
         if from_a.is_empty() && from_b.is_empty() {
             return carried;
         }
@@ -62,10 +62,10 @@ fn introduce(a: &mut Node, b: &mut Node, now: Duration) -> Vec<(bool, Vec<u8>)> 
                 let (me, other, from) = if mine { (&mut *a, &mut *b, at_a) } else { (&mut *b, &mut *a, at_b) };
                 assert_eq!(to, own(other));
                 if stream {
-                    let answer = other.exchange(now, from, &bytes).map_err(|why| why.to_string());
-                    me.exchanged(now, to, answer.as_deref().map_err(String::clone));
+                    let response = other.exchange(now, from, &bytes).map_err(|why| why.to_string());
+                    me.exchanged(now, to, response.as_deref().map_err(String::clone));
                 } else {
-                    // A node may have been renamed in between: then it reports it.
+                    // The packet may be rejected if the node has changed its identity meanwhile.
                     let _ = other.packet(now, from, &bytes);
                 }
                 if mine {
@@ -110,13 +110,13 @@ fn another_key_another_name_and_no_key_are_refused_with_their_reason() {
 
 /// T-GOS-2: every message of a cluster is replayed to all members, and then to a node that has restarted.
 #[test]
-fn nothing_that_was_recorded_works_a_second_time() {
+fn replayed_packets_are_rejected() {
     let mut world = SimNetwork::new(11, 3);
     world.recording = Some(Vec::new());
     (0..3).for_each(|at| world.start(at));
     assert!(world.run_until(10 * SECOND, SimNetwork::agrees).is_some());
     world.run_for(20 * SECOND);
-    let recording = world.recording.take().expect("it was recorded");
+    let recording = world.recording.take().expect("recording was enabled");
     assert!(recording.len() > 100, "{}", recording.len());
 
     let again = |world: &mut SimNetwork, at: usize| {
@@ -134,17 +134,17 @@ fn nothing_that_was_recorded_works_a_second_time() {
 }
 
 #[test]
-fn a_recorded_join_does_not_work_a_second_time() {
+fn a_replayed_join_is_rejected() {
     let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
     let reported = introduce(&mut a, &mut b, NOW);
     let requests: Vec<_> = reported.into_iter().filter(|(stream, _)| *stream).map(|(_, bytes)| bytes).collect();
-    assert!(requests.len() >= 2, "a greeting and a push");
-    // To the same node: the Hello gets a challenge, which is useless without the key; the push is a replay.
+    assert!(requests.len() >= 2, "expected a Hello and a Push");
+    // On the same node, the Hello gets a challenge, which is useless without the key, and the Push is a replay.
     let before = b.members();
     let outcomes: Vec<_> = requests.iter().map(|request| b.exchange(NOW, addr(9), request).map(|_| ())).collect();
     assert_eq!(outcomes[..2], [Ok(()), Err(Refused::Replay)]);
     assert_eq!(b.members(), before);
-    // To the same address after a restart.
+    // The requests are also useless after the node has restarted at the same address.
     let mut rng = Prng(77);
     let mut b = Node::new(settings("c", KEY), info(2), move || rng.roll(), NOW);
     for request in &requests {
@@ -157,11 +157,11 @@ fn a_recorded_join_does_not_work_a_second_time() {
 fn a_delayed_join_is_refused() {
     let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
     a.join(NOW, &[addr(2)]);
-    let hello = wants(&mut a).remove(0).2;
-    let challenge = b.exchange(NOW, addr(1), &hello).expect("a challenge");
+    let hello = outgoing(&mut a).remove(0).2;
+    let challenge = b.exchange(NOW, addr(1), &hello).expect("a Hello gets a challenge");
     a.exchanged(NOW, addr(2), Ok(&challenge));
-    let push = wants(&mut a).remove(0).2;
-    let late = b.exchange(NOW + 60 * SECOND, addr(1), &push).expect("another challenge");
+    let push = outgoing(&mut a).remove(0).2;
+    let late = b.exchange(NOW + 60 * SECOND, addr(1), &push).expect("a late Push gets another challenge");
     assert_eq!((late.len(), b.members().len()), (challenge.len(), 1));
 }
 
@@ -174,7 +174,7 @@ fn ten_thousand_fake_joins_change_nothing() {
     for n in 0..10_000 {
         let mut fake = node(1000 + n, settings("c", Some(b"a key that was guessed")));
         fake.join(NOW, &[addr(2)]);
-        for (_, _, request) in wants(&mut fake) {
+        for (_, _, request) in outgoing(&mut fake) {
             assert_eq!(b.exchange(NOW, addr(1000 + n), &request), Err(Refused::Seal));
             assert_eq!(b.packet(NOW, addr(1000 + n), &request), Err(Refused::Seal));
         }
@@ -192,7 +192,7 @@ fn newcomers_are_limited_in_rate_and_in_number() {
     for n in 0..40 {
         introduce(&mut node(1000 + n, small()), &mut b, now);
     }
-    assert_eq!(b.members().len(), 33, "32 at once and itself");
+    assert_eq!(b.members().len(), 33, "the burst admits 32 nodes besides this one");
     assert!(refused(&b, Refused::Rate) > 0);
     for n in 100..120 {
         now += SECOND;
@@ -208,14 +208,14 @@ fn a_node_ignores_a_join_to_itself() {
     let mut a = node(1, settings("c", KEY));
     a.join(NOW, &[addr(99)]);
     for _ in 0..10 {
-        for (to, _, request) in wants(&mut a) {
-            let answer = a.exchange(NOW, addr(1), &request).map_err(|why| why.to_string());
-            a.exchanged(NOW, to, answer.as_deref().map_err(String::clone));
+        for (to, _, request) in outgoing(&mut a) {
+            let response = a.exchange(NOW, addr(1), &request).map_err(|why| why.to_string());
+            a.exchanged(NOW, to, response.as_deref().map_err(String::clone));
         }
     }
     assert_eq!((a.members().len(), a.conflict(), a.counters().conflicts), (1, None, 0));
     a.tick(NOW + 5 * SECOND);
-    assert_eq!(wants(&mut a), [], "it does not look there again");
+    assert_eq!(outgoing(&mut a), [], "the node must not contact its own address again");
 }
 
 #[test]
@@ -230,14 +230,14 @@ fn the_older_of_two_members_with_one_name_keeps_it() {
     assert_eq!((older.conflict(), newer.conflict()), (None, Some(addr(1))));
     assert_eq!((older.counters().conflicts, newer.counters().conflicts), (1, 1));
     older.leave(NOW);
-    for (_, _, bytes) in wants(&mut older) {
+    for (_, _, bytes) in outgoing(&mut older) {
         let _ = newer.packet(NOW, addr(1), &bytes);
     }
     assert_eq!(newer.conflict(), None, "the name is free again");
 }
 
-/// Random bytes, and real messages with a few bytes changed, removed or added. Authentic but invalid messages are tested inside the crate
-/// (`node/tests.rs`).
+/// Sends random bytes, and real messages with a few bytes changed, removed or added. Authentic but invalid messages are
+/// tested inside the crate (`node/tests.rs`).
 #[test]
 fn arbitrary_bytes_do_not_crash_a_node() {
     let mut rng = Prng(5);
@@ -267,7 +267,7 @@ fn arbitrary_bytes_do_not_crash_a_node() {
             }
             let _ = b.packet(now, addr(1), &bytes);
             let _ = b.exchange(now, addr(1), &bytes);
-            wants(&mut b);
+            outgoing(&mut b);
         }
         assert_eq!(b.members().len(), members, "{key:?}");
         assert_eq!(b.counters().faults, 0);

@@ -1,4 +1,5 @@
-//! Whole clusters in one process: network faults (`scenarios`), hand-over (`hand_over`), and unauthenticated peers (`hostile`).
+//! Whole clusters in one process: network faults (`scenarios`), hand-over (`hand_over`), and unauthenticated peers
+//! (`hostile`).
 
 mod hand_over;
 mod hostile;
@@ -44,7 +45,7 @@ fn a_target_is_unowned_or_shared_only_briefly() {
 fn an_idle_node_is_quiet() {
     for size in [2, 6, 30] {
         let bytes = scenarios::idle(1, size).unwrap_or_else(|broken| panic!("{broken}"));
-        assert!(bytes < 250.0, "{bytes} bytes a second and node, with {size} nodes");
+        assert!(bytes < 250.0, "{bytes} bytes per second per node, with {size} nodes");
     }
 }
 
@@ -60,7 +61,7 @@ fn the_backlog_of_leaving_members_is_delivered() {
         time > Duration::from_secs(3600) && records > 10_000 && handed_over > 1_000,
         "the runs exercised too little: {sum:?}"
     );
-    assert!(twice > 0 && left.0 > 100 && left.1 > 0, "nothing ever went wrong: {sum:?}");
+    assert!(twice > 0 && left.0 > 100 && left.1 > 0, "the runs exercised too few failures: {sum:?}");
     assert!(late > 10, "few successors appeared after the signal: {sum:?}");
 }
 

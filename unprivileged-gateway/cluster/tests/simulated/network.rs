@@ -1,7 +1,7 @@
 //! A whole cluster in one process, in virtual time; the same seed gives the same run, byte for byte.
 //!
-//! Host clocks have offsets and drift; datagrams are lost, duplicated, delayed and reordered; streams are slow under packet loss, are refused by a
-//! dead process, and time out at a dead machine. A host can be frozen and resumed later.
+//! Host clocks have offsets and drift; datagrams are lost, duplicated, delayed and reordered; streams are slow under
+//! packet loss, are refused by a dead process, and time out at a dead machine. A host can be frozen and resumed later.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -13,14 +13,14 @@ use cluster::{Effect, MemberInfo, MemberState, Name, Node, Ring, Secret, Setting
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// IPv4 and UDP headers. Unit: bytes.
+/// The size of the IPv4 and UDP headers.
 const DATAGRAM_HEADERS: u64 = 28;
-/// Headers of one short TCP connection, handshake and teardown included, half of them sent by each side. Unit: bytes.
+/// The size of all headers of one short TCP connection, including handshake and teardown. Each side sends half of them.
 const STREAM_HEADERS: u64 = 500;
-/// Timeout of an exchange.
+/// The timeout of an exchange.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// SplitMix64.
+/// A SplitMix64 generator.
 #[derive(Clone)]
 pub(crate) struct Prng(pub u64);
 
@@ -45,29 +45,28 @@ impl Prng {
     }
 }
 
-/// How the network behaves now.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkConditions {
-    /// Lost and duplicated datagrams. Unit: one in a thousand.
+    /// This field and the next are the numbers of lost and duplicated datagrams per thousand.
     pub(crate) loss: u64,
-    pub(crate) doubles: u64,
+    pub(crate) duplicates: u64,
     pub(crate) delay: (Duration, Duration),
-    /// No datagram arrives at all; streams do.
+    /// Whether all datagrams are lost while streams work.
     pub(crate) streams_only: bool,
-    /// Pairs (from, to) between which nothing passes.
+    /// The pairs (from, to) between which all traffic is blocked.
     pub(crate) cut: BTreeSet<(usize, usize)>,
 }
 
 impl Default for NetworkConditions {
     fn default() -> NetworkConditions {
-        NetworkConditions { loss: 0, doubles: 0, delay: (MS / 4, MS), streams_only: false, cut: BTreeSet::new() }
+        NetworkConditions { loss: 0, duplicates: 0, delay: (MS / 4, MS), streams_only: false, cut: BTreeSet::new() }
     }
 }
 
 pub(crate) struct Host {
     pub(crate) addr: SocketAddr,
     pub(crate) node: Option<Node>,
-    /// Starts so far: what was meant for an earlier one is not delivered.
+    /// The number of starts so far. Events for an earlier start are not delivered.
     start_count: u32,
     /// Its clock shows `offset + time * (1 + drift / 1e6)`.
     offset: Duration,
@@ -76,7 +75,7 @@ pub(crate) struct Host {
     /// Events received while it was frozen.
     waiting: Vec<Event>,
     tick_at: Duration,
-    /// Bytes put on the wire, headers included.
+    /// The number of bytes sent, including headers.
     pub(crate) sent: u64,
     /// Reports that it has received and not yet read.
     pub(crate) backlogs: Vec<cluster::BacklogReport>,
@@ -87,7 +86,7 @@ enum Event {
     Tick { at: usize, start_count: u32 },
     Packet { to: usize, from: SocketAddr, bytes: Vec<u8> },
     Request { to: usize, from: usize, start_count: u32, request: Vec<u8> },
-    Answer { to: usize, start_count: u32, with: SocketAddr, answer: Result<Vec<u8>, String> },
+    Response { to: usize, start_count: u32, with: SocketAddr, response: Result<Vec<u8>, String> },
     Participate { at: usize, start_count: u32 },
     End { at: usize, start_count: u32 },
     Thaw { at: usize },
@@ -104,7 +103,7 @@ pub(crate) struct SimNetwork {
     pub(crate) trace: bool,
     events: BinaryHeap<Reverse<(Duration, u64, Event)>>,
     count: u64,
-    /// Rises when some node sees other members than before, or a process starts or ends.
+    /// A counter that increases when a node's view of the members changes, or a process starts or exits.
     changes: u64,
 }
 
@@ -138,7 +137,8 @@ impl SimNetwork {
         }
     }
 
-    /// Starts a node that looks for all hosts, and takes part a moment later. Its clock may have gone backwards.
+    /// Starts a node that has all hosts as seeds, and becomes a participant a moment later. Its clock may have gone
+    /// backwards.
     pub(crate) fn start(&mut self, at: usize) {
         let mut random = Prng(self.rng.roll());
         let clock = 1_700_000_000_000 + self.now.as_millis() as u64 - self.rng.below(600_000);
@@ -176,7 +176,7 @@ impl SimNetwork {
         self.changes += 1;
     }
 
-    /// Announces the departure; the process ends afterwards.
+    /// Announces the departure; the process exits afterwards.
     pub(crate) fn leave(&mut self, at: usize) {
         self.emit(at, "leaves");
         self.with(at, |node, now| node.leave(now));
@@ -184,14 +184,14 @@ impl SimNetwork {
         self.after(Node::LEAVE_DURATION + MS, Event::End { at, start_count });
     }
 
-    /// The process does nothing for a while; what comes in waits.
+    /// Suspends the process for `length`. Incoming events are queued meanwhile.
     pub(crate) fn freeze(&mut self, at: usize, length: Duration) {
         self.emit(at, "freezes");
         self.hosts[at].frozen_until = self.now + length;
         self.after(length, Event::Thaw { at });
     }
 
-    /// Nothing passes between the two halves any more.
+    /// Partitions the hosts in `half` from the others.
     pub(crate) fn split(&mut self, half: &[usize]) {
         for a in 0..self.hosts.len() {
             for b in 0..self.hosts.len() {
@@ -215,7 +215,7 @@ impl SimNetwork {
         self.now = end;
     }
 
-    /// Runs until `done` holds of what the nodes see; `None` if it does not within `limit`.
+    /// Runs until `done` is true, and returns the elapsed time, or `None` if that takes longer than `limit`.
     pub(crate) fn run_until(&mut self, limit: Duration, done: impl Fn(&SimNetwork) -> bool) -> Option<Duration> {
         let (start, end) = (self.now, self.now + limit);
         let mut looked = None;
@@ -233,7 +233,7 @@ impl SimNetwork {
     pub(crate) fn agrees(&self) -> bool {
         let living = self.living();
         living.iter().all(|at| {
-            let members = self.hosts[*at].node.as_ref().expect("it lives").members();
+            let members = self.hosts[*at].node.as_ref().expect("the node is running").members();
             members.len() == living.len()
                 && members.iter().all(|member| {
                     member.info.state == MemberState::Participant
@@ -248,8 +248,8 @@ impl SimNetwork {
         let mut rings: BTreeMap<Vec<Name>, Ring> = BTreeMap::new();
         for node in self.hosts.iter().filter_map(|host| host.node.as_ref()) {
             let members = node.members();
-            let at_work = members.iter().filter(|member| member.info.state == MemberState::Participant);
-            let names: Vec<Name> = at_work.map(|member| member.info.name.clone()).collect();
+            let participants = members.iter().filter(|member| member.info.state == MemberState::Participant);
+            let names: Vec<Name> = participants.map(|member| member.info.name.clone()).collect();
             let ring = rings.entry(names.clone()).or_insert_with(|| Ring::new(names));
             let myself = members.iter().find(|member| member.is_self).map(|member| &*member.info.name);
             for (target, claims) in (0..).zip(&mut claims) {
@@ -259,13 +259,13 @@ impl SimNetwork {
         (claims.contains(&0), claims.iter().any(|claims| *claims > 1))
     }
 
-    /// Runs until some node sees something new, or for `limit`.
-    pub(crate) fn run_until_news(&mut self, limit: Duration) {
+    /// Runs until a node's view changes, or for `limit`.
+    pub(crate) fn run_until_change(&mut self, limit: Duration) {
         let seen = self.changes;
         self.run_until(limit, |world| world.changes != seen);
     }
 
-    /// Does host `a` not see host `b`?
+    /// Whether host `a` does not list host `b` as a member.
     pub(crate) fn misses(&self, a: usize, b: usize) -> bool {
         let node = self.hosts[a].node.as_ref();
         node.is_none_or(|node| node.members().iter().all(|member| member.info.addr != self.hosts[b].addr))
@@ -280,7 +280,7 @@ impl SimNetwork {
 
     pub(crate) fn with<T>(&mut self, at: usize, call: impl FnOnce(&mut Node, Duration) -> T) -> T {
         let now = self.clock(at);
-        let outcome = call(self.hosts[at].node.as_mut().expect("a living node"), now);
+        let outcome = call(self.hosts[at].node.as_mut().expect("the node is running"), now);
         self.drain(at);
         outcome
     }
@@ -301,14 +301,14 @@ impl SimNetwork {
         }
         let Some(Reverse((at, _, event))) = self.events.pop() else { return false };
         self.now = at;
-        self.happen(event);
+        self.dispatch(event);
         true
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         let at = match &event {
             Event::Tick { at, .. } | Event::Participate { at, .. } | Event::End { at, .. } | Event::Thaw { at } => *at,
-            Event::Packet { to, .. } | Event::Request { to, .. } | Event::Answer { to, .. } => *to,
+            Event::Packet { to, .. } | Event::Request { to, .. } | Event::Response { to, .. } => *to,
         };
         if self.now < self.hosts[at].frozen_until {
             return self.hosts[at].waiting.push(event);
@@ -328,69 +328,69 @@ impl SimNetwork {
             Event::Packet { from, bytes, .. } if self.hosts[at].node.is_some() => {
                 let refused = self.with(at, |node, now| node.packet(now, from, &bytes));
                 if let (true, Err(why)) = (self.trace, refused) {
-                    println!("{:>10.3?} node-{at} refuses a packet of {from}: {}", self.now, why.reason());
+                    println!("{:>10.3?} node-{at} rejects a packet from {from}: {}", self.now, why.reason());
                 }
             }
-            Event::Request { from, start_count, request, .. } => self.answer(at, from, start_count, &request),
-            Event::Answer { start_count, with, answer, .. } if is_running(&start_count) => {
-                self.with(at, |node, now| node.exchanged(now, with, answer.as_deref().map_err(String::clone)));
+            Event::Request { from, start_count, request, .. } => self.respond(at, from, start_count, &request),
+            Event::Response { start_count, with, response, .. } if is_running(&start_count) => {
+                self.with(at, |node, now| node.exchanged(now, with, response.as_deref().map_err(String::clone)));
             }
             Event::Thaw { .. } => {
-                // The order in which a woken process looks at its sockets and its clock is undefined.
+                // The order in which a woken process checks its sockets and its clock is undefined.
                 let mut waiting = std::mem::take(&mut self.hosts[at].waiting);
                 while !waiting.is_empty() {
                     let next = self.rng.below(waiting.len() as u64) as usize;
-                    self.happen(waiting.remove(next));
+                    self.dispatch(waiting.remove(next));
                 }
             }
             _ => {}
         }
     }
 
-    fn answer(&mut self, at: usize, from: usize, start_count: u32, request: &[u8]) {
-        let (with, asker) = (self.hosts[at].addr, self.hosts[from].addr);
-        let answer = match self.hosts[at].node {
+    fn respond(&mut self, at: usize, from: usize, start_count: u32, request: &[u8]) {
+        let (with, client) = (self.hosts[at].addr, self.hosts[from].addr);
+        let response = match self.hosts[at].node {
             None => Err("connection refused".to_owned()),
-            Some(_) => self.with(at, |node, now| node.exchange(now, asker, request)).map_err(|why| {
+            Some(_) => self.with(at, |node, now| node.exchange(now, client, request)).map_err(|why| {
                 if self.trace {
-                    println!("{:>10.3?} node-{at} refuses a request of node-{from}: {}", self.now, why.reason());
+                    println!("{:>10.3?} node-{at} rejects a request from node-{from}: {}", self.now, why.reason());
                 }
-                "closed without an answer".to_owned()
+                "closed without a response".to_owned()
             }),
         };
         if self.net.cut.contains(&(at, from)) {
             return;
         }
-        self.hosts[at].sent += STREAM_HEADERS / 2 + answer.as_ref().map_or(0, Vec::len) as u64;
-        let way = self.stream_delay();
-        self.after(way, Event::Answer { to: from, start_count, with, answer });
+        self.hosts[at].sent += STREAM_HEADERS / 2 + response.as_ref().map_or(0, Vec::len) as u64;
+        let latency = self.stream_delay();
+        self.after(latency, Event::Response { to: from, start_count, with, response });
     }
 
-    /// One way of a stream: a lost segment costs a retransmission.
+    /// Returns the one-way delay of a stream. Each lost segment adds a retransmission.
     fn stream_delay(&mut self) -> Duration {
         let (least, most) = self.net.delay;
-        let mut way = self.rng.between(least, most);
+        let mut latency = self.rng.between(least, most);
         while self.rng.chance(self.net.loss) {
-            way += 200 * MS;
+            latency += 200 * MS;
         }
-        way
+        latency
     }
 
     /// Performs a node's effects, and sets its timer.
     fn drain(&mut self, at: usize) {
-        while let Some(todo) = self.hosts[at].node.as_mut().and_then(Node::poll) {
-            match todo {
+        while let Some(effect) = self.hosts[at].node.as_mut().and_then(Node::poll) {
+            match effect {
                 Effect::Send { to, bytes } => self.post(at, to, bytes),
                 Effect::Exchange { to, request } => {
                     let start_count = self.hosts[at].start_count;
                     self.hosts[at].sent += STREAM_HEADERS / 2 + request.len() as u64;
-                    let late = Event::Answer { to: at, start_count, with: to, answer: Err("timed out".to_owned()) };
+                    let late = Event::Response { to: at, start_count, with: to, response: Err("timed out".to_owned()) };
                     let other = self.hosts.iter().position(|host| host.addr == to);
                     match other.filter(|other| !self.net.cut.contains(&(at, *other))) {
-                        // Handshake, then the request.
+                        // The handshake precedes the request.
                         Some(other) => {
-                            let way = self.stream_delay() + self.stream_delay() + self.stream_delay();
-                            self.after(way, Event::Request { to: other, from: at, start_count, request });
+                            let latency = self.stream_delay() + self.stream_delay() + self.stream_delay();
+                            self.after(latency, Event::Request { to: other, from: at, start_count, request });
                         }
                         None => self.after(STREAM_TIMEOUT, late.clone()),
                     }
@@ -423,11 +423,11 @@ impl SimNetwork {
         if self.net.streams_only || self.net.cut.contains(&(at, other)) {
             return;
         }
-        for _ in 0..1 + u64::from(self.rng.chance(self.net.doubles)) {
+        for _ in 0..1 + u64::from(self.rng.chance(self.net.duplicates)) {
             if !self.rng.chance(self.net.loss) {
                 let (least, most) = self.net.delay;
-                let way = self.rng.between(least, most);
-                self.after(way, Event::Packet { to: other, from, bytes: bytes.clone() });
+                let latency = self.rng.between(least, most);
+                self.after(latency, Event::Packet { to: other, from, bytes: bytes.clone() });
             }
         }
     }

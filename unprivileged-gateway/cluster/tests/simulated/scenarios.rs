@@ -10,12 +10,12 @@ use crate::network::{MS, NetworkConditions, SECOND, SimNetwork};
 /// The result of one seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Report {
-    /// Virtual time.
+    /// The elapsed virtual time.
     pub(crate) time: Duration,
-    /// Until every survivor knew.
+    /// This field and the next are the times until every survivor detected a crash and a departure.
     pub(crate) crash: Option<Duration>,
     pub(crate) leave: Option<Duration>,
-    /// Until all rings were equal again after a split.
+    /// The time until all rings were equal again after a partition.
     pub(crate) heal: Option<Duration>,
 }
 
@@ -31,7 +31,7 @@ impl std::fmt::Display for InvariantViolation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let InvariantViolation { seed, at, what } = self;
         writeln!(f, "seed {seed}, after {at:.3?}: {what}")?;
-        write!(f, "see it again: cargo run --profile ci -p cluster --example simulate -- --seed {seed}")
+        write!(f, "to reproduce: cargo run --profile ci -p cluster --example simulate -- --seed {seed}")
     }
 }
 
@@ -41,19 +41,19 @@ pub(crate) const LEAVE_KNOWN: Duration = Duration::from_millis(500);
 pub(crate) const JOINED: Duration = Duration::from_secs(5);
 pub(crate) const SETTLED: Duration = Duration::from_secs(20);
 
-/// One run: a cluster forms, and must converge again after each fault.
+/// Runs one seed. A cluster forms, and must converge again after each fault.
 pub(crate) fn run(seed: u64, trace: bool) -> Result<Report, InvariantViolation> {
     let mut world = SimNetwork::new(seed, 0);
     let size = 2 + world.rng.below(7) as usize;
     world = SimNetwork::new(seed, size);
     world.trace = trace;
     let mut report = Report::default();
-    notify(&mut world, &mut report).map_err(|what| InvariantViolation { seed, at: world.now, what })?;
+    run_scenario(&mut world, &mut report).map_err(|what| InvariantViolation { seed, at: world.now, what })?;
     report.time = world.now;
     Ok(report)
 }
 
-fn notify(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
+fn run_scenario(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
     world.net.loss = [0, 0, 10, 50][world.rng.below(4) as usize];
     for at in 0..world.hosts.len() {
         let pause = world.rng.between(Duration::ZERO, 300 * MS);
@@ -86,7 +86,7 @@ fn notify(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
         // A suspicion raised by the fault may still get a live member declared dead; that member must rejoin.
         world.run_for(5 * SECOND);
         must_agree(world, JOINED, "late suspicions")?;
-        sound(world)?;
+        check_invariants(world)?;
     }
     Ok(())
 }
@@ -96,15 +96,21 @@ fn must_agree(world: &mut SimNetwork, limit: Duration, after: &str) -> Result<Du
 }
 
 /// Checks the invariants that hold at all times.
-fn sound(world: &SimNetwork) -> Result<(), String> {
+fn check_invariants(world: &SimNetwork) -> Result<(), String> {
     for (at, host) in world.hosts.iter().enumerate() {
         let Some(node) = &host.node else { continue };
         let (held, most) = (node.tracked_count(), 20 * world.hosts.len() + 20);
         if held > most {
-            return Err(format!("node-{at} holds {held} records; {most} are enough for {} members", world.hosts.len()));
+            return Err(format!(
+                "node-{at} tracks {held} entries; the maximum is {most} for {} members",
+                world.hosts.len()
+            ));
         }
         if node.counters().faults > 0 {
-            return Err(format!("node-{at}: the failure detector was used wrongly {} times", node.counters().faults));
+            return Err(format!(
+                "node-{at}: the failure detector returned unexpected errors: {}",
+                node.counters().faults
+            ));
         }
     }
     Ok(())
@@ -142,7 +148,7 @@ fn split(world: &mut SimNetwork) -> Result<Option<Duration>, String> {
         .iter()
         .all(|a| (0..world.hosts.len()).all(|b| half.contains(&b) || world.misses(*a, b) && world.misses(b, *a)));
     world.net.cut.clear();
-    let healed = must_agree(world, SETTLED, "a split was healed")?;
+    let healed = must_agree(world, SETTLED, "a partition healed")?;
     Ok((noticed && !half.is_empty() && half.len() < world.hosts.len()).then_some(healed))
 }
 
@@ -163,13 +169,13 @@ fn freeze(world: &mut SimNetwork) {
 
 fn storm(world: &mut SimNetwork) {
     let calm = world.net.clone();
-    world.net = NetworkConditions { loss: 300, doubles: 200, delay: (MS, 400 * MS), ..NetworkConditions::default() };
+    world.net = NetworkConditions { loss: 300, duplicates: 200, delay: (MS, 400 * MS), ..NetworkConditions::default() };
     let length = world.rng.between(SECOND, 30 * SECOND);
     world.run_for(length);
     world.net = calm;
 }
 
-/// A one-way partition between two nodes.
+/// Simulates a one-way partition between two nodes.
 fn one_way(world: &mut SimNetwork) {
     let pair = (any_member(world), any_member(world));
     world.net.cut.insert(pair);
@@ -177,7 +183,7 @@ fn one_way(world: &mut SimNetwork) {
     world.net.cut.clear();
 }
 
-/// A network policy that blocks UDP: no member may be lost.
+/// Simulates a network policy that blocks UDP. No member may be lost.
 fn streams_only(world: &mut SimNetwork) -> Result<(), String> {
     world.net.streams_only = true;
     world.run_for(30 * SECOND);
@@ -186,7 +192,7 @@ fn streams_only(world: &mut SimNetwork) -> Result<(), String> {
     if whole { Ok(()) } else { Err("members were lost although their streams worked".to_owned()) }
 }
 
-/// How long until every survivor knows of a crash. `loss`: one in a thousand.
+/// Returns the time until every survivor detects a crash. `loss` is the number of lost datagrams per thousand.
 pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, InvariantViolation> {
     let mut world = SimNetwork::new(seed, size);
     world.net.loss = loss;
@@ -210,7 +216,7 @@ pub(crate) enum MembershipChange {
     Crashes,
 }
 
-/// How long some target had no owner, and some had several, after such a move.
+/// Returns how long some target had no owner, and how long some had several, after such a change.
 pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Duration), InvariantViolation> {
     let mut world = SimNetwork::new(seed, 7);
     (0..6).for_each(|at| world.start(at));
@@ -219,7 +225,7 @@ pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Dura
     match what {
         MembershipChange::Joins => world.start(6),
         MembershipChange::Leaves => {
-            // As in the gateway: it first gives up its targets, then leaves.
+            // As in the gateway, the node first gives up its targets, then leaves.
             world.with(0, |node, now| node.set_state(now, MemberState::Terminating));
             world.leave(0);
         }
@@ -228,14 +234,14 @@ pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Dura
     let (end, mut unowned, mut shared) = (world.now + 15 * SECOND, Duration::ZERO, Duration::ZERO);
     while world.now < end {
         let (before, now) = (world.now, world.unowned_and_shared());
-        world.run_until_news(end - before);
+        world.run_until_change(end - before);
         unowned += if now.0 { world.now - before } else { Duration::ZERO };
         shared += if now.1 { world.now - before } else { Duration::ZERO };
     }
     Ok((unowned, shared))
 }
 
-/// Bytes that an idle node sends in a second, headers included, once the cluster has settled.
+/// Returns the bytes per second that an idle node sends, including headers, once the cluster has settled.
 pub(crate) fn idle(seed: u64, size: usize) -> Result<f64, InvariantViolation> {
     let mut world = SimNetwork::new(seed, size);
     (0..size).for_each(|at| world.start(at));

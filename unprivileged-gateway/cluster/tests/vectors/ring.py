@@ -1,4 +1,4 @@
-"""Ring vectors, computed without our code: the rule of Grafana Alloy's ring over the C library's xxHash64.
+"""Computes ring vectors independently of the crate, with Grafana Alloy's algorithm and the C library's xxHash64.
 
     pip install xxhash && python3 ring.py > ring.txt
 

@@ -1,4 +1,4 @@
-"""Sealed messages, made without our code, from docs/wire.md.
+"""Computes sealed messages from docs/wire.md, independently of the crate.
 
     pip install cryptography xxhash && python3 seal.py > seal.txt
 

@@ -1,7 +1,8 @@
-//! A simulated connection from a leaving or returning member to a successor: messages arrive in order, late, or not at all.
+//! A simulated connection from a leaving or returning member to a successor. Messages arrive in order, late, or not at
+//! all.
 //!
-//! The messages are those of the real protocol (`docs/wire.md`, "Hand-over"), unencoded. Both sides use production code: [`wal::HandOverReader`] on
-//! the leaving node, [`wal::Log::begin_epoch`] and related calls on the successor.
+//! The messages are those of the real protocol (`docs/wire.md`, "Hand-over"), unencoded. Both sides use production
+//! code: [`wal::HandOverReader`] on the leaving node, [`wal::Log::begin_epoch`] and related calls on the successor.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,15 +17,15 @@ use crate::network::{MS, Prng, SECOND};
 
 /// A connection that receives nothing ends after this time.
 pub(super) const SILENCE: Duration = Duration::from_secs(3);
-/// How long what is appended may take to reach the successor's disk before it refuses the rest.
+/// How long the successor waits for appended frames to be synced before it refuses the rest.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Maximum number of messages in flight.
+/// The maximum number of messages in flight.
 const WINDOW: u64 = 40;
 
 #[derive(Debug)]
 enum ToSuccessor {
     Hello,
-    Begin { opening: EpochRange, ids: Vec<DestinationId> },
+    Begin { range: EpochRange, ids: Vec<DestinationId> },
     Frame { frame: Frame, done: u64 },
     Gap { from: u64, to: u64 },
     End,
@@ -38,12 +39,12 @@ enum FromSuccessor {
     Finished,
 }
 
-/// What the successor knows of the stream that is open.
+/// The successor's state of the open stream.
 struct ReceiverStream {
     stream: Stream,
     ids: Vec<DestinationId>,
     next: u64,
-    notified: u64,
+    acked: u64,
     ended: bool,
 }
 
@@ -51,21 +52,21 @@ pub(super) struct HandOverConnection {
     pub(super) leaving_node: usize,
     pub(super) successor: usize,
     window: usize,
-    /// The incarnations of both ends when it was opened: a restart ends the connection.
+    /// The incarnations of both ends when it was opened. A restart closes the connection.
     starts: (u64, u64),
     up: VecDeque<(Duration, ToSuccessor)>,
     down: VecDeque<(Duration, FromSuccessor)>,
     silent_since: Option<Duration>,
-    /// The successor was queried, and waits for its disk.
+    /// Whether the successor was queried and is waiting for its disk.
     requested: bool,
     slot: Option<ReceiverStream>,
     refuses_at: Option<Duration>,
-    /// For the event log.
+    /// The reason for a refusal, for the trace.
     pub(super) why: String,
-    /// The leaving node's side.
+    /// This field and the following ones are the leaving node's state.
     held: Option<u64>,
     transfer: Option<HandOverReader>,
-    /// All of the open stream is reported.
+    /// Whether all items of the open stream have been sent.
     ended: bool,
 }
 
@@ -99,12 +100,12 @@ impl HandOverConnection {
         }
     }
 
-    /// Frames that are sent and not acknowledged.
+    /// The number of frames that are sent and not acknowledged.
     pub(super) fn unacked(&self) -> usize {
         self.transfer.as_ref().map_or(0, HandOverReader::unacked_count)
     }
 
-    /// `cut`: the two are partitioned. `false`: the leaving node has abandoned the connection.
+    /// Returns false if the leaving node has abandoned the connection. `cut` is whether the two nodes are partitioned.
     pub(super) fn is_alive(&mut self, now: Duration, successor: &SimMember, cut: bool) -> bool {
         let gone = self.starts.1 != successor.starts || successor.phase != Phase::Serving;
         if !cut && !gone {
@@ -116,8 +117,8 @@ impl HandOverConnection {
         now - since < SILENCE && (cut || successor.phase == Phase::Away)
     }
 
-    /// Nothing is delivered during a partition; it arrives later.
-    pub(super) fn rests(&self) -> bool {
+    /// Whether delivery is suspended by a partition. The messages arrive later.
+    pub(super) fn is_suspended(&self) -> bool {
         self.silent_since.is_some()
     }
 
@@ -129,11 +130,11 @@ impl HandOverConnection {
         rng: &mut Prng,
         deliveries: &mut DeliveryLog,
     ) {
-        let mut emit = Vec::new();
+        let mut outgoing = Vec::new();
         while self.refuses_at.is_none()
-            && let Some((_, reported)) = self.up.pop_front_if(|(at, _)| *at <= now)
+            && let Some((_, message)) = self.up.pop_front_if(|(at, _)| *at <= now)
         {
-            if let Err(why) = self.take(reported, member, now, deliveries) {
+            if let Err(why) = self.take(message, member, now, deliveries) {
                 if self.why.is_empty() {
                     self.why = why;
                 }
@@ -145,17 +146,17 @@ impl HandOverConnection {
         let whole = member.log().node_progress(of);
         if self.requested && whole.synced >= whole.appended {
             self.requested = false;
-            emit.push(FromSuccessor::Held { upto: whole.synced });
+            outgoing.push(FromSuccessor::Held { upto: whole.synced });
         }
         if let Some(slot) = &mut self.slot {
             let reach = reach(&slot.stream);
             let upto = reach.synced.min(slot.next);
-            if upto > slot.notified {
-                slot.notified = upto;
-                emit.push(FromSuccessor::Durable { upto });
+            if upto > slot.acked {
+                slot.acked = upto;
+                outgoing.push(FromSuccessor::Durable { upto });
             }
             let lost = reach.appended < slot.next;
-            let settled = slot.notified == slot.next || lost;
+            let settled = slot.acked == slot.next || lost;
             if lost {
                 self.refuses_at.get_or_insert(now);
             }
@@ -163,48 +164,45 @@ impl HandOverConnection {
                 self.slot = None;
             } else if slot.ended && settled {
                 self.slot = None;
-                emit.push(FromSuccessor::Finished);
+                outgoing.push(FromSuccessor::Finished);
             }
         }
         if self.slot.is_none() && self.refuses_at.take().is_some() {
-            emit.push(FromSuccessor::Refused);
+            outgoing.push(FromSuccessor::Refused);
         }
-        for reported in emit {
-            let way = rng.between(MS, 20 * MS);
-            let at = self.down.back().map_or(now, |(at, _)| *at).max(now + way);
-            self.down.push_back((at, reported));
+        for message in outgoing {
+            let delay = rng.between(MS, 20 * MS);
+            let at = self.down.back().map_or(now, |(at, _)| *at).max(now + delay);
+            self.down.push_back((at, message));
         }
     }
 
-    /// Errors: the successor refuses.
+    /// Handles a message on the successor. An error makes it refuse the stream.
     fn take(
         &mut self,
-        reported: ToSuccessor,
+        message: ToSuccessor,
         member: &mut SimMember,
         now: Duration,
         deliveries: &mut DeliveryLog,
     ) -> Result<(), String> {
         let log = member.log().clone();
-        let slot = self.slot.as_mut().ok_or("nothing was begun");
-        match reported {
+        let slot = self.slot.as_mut().ok_or("no stream is open");
+        match message {
             ToSuccessor::Hello => self.requested = true,
-            ToSuccessor::Begin { opening: EpochRange { epoch, first, next, .. }, ids } => {
+            ToSuccessor::Begin { range: EpochRange { epoch, first, next, .. }, ids } => {
                 let node = hand_over_id(NodeId([self.leaving_node as u8 + 1; 16]));
                 log.adopt(&ids, stamp(now)).map_err(|e| e.to_string())?;
                 log.begin_epoch(node, epoch, (first, next), stamp(now)).map_err(|e| e.to_string())?;
-                self.slot = Some(ReceiverStream {
-                    stream: Stream::Gateway(node, epoch),
-                    ids,
-                    next,
-                    notified: next,
-                    ended: false,
-                });
+                self.slot =
+                    Some(ReceiverStream { stream: Stream::Gateway(node, epoch), ids, next, acked: next, ended: false });
             }
             ToSuccessor::Frame { frame, done } => {
                 let slot = slot?;
                 let has = |(bit, id): (usize, &DestinationId)| (done >> bit & 1 == 1).then(|| id.delivered());
                 let done: Vec<DestinationId> = slot.ids.iter().enumerate().filter_map(has).collect();
-                let Stream::Gateway(node, epoch) = slot.stream else { return Err("no stream of a node".to_owned()) };
+                let Stream::Gateway(node, epoch) = slot.stream else {
+                    return Err("the stream is not from a gateway".to_owned());
+                };
                 let origin = Origin::Gateway { node, epoch, seq: frame.seq };
                 let new = NewFrame {
                     parts: &[&frame.payload],
@@ -215,7 +213,7 @@ impl HandOverConnection {
                     ..NewFrame::default()
                 };
                 if frame.seq != slot.next {
-                    return Err(format!("{} came where {} was due", frame.seq, slot.next));
+                    return Err(format!("expected frame {}, got {}", slot.next, frame.seq));
                 }
                 match log.append(new).map_err(|e| e.to_string())? {
                     Appended::New { seq } => {
@@ -223,14 +221,14 @@ impl HandOverConnection {
                         deliveries.handed(self.leaving_node, self.successor, record(&frame.payload));
                     }
                     Appended::Duplicate { .. } => {}
-                    other => return Err(format!("{} is answered with {other:?}", frame.seq)),
+                    other => return Err(format!("appending frame {} returned {other:?}", frame.seq)),
                 }
                 slot.next = frame.seq + 1;
             }
             ToSuccessor::Gap { from, to } => {
                 let slot = slot?;
                 if slot.next != from {
-                    return Err(format!("a gap from {from} came where {} was due", slot.next));
+                    return Err(format!("expected frame {}, got a gap from {from}", slot.next));
                 }
                 log.gap(&slot.stream, from, to, "delivered", stamp(now)).map_err(|e| e.to_string())?;
                 slot.next = to;
@@ -240,13 +238,13 @@ impl HandOverConnection {
         Ok(())
     }
 
-    /// The leaving node applies acknowledgements and sends more. Some: it is over.
+    /// The leaving node applies acknowledgements and sends more. Returns the outcome once the attempt is over.
     pub(super) fn give(
         &mut self,
         member: &SimMember,
         now: Duration,
         rng: &mut Prng,
-        rule: InjectedBug,
+        bug: InjectedBug,
     ) -> Result<Option<HandOverOutcome>, String> {
         let log = member.log().clone();
         if self.transfer.is_none() {
@@ -255,10 +253,10 @@ impl HandOverConnection {
                 return Ok(Some(HandOverOutcome::All));
             }
         }
-        while let Some((_, reported)) = self.down.pop_front_if(|(at, _)| *at <= now) {
-            let transfer = self.transfer.as_mut().ok_or("a transfer was opened")?;
-            match reported {
-                FromSuccessor::Held { .. } => return Err("nothing was requested".to_owned()),
+        while let Some((_, message)) = self.down.pop_front_if(|(at, _)| *at <= now) {
+            let transfer = self.transfer.as_mut().ok_or("no transfer is open")?;
+            match message {
+                FromSuccessor::Held { .. } => return Err("received an unrequested Held message".to_owned()),
                 FromSuccessor::Durable { upto } => {
                     for movement in transfer.ack(upto).map_err(|invalid_ack| invalid_ack.to_string())? {
                         log.advance(&movement.id, movement.upto, movement.items, movement.upto);
@@ -281,10 +279,10 @@ impl HandOverConnection {
         }
         while self.up.len() < self.window && !self.ended {
             let Some(transfer) = &mut self.transfer else { break };
-            let reported = match transfer.next_item().map_err(|e| e.to_string())? {
+            let message = match transfer.next_item().map_err(|e| e.to_string())? {
                 HandOverItem::Gap { from, to, .. } => ToSuccessor::Gap { from, to },
                 HandOverItem::Frame { frame, done } => {
-                    if rule == InjectedBug::AdvanceBeforeAck {
+                    if bug == InjectedBug::AdvanceBeforeAck {
                         (0..SINKS.len()).for_each(|at| log.advance(&sink(at), frame.seq + 1, 1, frame.seq + 1));
                     }
                     ToSuccessor::Frame { frame, done }
@@ -295,27 +293,27 @@ impl HandOverConnection {
                     ToSuccessor::End
                 }
             };
-            self.send(reported, now, rng.between(MS, 20 * MS));
+            self.send(message, now, rng.between(MS, 20 * MS));
         }
         Ok(None)
     }
 
-    /// `false`: nothing waits.
+    /// Opens the next epoch. Returns false if there is no backlog.
     fn open(&mut self, now: Duration) -> Result<bool, String> {
         let Some(transfer) = &mut self.transfer else { return Ok(false) };
-        let Some(opening) = transfer.open().map_err(|e| e.to_string())? else { return Ok(false) };
+        let Some(range) = transfer.open().map_err(|e| e.to_string())? else { return Ok(false) };
         let ids = transfer.destinations().cloned().collect();
         self.ended = false;
-        self.send(ToSuccessor::Begin { opening, ids }, now, MS);
+        self.send(ToSuccessor::Begin { range, ids }, now, MS);
         Ok(true)
     }
 
-    fn send(&mut self, reported: ToSuccessor, now: Duration, way: Duration) {
-        let at = self.up.back().map_or(now, |(at, _)| *at).max(now + way);
-        self.up.push_back((at, reported));
+    fn send(&mut self, message: ToSuccessor, now: Duration, delay: Duration) {
+        let at = self.up.back().map_or(now, |(at, _)| *at).max(now + delay);
+        self.up.push_back((at, message));
     }
 
-    /// The successor has admitted the leaving node and reported what it has.
+    /// Whether the successor has admitted the leaving node and reported which frames it has.
     pub(super) fn welcomed(&mut self, now: Duration) -> bool {
         if let Some((_, FromSuccessor::Held { upto })) = self.down.pop_front_if(|(at, _)| *at <= now) {
             self.held = Some(upto);
@@ -323,7 +321,7 @@ impl HandOverConnection {
         self.held.is_some()
     }
 
-    /// Marks that as delivered in the leaving node's WAL.
+    /// Marks the frames that the successor has as delivered in the leaving node's WAL.
     pub(super) fn settle(&self, member: &SimMember) -> Result<(), String> {
         let log = member.log();
         for movement in
@@ -335,5 +333,5 @@ impl HandOverConnection {
     }
 }
 
-/// Timeout of the handshake.
-pub(super) const WELCOME: Duration = SECOND.saturating_mul(3);
+/// The timeout of the handshake.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = SECOND.saturating_mul(3);

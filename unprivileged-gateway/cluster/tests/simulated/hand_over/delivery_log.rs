@@ -1,8 +1,8 @@
-//! Records what was acknowledged to senders and what arrived at each sink.
+//! Tracks the records that were acknowledged to senders and those that arrived at each sink.
 //!
-//! A record that arrives twice violates the guarantee, except in two cases, both recorded when they arise and not when the duplicate appears: a
-//! process ended before the cursor of what it had sent was synced; or a member continued although a successor with a part of its records could not be
-//! queried.
+//! A record that arrives twice violates the guarantee, except in two cases: a process exited before it synced the
+//! cursor of the records that it had sent, or a member continued although a successor with some of its records could
+//! not be queried. Both are recorded when they arise, not when the duplicate appears.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use super::member::SINKS;
 #[derive(Default)]
 pub(super) struct DeliveryLog {
     acknowledged: BTreeSet<u64>,
-    /// By sink and record: the members that sent it.
+    /// The members that sent each record, by sink and record.
     delivered: BTreeMap<(usize, u64), Vec<usize>>,
     excused: BTreeSet<(usize, u64)>,
-    /// Records that came to a member from one that left: by (leaving node, successor).
+    /// The records that were handed over, by leaving node and successor.
     handed: BTreeMap<(usize, usize), BTreeSet<u64>>,
     pub(super) twice: u64,
 }
@@ -41,7 +41,7 @@ impl DeliveryLog {
         self.twice += 1;
         match self.excused.contains(&(sink, record)) {
             true => Ok(()),
-            false => Err(format!("sink {} has got record {record} from each of {before:?}", SINKS[sink])),
+            false => Err(format!("sink {} received record {record} from each of {before:?}", SINKS[sink])),
         }
     }
 
@@ -53,15 +53,16 @@ impl DeliveryLog {
         self.handed.entry((leaving_node, successor)).or_default().insert(record);
     }
 
-    /// `leaving_node` continues without an answer from `successor`. `owes`: whether it would send a record to a sink now.
-    pub(super) fn unanswered(&mut self, leaving_node: usize, successor: usize, owes: impl Fn(usize, u64) -> bool) {
+    /// Allows duplicates because `leaving_node` continues without a response from `successor`. `owes` returns whether
+    /// it would send a record to a sink now.
+    pub(super) fn no_response(&mut self, leaving_node: usize, successor: usize, owes: impl Fn(usize, u64) -> bool) {
         for record in self.handed.get(&(leaving_node, successor)).into_iter().flatten() {
             let owed = (0..SINKS.len()).filter(|sink| owes(*sink, *record)).map(|sink| (sink, *record));
             self.excused.extend(owed);
         }
     }
 
-    /// Every sink has every acknowledged record.
+    /// Checks that every sink has every acknowledged record.
     pub(super) fn complete(&self) -> Result<(), String> {
         let missing =
             |sink| self.acknowledged.iter().filter(move |record| !self.delivered.contains_key(&(sink, **record)));

@@ -13,24 +13,23 @@ use crate::network::Prng;
 
 /// All members have the same destinations.
 pub(super) const SINKS: [&str; 2] = ["a", "b"];
-/// Small, so that segments are rolled and deleted in a short run.
+/// Segments are small, so that they are rolled and deleted in a short run.
 const SEGMENT_BYTES: u64 = 16 << 10;
 const SPACE_BYTES: u64 = 64 << 20;
-/// What a sink takes at a time. Unit: bytes.
-const TAKES: usize = 64 << 10;
-/// Cursors alone are written this often.
+/// The number of bytes that a sink receives at a time.
+const BATCH_BYTES: usize = 64 << 10;
+/// The commit interval when only cursors have changed.
 const IDLE_COMMIT: Duration = Duration::from_secs(1);
-const NOTE: &str = "handed-over";
+const RECORD_FILE: &str = "handed-over";
 
 pub(super) fn sink(at: usize) -> DestinationId {
     DestinationId::new("sink", SINKS[at])
 }
 
-/// What a member does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Away,
-    /// Queries its successors; nothing is taken in or sent.
+    /// The member queries its successors, and neither accepts nor sends records.
     Returning,
     Serving,
     Leaving,
@@ -47,17 +46,17 @@ pub(super) struct SimMember {
     pub(super) state_disk: SimulatedDisk,
     pub(super) orphans: OrphanedLogs,
     log: Option<Log>,
-    /// Appended and not yet acknowledged: sequence number and record.
+    /// The sequence number and record of each frame that is appended but not yet acknowledged.
     unsure: Vec<(u64, u64)>,
-    /// Records by their number in this log.
+    /// The records by their sequence number in this WAL.
     pub(super) records: BTreeMap<u64, u64>,
-    /// Sent, while the cursor that reports it is not on the disk: sink, number.
-    unkept: Vec<(usize, u64)>,
+    /// The sink and sequence number of each frame that was sent but is not yet covered by a synced cursor.
+    unsynced_sent: Vec<(usize, u64)>,
     committed: Duration,
     seed: u64,
 }
 
-/// What a record looks like in the log.
+/// Encodes a record as a WAL payload.
 fn payload(record: u64) -> Vec<u8> {
     let mut bytes = record.to_le_bytes().to_vec();
     bytes.resize(16 + (record % 13) as usize * 12, 7);
@@ -82,17 +81,17 @@ impl SimMember {
             log: None,
             unsure: Vec::new(),
             records: BTreeMap::new(),
-            unkept: Vec::new(),
+            unsynced_sent: Vec::new(),
             committed: Duration::ZERO,
             seed,
         }
     }
 
     pub(super) fn log(&self) -> &Log {
-        self.log.as_ref().expect("only who is away has no log")
+        self.log.as_ref().expect("a running member has an open WAL")
     }
 
-    /// Opens the existing log. A disk fault during the start ends the process, and another start follows.
+    /// Opens the existing WAL. A disk fault during the start kills the process, and another start follows.
     pub(super) fn open(&mut self, now: Duration) -> Result<(), String> {
         if self.start(now).is_err() {
             self.log = None;
@@ -115,18 +114,18 @@ impl SimMember {
         };
         let (log, _) = Log::open(Arc::new(self.disk.clone()), options, stamp(now)).map_err(|e| e.to_string())?;
         let wanted = SINKS.map(|name| Destination { kind: "sink".into(), name: name.into(), ..Destination::default() });
-        log.register(&wanted, stamp(now)).map_err(|e| format!("a healthy disk takes no registration: {e}"))?;
+        log.register(&wanted, stamp(now)).map_err(|e| format!("registration failed on a healthy disk: {e}"))?;
         self.log = Some(log);
         Ok(())
     }
 
-    /// Ends the process. `power`: unsynced data is lost too.
+    /// Stops the process. If `power` is set, unsynced data is lost too.
     pub(super) fn end(&mut self, power: bool, deliveries: &mut DeliveryLog) {
         self.log = None;
         self.phase = Phase::Away;
         self.unsure.clear();
-        // What was sent beyond the cursor on the disk may be sent again: every log does that after a crash.
-        for (sink, number) in self.unkept.drain(..) {
+        // Records sent beyond the synced cursor may be sent again, as after any crash.
+        for (sink, number) in self.unsynced_sent.drain(..) {
             deliveries.allow_duplicate(sink, self.records.get(&number).copied());
         }
         for disk in [&self.disk, &self.state_disk] {
@@ -138,7 +137,7 @@ impl SimMember {
         }
     }
 
-    /// A sender offers a record.
+    /// Appends a record from a sender.
     pub(super) fn take(&mut self, record: u64, now: Duration) {
         let bytes = payload(record);
         let frame = NewFrame { parts: &[&bytes], items: 1, appended_at: stamp(now), ..NewFrame::default() };
@@ -168,19 +167,19 @@ impl SimMember {
         });
         let kept = |at: usize| log.cursor_synced(&sink(at)).map_or(0, |cursor| cursor.seq);
         let kept = [kept(0), kept(1)];
-        self.unkept.retain(|(sink, number)| *number >= kept[*sink]);
+        self.unsynced_sent.retain(|(sink, number)| *number >= kept[*sink]);
     }
 
-    /// Sends what waits for a sink that is up.
+    /// Sends a batch of the backlog to a sink that is up.
     pub(super) fn send(&mut self, at: usize, deliveries: &mut DeliveryLog) -> Result<(), String> {
         let (log, id) = (self.log().clone(), sink(at));
         let Some(cursor) = log.cursor(&id).filter(|cursor| cursor.seq < log.stats().synced_seq) else { return Ok(()) };
-        let batch = log.reader(cursor.seq).read(TAKES).map_err(|e| e.to_string())?;
+        let batch = log.reader(cursor.seq).read(BATCH_BYTES).map_err(|e| e.to_string())?;
         let Some(last) = batch.frames.last().map(|f| f.seq).or(batch.skipped.last().map(|s| s.to - 1)) else {
             return Ok(());
         };
         for frame in batch.frames.iter().filter(|frame| !frame.is_done(&id)) {
-            self.unkept.push((at, frame.seq));
+            self.unsynced_sent.push((at, frame.seq));
             deliveries.delivered(at, record(&frame.payload), self.at)?;
         }
         log.advance(&id, last + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), last + 1);
@@ -188,29 +187,29 @@ impl SimMember {
     }
 
     /// The backlog of the slowest sink, in records.
-    pub(super) fn waits(&self) -> u64 {
+    pub(super) fn backlog(&self) -> u64 {
         self.log().stats().destinations.iter().map(|d| d.waiting.items).max().unwrap_or_default()
     }
 
     pub(super) fn note(&self) -> HandOverRecord {
-        HandOverRecord::read(&String::from_utf8_lossy(&self.state_disk.content(NOTE).unwrap_or_default()))
+        HandOverRecord::read(&String::from_utf8_lossy(&self.state_disk.content(RECORD_FILE).unwrap_or_default()))
     }
 
-    /// As in the gateway: a synced new file replaces the old one.
-    pub(super) fn write_note(&self, note: &HandOverRecord) -> std::io::Result<()> {
+    /// Replaces the hand-over record with a synced new file, as the gateway does.
+    pub(super) fn write_record(&self, note: &HandOverRecord) -> std::io::Result<()> {
         let file = self.state_disk.create("new")?;
         file.write_all_at(note.text().as_bytes(), 0)?;
         file.sync_data()?;
-        self.state_disk.rename("new", NOTE)?;
+        self.state_disk.rename("new", RECORD_FILE)?;
         self.state_disk.sync_dir()
     }
 
-    pub(super) fn forget_note(&self) {
-        let _ = self.state_disk.remove(NOTE);
+    pub(super) fn delete_record(&self) {
+        let _ = self.state_disk.remove(RECORD_FILE);
     }
 }
 
-/// The log's clock. Unit: Unix nanoseconds.
+/// Converts virtual time to the WAL's clock, in Unix nanoseconds.
 pub(super) fn stamp(now: Duration) -> u64 {
     1_700_000_000_000_000_000 + now.as_nanos() as u64
 }

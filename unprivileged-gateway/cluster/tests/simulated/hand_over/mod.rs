@@ -1,13 +1,13 @@
 //! Scenario: members with a backlog leave and return under network and disk faults, with real WALs on simulated disks.
 //!
-//! The decisions are made by production code: which member to contact ([`LeavePlan`]), what to query after a start ([`ReturnPlan`]), what is marked
-//! as delivered ([`wal::HandOverReader`]), which WALs are orphaned ([`cluster::OrphanedLogs`]). Senders, two sinks, network and clock are simulated.
-//! Guarantees:
+//! Production code decides which member to contact ([`LeavePlan`]), which ones to query after a start ([`ReturnPlan`]),
+//! which frames are marked as delivered ([`wal::HandOverReader`]), and which WALs are orphaned
+//! ([`cluster::OrphanedLogs`]). Senders, two sinks, network and clock are simulated. Guarantees:
 //!
 //! - every acknowledged record reaches both sinks;
 //! - nothing arrives twice, except in the two cases in [`delivery_log`];
-//! - a leaving member hands everything over if another could take it, even one that starts late, and otherwise
-//!   a member knows what stays;
+//! - a leaving member hands everything over if another could accept it, even one that starts late, and otherwise
+//!   reports its remaining backlog to a member;
 //! - a member that crashes with a backlog and stays away is listed as orphaned by the others;
 //! - once the faults end everything is sent, and no WAL is listed as orphaned.
 
@@ -25,37 +25,37 @@ use std::time::Duration;
 use cluster::{BacklogReport, HandOverOutcome, LeavePlan, LeaveStep, MemberState, ReturnPlan, ReturnStep, Successor};
 
 use crate::network::{SECOND, SimNetwork};
-use connection::{HandOverConnection, WELCOME};
+use connection::{HANDSHAKE_TIMEOUT, HandOverConnection};
 use delivery_log::DeliveryLog;
 use member::{Phase, SimMember};
 
-/// As in the daemon.
+/// These timeouts are the same as in the gateway.
 const GRACE: Duration = Duration::from_secs(25);
-const COME_BACK: Duration = Duration::from_secs(5);
-/// A member that can take over for this long before the deadline must get everything: the time to join, to give up on
-/// a successor with a part, and to transfer.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A member that can take over for this long before the deadline must get everything. It covers the time to join, to
+/// give up on a successor with partial data, and to transfer.
 const LATE_SUCCESSOR: Duration = Duration::from_secs(15);
 /// `cluster.orphaned_after`, and the interval between reports of a member's backlog.
 const ORPHANED_AFTER: Duration = Duration::from_secs(10);
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// Between two polls while a member leaves or comes back, and otherwise.
+/// The poll interval while a member leaves or returns, and the one at other times.
 const BUSY: Duration = Duration::from_millis(20);
 const QUIET: Duration = Duration::from_millis(200);
 
-/// A rule that is broken on purpose, to see that a check fails.
+/// A deliberate bug, which one of the checks must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InjectedBug {
     None,
     /// No successor is queried after a start.
-    Question,
+    NoQuery,
     /// The hand-over record is not written before the first frame is sent.
-    Note,
+    NoRecord,
     /// The hand-over record is deleted before the cursors are synced.
-    Kept,
+    RecordDeletedEarly,
     /// Records are marked as delivered when they are sent, not when they are acknowledged.
     AdvanceBeforeAck,
-    /// An unreachable member is not tried again.
-    Deadline,
+    /// An unreachable member is not retried.
+    NoRetry,
     /// Orphaned WALs are not reported.
     NoOrphanReport,
     /// Only the members that were known at the signal are tried.
@@ -67,11 +67,11 @@ pub(crate) enum InjectedBug {
 impl InjectedBug {
     #[cfg_attr(not(test), allow(dead_code, reason = "the example breaks no rules"))]
     pub(crate) const ALL: [InjectedBug; 8] = [
-        InjectedBug::Question,
-        InjectedBug::Note,
-        InjectedBug::Kept,
+        InjectedBug::NoQuery,
+        InjectedBug::NoRecord,
+        InjectedBug::RecordDeletedEarly,
         InjectedBug::AdvanceBeforeAck,
-        InjectedBug::Deadline,
+        InjectedBug::NoRetry,
         InjectedBug::NoOrphanReport,
         InjectedBug::SuccessorsAtSignal,
         InjectedBug::NoBacklogReport,
@@ -96,21 +96,21 @@ struct LeaveRun {
     plan: LeavePlan,
     begun: Duration,
     link: Option<HandOverConnection>,
-    doing: Doing,
-    /// Members that could take everything, and since when.
-    well: BTreeMap<usize, Duration>,
-    /// Its own disk has had a fault.
+    phase: LeavePhase,
+    /// The members that could accept everything, and since when.
+    healthy: BTreeMap<usize, Duration>,
+    /// Whether the leaving member's disk has had a fault.
     faulted: bool,
-    /// Members that may have more than they could acknowledge.
+    /// The members that may have stored more than they acknowledged.
     unsure: BTreeSet<usize>,
     /// The members that are about to leave too.
-    too: Vec<usize>,
+    also_leaving: Vec<usize>,
     /// The successors that it knew at the signal.
     first_known: Vec<Successor>,
 }
 
 #[derive(Clone, Copy)]
-enum Doing {
+enum LeavePhase {
     Decide,
     Meet { successor: usize, since: Duration },
     Give,
@@ -122,20 +122,20 @@ pub(super) struct SimCluster {
     members: Vec<SimMember>,
     tasks: Vec<Option<Operation>>,
     deliveries: DeliveryLog,
-    /// Whether each sink takes anything.
+    /// Whether each sink accepts records.
     open: [bool; 2],
     records: u64,
-    /// Senders are idle.
+    /// Whether the senders are idle.
     quiet: bool,
-    rule: InjectedBug,
-    /// Members that ended without a backlog, and with one.
+    bug: InjectedBug,
+    /// The numbers of members that left without a backlog, and with one.
     left: (u64, u64),
     /// Hand-overs that were completed by a member that was unknown at the signal.
     late: u64,
 }
 
 impl SimCluster {
-    fn new(seed: u64, size: usize, rule: InjectedBug) -> SimCluster {
+    fn new(seed: u64, size: usize, bug: InjectedBug) -> SimCluster {
         let world = SimNetwork::new(seed, size);
         let members = (0..size).map(|at| SimMember::new(at, seed ^ ((at as u64 + 1) << 48))).collect();
         let tasks = (0..size).map(|_| None).collect();
@@ -147,7 +147,7 @@ impl SimCluster {
             open: [true; 2],
             records: 0,
             quiet: false,
-            rule,
+            bug,
             left: (0, 0),
             late: 0,
         }
@@ -167,8 +167,8 @@ impl SimCluster {
         self.emit(
             at,
             &format!(
-                "is back with {} records, and a note {:?}",
-                self.members[at].waits(),
+                "restarts with {} records and the hand-over record {:?}",
+                self.members[at].backlog(),
                 plan_text(&self.members[at])
             ),
         );
@@ -186,37 +186,42 @@ impl SimCluster {
         }
     }
 
-    /// The members that `at` sees and that could take over. `too`: others that are about to leave.
-    fn successors(&mut self, at: usize, too: &[usize]) -> Vec<Successor> {
+    /// Returns the members that `at` sees and that could take over. `also_leaving` lists the others that are about to
+    /// leave.
+    fn successors(&mut self, at: usize, also_leaving: &[usize]) -> Vec<Successor> {
         let members = self.world.with(at, |node, _| node.members());
         let mut successors = Vec::new();
         for member in members.iter().filter(|member| !member.is_self && member.info.state != MemberState::Terminating) {
-            let goes_too = too.iter().any(|other| self.world.hosts[*other].addr == member.info.addr);
-            successors.push(Successor { name: member.info.name.clone(), at: member.info.addr, is_leaving: goes_too });
+            let is_also_leaving = also_leaving.iter().any(|other| self.world.hosts[*other].addr == member.info.addr);
+            successors.push(Successor {
+                name: member.info.name.clone(),
+                at: member.info.addr,
+                is_leaving: is_also_leaving,
+            });
         }
         successors
     }
 
-    /// SIGTERM for a permanent shutdown. The member stays in the cluster until its hand-over has ended.
-    fn leave(&mut self, at: usize, too: &[usize]) {
-        let (now, successors) = (self.world.now, self.successors(at, too));
+    /// Sends SIGTERM for a permanent shutdown. The member stays in the cluster until its hand-over has ended.
+    fn leave(&mut self, at: usize, also_leaving: &[usize]) {
+        let (now, successors) = (self.world.now, self.successors(at, also_leaving));
         let host = &mut self.members[at];
         host.phase = Phase::Leaving;
         let plan = LeavePlan::new(successors.clone(), host.note(), false, GRACE);
-        self.emit(at, &format!("leaves permanently with {} records", self.members[at].waits()));
-        let (well, unsure) = Default::default();
-        let going = LeaveRun {
+        self.emit(at, &format!("leaves permanently with {} records", self.members[at].backlog()));
+        let (healthy, unsure) = Default::default();
+        let leave_run = LeaveRun {
             plan,
             begun: now,
             link: None,
-            doing: Doing::Decide,
-            well,
+            phase: LeavePhase::Decide,
+            healthy,
             faulted: false,
             unsure,
-            too: too.to_vec(),
+            also_leaving: also_leaving.to_vec(),
             first_known: successors,
         };
-        self.tasks[at] = Some(Operation::Leave(going));
+        self.tasks[at] = Some(Operation::Leave(leave_run));
         self.world.with(at, |node, now| node.set_state(now, MemberState::Terminating));
     }
 
@@ -240,8 +245,12 @@ impl SimCluster {
                 continue;
             }
             match self.tasks[at].take() {
-                Some(Operation::Back(coming)) => self.tasks[at] = self.come(at, coming)?.map(Operation::Back),
-                Some(Operation::Leave(going)) => self.tasks[at] = self.go(at, going)?.map(Operation::Leave),
+                Some(Operation::Back(return_run)) => {
+                    self.tasks[at] = self.step_return(at, return_run)?.map(Operation::Back)
+                }
+                Some(Operation::Leave(leave_run)) => {
+                    self.tasks[at] = self.step_leave(at, leave_run)?.map(Operation::Leave)
+                }
                 None => self.serve(at)?,
             }
             self.members[at].commit(self.world.now, &mut self.deliveries);
@@ -273,7 +282,7 @@ impl SimCluster {
         member.orphans.set_members(&members);
         host.backlogs.drain(..).for_each(|report| member.orphans.receive(report));
         member.orphans.tick(now, now.as_millis() as u64, ORPHANED_AFTER);
-        if now >= member.reported_at + REPORT_EVERY && self.rule != InjectedBug::NoBacklogReport {
+        if now >= member.reported_at + REPORT_EVERY && self.bug != InjectedBug::NoBacklogReport {
             member.reported_at = now;
             let relayed = member.orphans.take_relayed();
             let reports = [vec![self.own_report(at, now.as_millis() as u64)], relayed].concat();
@@ -284,7 +293,7 @@ impl SimCluster {
     fn own_report(&mut self, at: usize, number: u64) -> BacklogReport {
         let members = self.world.with(at, |node, _| node.members());
         let incarnation = members.iter().find(|member| member.is_self).map_or(0, |member| member.info.incarnation);
-        BacklogReport { member: name(at).into(), incarnation, number, records: self.members[at].waits(), bytes: 0 }
+        BacklogReport { member: name(at).into(), incarnation, number, records: self.members[at].backlog(), bytes: 0 }
     }
 
     fn lists_as_orphan(&self, at: usize, gone: usize) -> bool {
@@ -299,68 +308,72 @@ impl SimCluster {
             .then(|| HandOverConnection::new(leaving_node, successor, self.world.now, &mut self.world.rng))
     }
 
-    /// Both ends of a link do what is due. `false`: it is gone.
-    fn walk(&mut self, link: &mut HandOverConnection) -> bool {
+    /// Advances both ends of a connection. Returns false if it is closed.
+    fn step_connection(&mut self, link: &mut HandOverConnection) -> bool {
         let now = self.world.now;
         let cut = self.cut(link.leaving_node, link.successor);
         let is_alive = link.is_alive(now, &self.members[link.successor], cut);
-        if is_alive && !link.rests() {
+        if is_alive && !link.is_suspended() {
             link.receive(&mut self.members[link.successor], now, &mut self.world.rng, &mut self.deliveries);
         }
         is_alive
     }
 
-    /// `at` continues without an answer from a member that may have a part.
-    fn unanswered(&mut self, at: usize, successor: usize) {
+    /// Records that `at` continues without a response from a member that may have some of its data.
+    fn no_response(&mut self, at: usize, successor: usize) {
         let member = &self.members[at];
         let from = [0, 1].map(|sink| member.log().cursor(&member::sink(sink)).map_or(0, |cursor| cursor.seq));
         let numbers: BTreeMap<u64, u64> = member.records.iter().map(|(number, record)| (*record, *number)).collect();
         self.deliveries
-            .unanswered(at, successor, |sink, record| numbers.get(&record).is_some_and(|n| *n >= from[sink]));
+            .no_response(at, successor, |sink, record| numbers.get(&record).is_some_and(|n| *n >= from[sink]));
     }
 
-    fn come(&mut self, at: usize, mut coming: ReturnRun) -> Result<Option<ReturnRun>, String> {
+    fn step_return(&mut self, at: usize, mut return_run: ReturnRun) -> Result<Option<ReturnRun>, String> {
         let now = self.world.now;
         loop {
-            if let Some((link, successor, since)) = &mut coming.querying {
+            if let Some((link, successor, since)) = &mut return_run.querying {
                 let (successor, since) = (*successor, *since);
-                let is_alive = link.as_mut().is_none_or(|link| self.walk(link));
-                let late = now - since >= WELCOME || now - coming.begun >= COME_BACK;
+                let is_alive = link.as_mut().is_none_or(|link| self.step_connection(link));
+                let late = now - since >= HANDSHAKE_TIMEOUT || now - return_run.begun >= RETURN_TIMEOUT;
                 let welcomed = is_alive && link.as_mut().is_some_and(|link| link.welcomed(now));
                 match link.as_ref().filter(|_| welcomed) {
                     Some(link) => {
                         link.settle(&self.members[at])?;
                         self.emit(
                             at,
-                            &format!("has queried member {successor}, and keeps {} records", self.members[at].waits()),
+                            &format!(
+                                "has queried member {successor}, and keeps {} records",
+                                self.members[at].backlog()
+                            ),
                         );
                     }
-                    None if is_alive && !late => return Ok(Some(coming)),
+                    None if is_alive && !late => return Ok(Some(return_run)),
                     None => {
                         self.emit(at, &format!("cannot query member {successor}"));
-                        self.unanswered(at, successor);
+                        self.no_response(at, successor);
                     }
                 }
-                coming.querying = None;
+                return_run.querying = None;
             }
-            if coming.keeps {
+            if return_run.keeps {
                 let kept = !self.members[at].log().pending().cursors;
-                if !kept && now - coming.begun < COME_BACK {
-                    return Ok(Some(coming));
+                if !kept && now - return_run.begun < RETURN_TIMEOUT {
+                    return Ok(Some(return_run));
                 }
-                coming.keeps = false;
-                coming.plan.cursors_saved(kept);
+                return_run.keeps = false;
+                return_run.plan.cursors_saved(kept);
             }
-            match coming.plan.step() {
-                ReturnStep::Query { .. } if self.rule == InjectedBug::Question => {}
+            match return_run.plan.step() {
+                ReturnStep::Query { .. } if self.bug == InjectedBug::NoQuery => {}
                 ReturnStep::Query { name, at: addr } => {
-                    let successor =
-                        (0..self.members.len()).find(|other| self::name(*other) == name).ok_or("an unknown peer")?;
-                    coming.querying = Some((self.contact(at, addr), successor, now));
+                    let successor = (0..self.members.len())
+                        .find(|other| self::name(*other) == name)
+                        .ok_or("the successor is unknown")?;
+                    return_run.querying = Some((self.contact(at, addr), successor, now));
                 }
-                ReturnStep::Keep if self.rule == InjectedBug::Kept => coming.plan.cursors_saved(true),
-                ReturnStep::Keep => coming.keeps = true,
-                ReturnStep::Forget => self.members[at].forget_note(),
+                ReturnStep::Keep if self.bug == InjectedBug::RecordDeletedEarly => return_run.plan.cursors_saved(true),
+                ReturnStep::Keep => return_run.keeps = true,
+                ReturnStep::Forget => self.members[at].delete_record(),
                 ReturnStep::Begin => {
                     self.members[at].phase = Phase::Serving;
                     self.world.start(at);
@@ -370,137 +383,146 @@ impl SimCluster {
         }
     }
 
-    fn go(&mut self, at: usize, mut going: LeaveRun) -> Result<Option<LeaveRun>, String> {
+    fn step_leave(&mut self, at: usize, mut leave_run: LeaveRun) -> Result<Option<LeaveRun>, String> {
         let now = self.world.now;
-        let since = |now: Duration| now - going.begun;
-        going.faulted |= self.members[at].log().is_closed();
+        let since = |now: Duration| now - leave_run.begun;
+        leave_run.faulted |= self.members[at].log().is_closed();
         for successor in 0..self.members.len() {
-            let well = successor != at
+            let healthy = successor != at
                 && self.members[successor].phase == Phase::Serving
                 && !self.members[successor].log().is_closed()
                 && !self.cut(at, successor);
-            match well {
-                true => drop(going.well.entry(successor).or_insert(now)),
-                false => drop(going.well.remove(&successor)),
+            match healthy {
+                true => drop(leave_run.healthy.entry(successor).or_insert(now)),
+                false => drop(leave_run.healthy.remove(&successor)),
             }
         }
-        if self.rule != InjectedBug::SuccessorsAtSignal {
-            going.plan.offer(self.successors(at, &going.too));
+        if self.bug != InjectedBug::SuccessorsAtSignal {
+            leave_run.plan.offer(self.successors(at, &leave_run.also_leaving));
         }
-        let mut is_alive = going.link.as_mut().is_some_and(|link| self.walk(link));
+        let mut is_alive = leave_run.link.as_mut().is_some_and(|link| self.step_connection(link));
         loop {
-            match going.doing {
-                Doing::Pause { until } if now < until => return Ok(Some(going)),
-                Doing::Pause { .. } => going.doing = Doing::Decide,
-                Doing::Meet { successor, since: begun } => {
-                    let welcomed = going.link.as_mut().is_some_and(|link| is_alive && link.welcomed(now));
-                    let hopeless = going.link.is_some() && !is_alive;
-                    if !welcomed && !hopeless && now - begun < WELCOME {
-                        return Ok(Some(going));
+            match leave_run.phase {
+                LeavePhase::Pause { until } if now < until => return Ok(Some(leave_run)),
+                LeavePhase::Pause { .. } => leave_run.phase = LeavePhase::Decide,
+                LeavePhase::Meet { successor, since: begun } => {
+                    let welcomed = leave_run.link.as_mut().is_some_and(|link| is_alive && link.welcomed(now));
+                    let is_lost = leave_run.link.is_some() && !is_alive;
+                    if !welcomed && !is_lost && now - begun < HANDSHAKE_TIMEOUT {
+                        return Ok(Some(leave_run));
                     }
-                    self.emit(at, &format!("{} member {successor}", if welcomed { "meets" } else { "cannot meet" }));
+                    self.emit(
+                        at,
+                        &format!("{} member {successor}", if welcomed { "connects to" } else { "cannot connect to" }),
+                    );
                     if !welcomed {
-                        going.link = None;
+                        leave_run.link = None;
                     }
-                    going.plan.connected(since(now), welcomed);
-                    going.doing = Doing::Decide;
+                    leave_run.plan.connected(since(now), welcomed);
+                    leave_run.phase = LeavePhase::Decide;
                 }
-                Doing::Give => {
-                    let Some(link) = &mut going.link else { return Err("no member is there".to_owned()) };
+                LeavePhase::Give => {
+                    let Some(link) = &mut leave_run.link else { return Err("no successor is connected".to_owned()) };
                     if link.unacked() > wal::UNACKED_MAX {
-                        return Err(format!("{} frames wait for an acknowledgement", link.unacked()));
+                        return Err(format!("{} frames are unacknowledged, which exceeds the limit", link.unacked()));
                     }
-                    let gave = match is_alive {
+                    let outcome = match is_alive {
                         false => Some(HandOverOutcome::Broken),
-                        true if link.rests() => None,
-                        true => link.give(&self.members[at], now, &mut self.world.rng, self.rule)?,
+                        true if link.is_suspended() => None,
+                        true => link.give(&self.members[at], now, &mut self.world.rng, self.bug)?,
                     };
-                    match gave {
-                        Some(gave) => {
-                            let why = going.link.as_ref().map_or("", |link| &link.why);
-                            self.emit(at, &format!("{gave:?}, and keeps {} records {why}", self.members[at].waits()));
-                            going.plan.finished_attempt(since(now), gave);
-                            if gave == HandOverOutcome::Broken {
-                                going.unsure.extend(going.link.as_ref().map(|link| link.successor));
+                    match outcome {
+                        Some(outcome) => {
+                            let why = leave_run.link.as_ref().map_or("", |link| &link.why);
+                            self.emit(
+                                at,
+                                &format!("{outcome:?}, and keeps {} records {why}", self.members[at].backlog()),
+                            );
+                            leave_run.plan.finished_attempt(since(now), outcome);
+                            if outcome == HandOverOutcome::Broken {
+                                leave_run.unsure.extend(leave_run.link.as_ref().map(|link| link.successor));
                             }
-                            if gave != HandOverOutcome::All {
-                                going.link = None;
+                            if outcome != HandOverOutcome::All {
+                                leave_run.link = None;
                             }
-                            going.doing = Doing::Decide;
+                            leave_run.phase = LeavePhase::Decide;
                         }
-                        None if since(now) < GRACE => return Ok(Some(going)),
-                        None => going.doing = Doing::Decide,
+                        None if since(now) < GRACE => return Ok(Some(leave_run)),
+                        None => leave_run.phase = LeavePhase::Decide,
                     }
                 }
-                Doing::Decide => match going.plan.step(since(now), self.members[at].waits() > 0) {
+                LeavePhase::Decide => match leave_run.plan.step(since(now), self.members[at].backlog() > 0) {
                     LeaveStep::Meet(successor) => {
                         let other = (0..self.members.len())
                             .find(|other| *name(*other) == *successor.name)
-                            .ok_or("an unknown peer")?;
+                            .ok_or("the successor is unknown")?;
                         let link = self.contact(at, successor.at);
-                        (going.link, is_alive) = (link, true);
-                        going.doing = Doing::Meet { successor: other, since: now };
+                        (leave_run.link, is_alive) = (link, true);
+                        leave_run.phase = LeavePhase::Meet { successor: other, since: now };
                     }
-                    LeaveStep::Note(_) if self.rule == InjectedBug::Note => going.plan.record_saved(since(now), true),
+                    LeaveStep::Note(_) if self.bug == InjectedBug::NoRecord => {
+                        leave_run.plan.record_saved(since(now), true)
+                    }
                     LeaveStep::Note(note) => {
-                        let written = self.members[at].write_note(&note).is_ok();
-                        going.faulted |= !written;
-                        going.plan.record_saved(since(now), written);
+                        let written = self.members[at].write_record(&note).is_ok();
+                        leave_run.faulted |= !written;
+                        leave_run.plan.record_saved(since(now), written);
                     }
                     LeaveStep::Give => {
-                        if let Some(link) = &going.link {
+                        if let Some(link) = &leave_run.link {
                             link.settle(&self.members[at])?;
-                            going.unsure.remove(&link.successor);
+                            leave_run.unsure.remove(&link.successor);
                         }
-                        going.unsure.iter().for_each(|successor| self.unanswered(at, *successor));
-                        going.doing = Doing::Give;
+                        leave_run.unsure.iter().for_each(|successor| self.no_response(at, *successor));
+                        leave_run.phase = LeavePhase::Give;
                     }
-                    LeaveStep::Wait(_) if self.rule == InjectedBug::Deadline => {
-                        return self.gone(at, going, true).map(|()| None);
+                    LeaveStep::Wait(_) if self.bug == InjectedBug::NoRetry => {
+                        return self.finish_leave(at, leave_run, true).map(|()| None);
                     }
-                    LeaveStep::Wait(pause) => going.doing = Doing::Pause { until: now + pause },
-                    LeaveStep::End { rest } => return self.gone(at, going, rest).map(|()| None),
+                    LeaveStep::Wait(pause) => leave_run.phase = LeavePhase::Pause { until: now + pause },
+                    LeaveStep::End { rest } => return self.finish_leave(at, leave_run, rest).map(|()| None),
                 },
             }
         }
     }
 
-    /// The last message of a leaving member.
-    fn gone(&mut self, at: usize, going: LeaveRun, rest: bool) -> Result<(), String> {
-        let (now, waits) = (self.world.now, self.members[at].waits());
-        self.emit(at, &format!("is gone, and leaves {waits} records"));
-        let notified = going.link.as_ref().filter(|link| rest && !link.rests()).map(|link| link.successor);
-        if let Some(successor) = notified.filter(|_| self.rule != InjectedBug::NoOrphanReport) {
+    /// Finishes a member's departure, and checks that any remaining backlog is justified and reported.
+    fn finish_leave(&mut self, at: usize, leave_run: LeaveRun, rest: bool) -> Result<(), String> {
+        let (now, backlog) = (self.world.now, self.members[at].backlog());
+        self.emit(at, &format!("has left, with a backlog of {backlog} records"));
+        let informed = leave_run.link.as_ref().filter(|link| rest && !link.is_suspended()).map(|link| link.successor);
+        if let Some(successor) = informed.filter(|_| self.bug != InjectedBug::NoOrphanReport) {
             let report = self.own_report(at, BacklogReport::DECLARED);
             self.members[successor].orphans.declare(report);
             self.members[successor].orphans.tick(now, now.as_millis() as u64, ORPHANED_AFTER);
         }
-        if rest && !going.faulted && now < going.begun + GRACE {
-            return Err(format!("member {at} left {waits} records behind before its time was over"));
+        if rest && !leave_run.faulted && now < leave_run.begun + GRACE {
+            return Err(format!("member {at} left {backlog} records behind before its deadline"));
         }
-        if rest && !going.faulted {
-            let could = going.well.iter().find(|(_, since)| **since + LATE_SUCCESSOR <= going.begun + GRACE);
+        if rest && !leave_run.faulted {
+            let could = leave_run.healthy.iter().find(|(_, since)| **since + LATE_SUCCESSOR <= leave_run.begun + GRACE);
             if let Some((successor, _)) = could {
                 return Err(format!(
-                    "member {at} left {waits} records behind, and member {successor} could have taken them in time"
+                    "member {at} left {backlog} records behind, although member {successor} could have accepted them \
+                     in time"
                 ));
             }
         }
         let known = (0..self.members.len()).any(|other| self.lists_as_orphan(other, at));
-        let reachable = going.well.values().any(|since| now - *since >= GRACE / 2);
+        let reachable = leave_run.healthy.values().any(|since| now - *since >= GRACE / 2);
         if rest && reachable && !known {
-            return Err(format!("member {at} left {waits} records behind, and no other knows"));
+            return Err(format!("member {at} left {backlog} records behind, but no other member lists them"));
         }
         match rest {
             true => self.left.1 += 1,
             false => self.left.0 += 1,
         }
-        let is_newcomer = |successor: usize| going.first_known.iter().all(|known| *known.name != *name(successor));
-        self.late += u64::from(!rest && going.link.as_ref().is_some_and(|link| is_newcomer(link.successor)));
-        // The log is closed: its last commit takes the cursors along.
+        let is_newcomer = |successor: usize| leave_run.first_known.iter().all(|known| *known.name != *name(successor));
+        self.late += u64::from(!rest && leave_run.link.as_ref().is_some_and(|link| is_newcomer(link.successor)));
+        // Closing the WAL commits the cursors.
         self.members[at].commit(now + 2 * SECOND, &mut self.deliveries);
-        if !going.plan.has_unconfirmed() && !self.members[at].log().pending().cursors {
-            self.members[at].forget_note();
+        if !leave_run.plan.has_unconfirmed() && !self.members[at].log().pending().cursors {
+            self.members[at].delete_record();
         }
         let last = self.own_report(at, now.as_millis() as u64);
         self.world.with(at, |node, _| node.report_backlogs(&[last]));

@@ -12,13 +12,13 @@ use crate::network::{MS, SECOND};
 /// The result of one seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Report {
-    /// Virtual time.
+    /// The elapsed virtual time.
     pub(crate) time: Duration,
     pub(crate) records: u64,
     pub(crate) handed_over: u64,
-    /// Permitted duplicates.
+    /// The number of permitted duplicates.
     pub(crate) twice: u64,
-    /// Members that left without a backlog, and with one.
+    /// The numbers of members that left without a backlog, and with one.
     pub(crate) left: (u64, u64),
     /// Hand-overs that were completed by a member that was unknown at the signal.
     pub(crate) late: u64,
@@ -37,10 +37,10 @@ impl std::ops::AddAssign for Report {
 
 /// Once the faults end, everything is sent within this time.
 const SENT: Duration = Duration::from_secs(60);
-/// Time until every member knows which members have returned.
+/// The time until every member knows which members have returned.
 const KNOWN: Duration = Duration::from_secs(20);
 
-/// Something that happens while a member leaves.
+/// An event that occurs while a member leaves.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Kill {
@@ -57,10 +57,10 @@ enum Event {
         fault: Fault,
     },
     /// The hand-over record cannot be written.
-    Stored {
+    StateDiskFails {
         at: usize,
     },
-    /// Nothing passes between them.
+    /// The two members are partitioned.
     Cut {
         a: usize,
         b: usize,
@@ -68,15 +68,16 @@ enum Event {
     Heal,
 }
 
-/// One run. Errors: the broken guarantee, with the command that replays it.
-pub(crate) fn run(seed: u64, rule: InjectedBug, trace: bool) -> Result<Report, String> {
+/// Runs one seed. An error names the violated guarantee and the command that replays it.
+pub(crate) fn run(seed: u64, bug: InjectedBug, trace: bool) -> Result<Report, String> {
     let size = 2 + (seed % 5) as usize;
-    let mut network = SimCluster::new(seed, size, rule);
+    let mut network = SimCluster::new(seed, size, bug);
     network.world.trace = trace;
-    network.notify().map_err(|what| {
+    network.run_scenario().map_err(|what| {
         let now = network.world.now;
         format!(
-            "seed {seed}, after {now:.3?}: {what}\nsee it again: cargo run --profile ci -p cluster --example simulate -- --hand-over {seed}"
+            "seed {seed}, after {now:.3?}: {what}\nto reproduce: cargo run --profile ci -p cluster --example simulate \
+             -- --hand-over {seed}"
         )
     })?;
     Ok(Report {
@@ -106,7 +107,7 @@ impl SimCluster {
         (0..self.members.len()).filter(|at| self.members[*at].phase == Phase::Serving).collect()
     }
 
-    fn notify(&mut self) -> Result<(), String> {
+    fn run_scenario(&mut self) -> Result<(), String> {
         for at in 0..self.members.len() {
             self.begin(at)?;
         }
@@ -151,40 +152,40 @@ impl SimCluster {
         self.pass(3 * SECOND)
     }
 
-    /// A pod that comes back is the same member at another address.
+    /// A pod that restarts is the same member at another address.
     fn move_address(&mut self, at: usize) {
         let addr = &mut self.world.hosts[at].addr;
         *addr = SocketAddr::new(addr.ip(), addr.port() + 1);
     }
 
-    /// Every member but `staying` ends. One or two start again at any time during the grace period, or just after it.
+    /// Kills every member but `staying`. One or two start again at any time during the grace period, or just after it.
     fn replace_others(&mut self, staying: &[usize]) -> Result<Vec<(Duration, Event)>, String> {
         let others: Vec<usize> = self.serving().into_iter().filter(|at| !staying.contains(at)).collect();
         for at in &others {
             self.kill(*at, false);
             self.move_address(*at);
         }
-        // The signal comes before or after their end is noticed.
+        // The signal comes before or after their exit is noticed.
         let pause = self.world.rng.between(MS, 12 * SECOND);
         self.pass(pause)?;
         let returning = others.into_iter().take(1 + self.roll(2));
         Ok(returning.map(|at| (self.world.rng.between(MS, GRACE + SECOND), Event::Return { at })).collect())
     }
 
-    /// Some members leave while faults occur.
+    /// Makes some members leave while faults occur.
     fn scale_down(&mut self) -> Result<(), String> {
-        let there = self.serving();
-        if there.len() < 2 {
+        let running = self.serving();
+        if running.len() < 2 {
             return Ok(());
         }
-        let several = if self.world.rng.chance(250) { 1 + self.roll(there.len() - 1) } else { 1 };
-        let first = self.roll(there.len());
-        let leaving_nodes: Vec<usize> = (0..several).map(|n| there[(first + n) % there.len()]).collect();
+        let several = if self.world.rng.chance(250) { 1 + self.roll(running.len() - 1) } else { 1 };
+        let first = self.roll(running.len());
+        let leaving_nodes: Vec<usize> = (0..several).map(|n| running[(first + n) % running.len()]).collect();
         let mut events = match self.world.rng.chance(200) {
             true => self.replace_others(&leaving_nodes)?,
-            false => self.trouble(leaving_nodes[0]),
+            false => self.random_faults(leaving_nodes[0]),
         };
-        // A disk fault that was armed earlier may have ended one meanwhile.
+        // A disk fault that was armed earlier may have killed one meanwhile.
         for at in self.serving().into_iter().filter(|at| leaving_nodes.contains(at)) {
             self.leave(at, &leaving_nodes);
         }
@@ -193,21 +194,21 @@ impl SimCluster {
             self.tick()?;
             let now = self.world.now - begun;
             if now > 3 * GRACE {
-                return Err("a member neither leaves nor comes back".to_owned());
+                return Err("a member did not finish leaving or returning in time".to_owned());
             }
             let (due, later): (Vec<_>, Vec<_>) = events.into_iter().partition(|(at, _)| *at <= now);
             events = later;
             for (_, event) in due {
-                self.happen(event)?;
+                self.apply(event)?;
             }
         }
         Ok(())
     }
 
-    fn trouble(&mut self, leaving_node: usize) -> Vec<(Duration, Event)> {
+    fn random_faults(&mut self, leaving_node: usize) -> Vec<(Duration, Event)> {
         let others: Vec<usize> = self.serving().into_iter().filter(|at| *at != leaving_node).collect();
         let other = others[self.roll(others.len())];
-        // Most of it is over within a second.
+        // Most hand-overs finish within a second.
         let most = [100 * MS, SECOND, 10 * SECOND][self.roll(3)];
         let soon = self.world.rng.between(MS, most);
         let later = soon + self.world.rng.between(100 * MS, 12 * SECOND);
@@ -217,7 +218,7 @@ impl SimCluster {
             0 => Vec::new(),
             1 => vec![(soon, Event::Kill { at: leaving_node, power }), (later, Event::Return { at: leaving_node })],
             2 => {
-                // A second time, during its restart.
+                // The member is killed a second time during its restart.
                 let again = later + self.world.rng.between(60 * MS, 300 * MS);
                 let (kill, back) = (Event::Kill { at: leaving_node, power }, Event::Return { at: leaving_node });
                 vec![(soon, kill), (later, back), (again, kill), (again + SECOND, back)]
@@ -230,7 +231,7 @@ impl SimCluster {
                 cut.chain([(later, Event::Heal)]).collect()
             }
             6 => vec![(soon, Event::Faulted { at: other, after, fault: Fault::Fail })],
-            9 => vec![(Duration::ZERO, Event::Stored { at: leaving_node })],
+            9 => vec![(Duration::ZERO, Event::StateDiskFails { at: leaving_node })],
             7 => vec![(soon, Event::Faulted { at: leaving_node, after, fault: Fault::Fail })],
             _ => {
                 let at = if power { leaving_node } else { other };
@@ -238,13 +239,13 @@ impl SimCluster {
             }
         };
         if self.world.rng.chance(200) {
-            // And when it comes back, a successor cannot be queried.
+            // When the member returns, a successor cannot be queried.
             events.extend([(soon, Event::Cut { a: leaving_node, b: other }), (later + 8 * SECOND, Event::Heal)]);
         }
         events
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), String> {
+    fn apply(&mut self, event: Event) -> Result<(), String> {
         if self.world.trace {
             println!("{:>10.3?} {event:?}", self.world.now);
         }
@@ -252,7 +253,7 @@ impl SimCluster {
             Event::Kill { at, power } if self.members[at].phase != Phase::Away => self.kill(at, power),
             Event::Return { at } if self.members[at].phase == Phase::Away => self.begin(at)?,
             Event::Faulted { at, after, fault } => self.members[at].disk.arm(after, fault),
-            Event::Stored { at } => self.members[at].state_disk.set_read_only(true),
+            Event::StateDiskFails { at } => self.members[at].state_disk.set_read_only(true),
             Event::Cut { a, b } => self.world.net.cut.extend([(a, b), (b, a)]),
             Event::Heal => self.world.net.cut.clear(),
             Event::Kill { .. } | Event::Return { .. } => {}
@@ -260,7 +261,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// No faults: all members run, and both sinks accept everything.
+    /// Ends all faults, starts all members, and checks that both sinks receive everything.
     fn settle(&mut self) -> Result<(), String> {
         self.world.net.cut.clear();
         self.open = [true; 2];
@@ -272,7 +273,7 @@ impl SimCluster {
         let (begun, mut known) = (self.world.now, None);
         loop {
             for at in 0..self.members.len() {
-                // A fault armed earlier may still end a process.
+                // A fault armed earlier may still kill a process.
                 if self.members[at].phase == Phase::Away {
                     self.begin(at)?;
                 }
@@ -280,11 +281,11 @@ impl SimCluster {
             self.tick()?;
             let past = self.world.now - begun;
             let sent =
-                self.serving().len() == self.members.len() && self.members.iter().all(|member| member.waits() == 0);
+                self.serving().len() == self.members.len() && self.members.iter().all(|member| member.backlog() == 0);
             if !sent && past > SENT {
-                let there = self.members.iter().filter(|member| member.phase != Phase::Away);
-                let waits: Vec<u64> = there.map(|member| member.waits()).collect();
-                return Err(format!("{SENT:?} after all is well, records still wait: {waits:?}"));
+                let running = self.members.iter().filter(|member| member.phase != Phase::Away);
+                let backlog: Vec<u64> = running.map(|member| member.backlog()).collect();
+                return Err(format!("backlogs remain {SENT:?} after the last fault: {backlog:?}"));
             }
             let listed: Vec<&str> = self
                 .members
@@ -295,7 +296,7 @@ impl SimCluster {
                 return self.deliveries.complete();
             }
             if sent && past > *known.get_or_insert(past) + KNOWN {
-                return Err(format!("all are back, and {listed:?} are still listed as gone"));
+                return Err(format!("all members have returned, but {listed:?} are still listed as orphaned"));
             }
         }
     }
