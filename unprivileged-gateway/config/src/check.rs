@@ -1,7 +1,7 @@
-//! Checks that concern several values of a configuration.
+//! Validation rules that involve several values of a configuration.
 //!
-//! Each rule is a function that names the offending path and the fix. Ports, folders and certificates are checked by `gateway check`
-//! and at the start.
+//! Each rule is a function that reports the offending path and the fix. Whether ports, directories and certificates are
+//! usable is checked by `gateway check` and at startup.
 
 use crate::finding::{BoundedFindings, Finding};
 use crate::source::{Layer, Sources};
@@ -14,41 +14,41 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// Smallest `storage.max`: below it a signal's guaranteed eighth no longer holds two segments.
+/// The minimum `storage.max`. Below it, the eighth that each signal is guaranteed holds fewer than two segments.
 pub(super) const STORAGE_BYTES_MIN: u64 = 16 << 20;
-/// Smallest `memory.budget`, in bytes.
+/// The minimum `memory.budget`.
 pub(super) const BUDGET_BYTES_MIN: u64 = 1 << 20;
-/// Smallest `max_request` of a receiver, in bytes.
+/// The minimum `max_request` of a receiver.
 pub(super) const REQUEST_BYTES_MIN: u64 = 1 << 10;
-/// Smallest `local_view.max`, in bytes.
+/// The minimum `local_view.max`.
 pub(super) const VIEW_BYTES_MIN: u64 = 1 << 20;
-/// Longest `storage.commit_window`: every sender waits for it.
+/// The maximum `storage.commit_window`, which delays the response to every sender.
 pub(super) const COMMIT_WINDOW_MAX: Duration = Duration::from_secs(1);
-/// Shortest `max_connection_age` of a receiver: reconnecting must stay cheaper than sending.
+/// The minimum `max_connection_age` of a receiver. Reconnecting must stay cheaper than sending.
 pub(super) const CONNECTION_AGE_MIN: Duration = Duration::from_secs(1);
-/// Shortest and longest `local_view.window`.
+/// The range of `local_view.window`.
 pub(super) const VIEW_WINDOW_MIN: Duration = Duration::from_secs(1);
 pub(super) const VIEW_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The configuration, with defaults that depend on other values filled in, and what was reported about it.
+/// The configuration with its dependent defaults filled in, and its findings.
 pub(super) struct Checked {
     pub(super) config: Config,
     pub(super) findings: Vec<Finding>,
 }
 
-/// Checks the whole configuration. Tainted paths already have a finding.
+/// Checks the whole configuration. Tainted paths are skipped, because they already have a finding.
 pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>, sources: &Sources) -> Checked {
     let mut checker = Checker { tree, tainted, sources, findings: BoundedFindings::default() };
-    fit_request(&mut config, &mut checker);
+    fit_max_request(&mut config, &mut checker);
     storage(&config, &mut checker);
     memory(&config, &mut checker);
     access(&config, &mut checker);
-    page(&config, &mut checker);
+    http_hosts(&config, &mut checker);
     receive(&config, &mut checker);
     crate::edge::receive(&config, &mut checker);
     ports(&config, &mut checker);
     view(&config, &mut checker);
-    check_local_sources::collect(&config, &mut checker);
+    check_local_sources::check(&config, &mut checker);
     crate::kubernetes::check(&config, &mut checker);
     crate::pod_metadata::check(&config, &mut checker);
     crate::translation::check(&config, &mut checker);
@@ -62,11 +62,11 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     }
     forwarding_loops(&config, &mut checker);
     has_input_and_output(&config, &mut checker);
-    in_the_store(tree, "", &mut checker);
+    secrets_in_nix_store(tree, "", &mut checker);
     Checked { config, findings: checker.findings.all }
 }
 
-/// Collects findings and knows where each path was written.
+/// Collects findings and adds the source position of each path.
 pub(super) struct Checker<'a> {
     tree: &'a Node,
     tainted: &'a BTreeSet<String>,
@@ -99,13 +99,13 @@ impl Checker<'_> {
         self.push(Finding::warning(path, None, message).help(help));
     }
 
-    /// True if the operator set this path, in any layer.
+    /// Returns whether the user set this path, in any layer.
     pub(super) fn is_written(&self, path: &str) -> bool {
         let place = self.tree.nearest(path).filter(|(_, exact)| *exact);
         place.is_some_and(|(place, _)| self.sources.layer_of(place) > Layer::Default)
     }
 
-    /// True if the text of this path is in a file as it is, rather than coming from a variable.
+    /// Returns whether the value at this path is written literally, and does not come from a variable.
     pub(super) fn is_inline(&self, path: &str) -> bool {
         self.is_written(path) && !self.tree.is_expanded(path)
     }
@@ -113,36 +113,37 @@ impl Checker<'_> {
     /// Warns about a secret that is written in the configuration itself.
     pub(super) fn inline_secret(&mut self, path: &str, file_form: &str) {
         if self.is_inline(path) {
-            let help = format!("put it into a file and write `{file_form}`");
-            self.warning(path, format!("`{path}` is written in the configuration itself"), help);
+            let help = format!("move it to a file and use `{file_form}`");
+            self.warning(path, format!("`{path}` is a secret that is stored inline in the configuration"), help);
         }
     }
 
     pub(super) fn at_least(&mut self, path: &str, value: u64, min: u64) {
         if value < min {
-            let message = format!("`{path}` is {}; the least is {}", print_size(value), print_size(min));
-            self.error(path, message, format!("write {} or more", print_size(min)));
+            let message = format!("`{path}` is {}; the minimum is {}", print_size(value), print_size(min));
+            self.error(path, message, format!("set it to {} or more", print_size(min)));
         }
     }
 
     pub(super) fn within(&mut self, path: &str, value: Duration, min: Duration, max: Duration) {
         if value < min || value > max {
             let (value, min, max) = (print_duration(value), print_duration(min), print_duration(max));
-            let message = format!("`{path}` is {value}; it may be {min} to {max}");
-            self.error(path, message, "write a duration between the two");
+            let message = format!("`{path}` is {value}; it must be between {min} and {max}");
+            self.error(path, message, "use a duration in this range");
         }
     }
 }
 
 /// Lowers the default `max_request` to half of a small budget; an explicit value is never changed.
-fn fit_request(config: &mut Config, checker: &mut Checker<'_>) {
+fn fit_max_request(config: &mut Config, checker: &mut Checker<'_>) {
     let half = config.memory.budget / 2;
     for (section, max_request) in config.request_limits() {
         let key = format!("{section}.max_request");
         if !checker.is_written(&key) && *max_request > half {
             *max_request = half;
             let message = format!(
-                "requests over {} are refused: half of `memory.budget` is less than the usual {}",
+                "requests larger than {} will be refused, because half of `memory.budget` is less than the default \
+                 limit of {}",
                 print_size(half),
                 print_size(REQUEST_BYTES_DEFAULT)
             );
@@ -156,11 +157,11 @@ fn storage(config: &Config, checker: &mut Checker<'_>) {
     let crate::Storage { max, shards, .. } = config.storage;
     checker.at_least("storage.max", max, STORAGE_BYTES_MIN);
     if !(1..=crate::SHARDS_MAX).contains(&shards) {
-        let message = format!("`storage.shards` is {shards}; it may be 1 to {}", crate::SHARDS_MAX);
-        checker.error("storage.shards", message, "write at most the number of cores");
+        let message = format!("`storage.shards` is {shards}; it must be between 1 and {}", crate::SHARDS_MAX);
+        checker.error("storage.shards", message, "use at most as many shards as there are CPU cores");
     } else if shards > 1 && max / u64::from(shards) < STORAGE_BYTES_MIN {
         let (each, max) = (print_size(STORAGE_BYTES_MIN), print_size(max));
-        let message = format!("{shards} shards need {each} each, and `storage.max` is {max}");
+        let message = format!("{shards} shards need {each} each, but `storage.max` is {max}");
         checker.error("storage.shards", message, "raise `storage.max`, or use fewer shards");
     }
     checker.within("storage.commit_window", config.storage.commit_window, Duration::ZERO, COMMIT_WINDOW_MAX);
@@ -180,7 +181,7 @@ fn memory(config: &Config, checker: &mut Checker<'_>) {
             print_size(config.memory.budget)
         );
         let help = format!(
-            "write {} or less, or a budget of at least {}",
+            "set it to {} or less, or raise the budget to at least {}",
             print_size(half),
             print_size(max_request.saturating_mul(2))
         );
@@ -188,20 +189,20 @@ fn memory(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-fn page(config: &Config, checker: &mut Checker<'_>) {
+fn http_hosts(config: &Config, checker: &mut Checker<'_>) {
     for (at, host) in config.http.hosts.iter().enumerate() {
-        let fine = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
-        if host.is_empty() || !host.chars().all(fine) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
+        if host.is_empty() || !host.chars().all(is_allowed) {
             let path = format!("http.hosts.{at}");
-            checker.error(&path, format!("`{path}` is not a host name"), "write the name alone: no scheme, no path");
+            checker.error(&path, format!("`{path}` is not a valid host name"), "remove the scheme and the path");
         }
     }
 }
 
 fn receive(config: &Config, checker: &mut Checker<'_>) {
     if config.receive.otlp.as_ref().is_some_and(|otlp| otlp.grpc.is_none() && otlp.http.is_none()) {
-        let message = "`receive.otlp` has both listeners off".to_owned();
-        checker.error("receive.otlp", message, "open `grpc` or `http`, or remove `receive.otlp`");
+        let message = "both listeners of `receive.otlp` are off".to_owned();
+        checker.error("receive.otlp", message, "set an address for `grpc` or `http`, or remove `receive.otlp`");
     }
     for Receiver { access, max_request, max_connection_age, shutdown_delay, .. } in config.receivers() {
         let key = |name| join(access.section, name);
@@ -215,7 +216,7 @@ fn receive(config: &Config, checker: &mut Checker<'_>) {
 }
 
 fn access(config: &Config, checker: &mut Checker<'_>) {
-    // `receive.edge` has no `auth`, and its own check for the client's CA.
+    // `receive.edge` has no `auth`. Its client CA is checked separately.
     config.listeners().iter().filter(|listener| listener.is_tcp).for_each(|listener| listener_auth(checker, listener));
     for Access { section, auth, .. } in config.listener_accesses() {
         credentials(checker, &join(section, "auth"), auth);
@@ -228,25 +229,27 @@ fn listener_auth(checker: &mut Checker<'_>, listener: &Listener<'_>) {
     let (path, address, off_loopback) = (listener.key, listener.address, listener.is_reachable());
     match auth {
         Auth::Unset if off_loopback && !checker.is_tainted(&format!("{section}.auth")) => {
-            let message = format!("`{path}` is {address}, which others can reach, and `{section}` has no `auth`");
+            let message =
+                format!("`{path}` is {address}, which is reachable from other hosts, but `{section}` has no `auth`");
             let help = format!(
-                "add `auth: {{ bearer_file: PATH }}` below `{section}`; or `auth: none` if every client that reaches this port may use it"
+                "add `auth: {{ bearer_file: PATH }}` below `{section}`, or `auth: none` if every client that reaches \
+                 this port may use it"
             );
             checker.error(path, message, help);
         }
         Auth::Bearer(_) | Auth::Basic(_) if off_loopback && tls.is_none() && !allow_cleartext => {
-            let message = format!("credentials for `{path}` cross the network in the clear");
+            let message = format!("credentials for `{path}` are sent over the network unencrypted");
             checker.warning(
                 path,
                 message,
                 format!(
-                    "add `tls: {{ cert_file: PATH, key_file: PATH }}` below `{section}`; or `allow_cleartext: true`"
+                    "add `tls: {{ cert_file: PATH, key_file: PATH }}` below `{section}`, or set `allow_cleartext: true`"
                 ),
             );
         }
         Auth::Mtls if tls.is_none_or(|tls| tls.client_ca_file.is_none()) => {
-            let message = format!("`{section}.auth` is mtls, but `{section}.tls` names no `client_ca_file`");
-            let help = "add `client_ca_file: PATH`, the authority that signs the clients' certificates";
+            let message = format!("`{section}.auth` is mtls, but `{section}.tls` has no `client_ca_file`");
+            let help = "add `client_ca_file: PATH` with the CA that signs the client certificates";
             checker.error(&format!("{section}.auth"), message, help);
         }
         _ => {}
@@ -261,7 +264,7 @@ fn credentials(checker: &mut Checker<'_>, path: &str, auth: &Auth) {
     }
 }
 
-/// Two listeners cannot share a port, and an unspecified address takes the port of every address.
+/// Two listeners cannot share a port. An unspecified address occupies its port on every address.
 fn ports(config: &Config, checker: &mut Checker<'_>) {
     let listeners = config.listeners();
     for (at, listener) in listeners.iter().enumerate() {
@@ -275,7 +278,7 @@ fn ports(config: &Config, checker: &mut Checker<'_>) {
         };
         if let Some(other) = listeners[..at].iter().filter(|_| address.port() != 0).find(clash) {
             let message = format!("`{key}` and `{}` are both on port {}", other.key, address.port());
-            checker.error(key, message, "give each listener a port of its own");
+            checker.error(key, message, "use a different port for each listener");
         }
     }
 }
@@ -291,15 +294,14 @@ fn forwarding_loops(config: &Config, checker: &mut Checker<'_>) {
         let Some((host, port)) = host_and_port(url) else { continue };
         let address: Option<IpAddr> =
             if host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { host.parse().ok() };
-        let is_us = |listener: &&SocketAddr| {
+        let is_own_listener = |listener: &&SocketAddr| {
             let same =
                 address.is_some_and(|ip| ip == listener.ip() || (listener.ip().is_unspecified() && ip.is_loopback()));
             listener.port() == port && same
         };
-        if let Some(listener) = listeners.iter().find(is_us) {
+        if let Some(listener) = listeners.iter().find(is_own_listener) {
             let message = format!("`{path}` sends to {listener}, which is this gateway's own listener");
-            let help =
-                "every record would come round again; give the backend's address, or move the listener to another port";
+            let help = "records would loop forever; use the backend's address, or move the listener to another port";
             checker.warning(&join(&path, key), message, help);
         }
     }
@@ -314,13 +316,13 @@ fn view(config: &Config, checker: &mut Checker<'_>) {
 /// Keys that name a file with a secret.
 const SECRET_FILES: [&str; 5] = ["bearer_file", "password_file", "client_secret_file", "key_file", "file"];
 
-/// Nix copies a file that a configuration names into its store, where every user of the machine may read it.
-fn in_the_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
+/// Nix copies a file that a configuration refers to into its store, where every user of the machine can read it.
+fn secrets_in_nix_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
     if let Value::List(items) = &node.value {
         items
             .iter()
             .enumerate()
-            .for_each(|(number, item)| in_the_store(item, &join(path, &number.to_string()), checker));
+            .for_each(|(number, item)| secrets_in_nix_store(item, &join(path, &number.to_string()), checker));
     }
     let Value::Map(entries) = &node.value else { return };
     for entry in entries {
@@ -331,10 +333,11 @@ fn in_the_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
             {
                 let message =
                     format!("the secret in `{at}` is in the Nix store, which every user on this machine can read");
-                let help = "keep it elsewhere, hand it over with systemd's LoadCredential=NAME:PATH, and write ${CREDENTIALS_DIRECTORY}/NAME";
+                let help = "store it elsewhere, pass it with systemd's LoadCredential=NAME:PATH, and use \
+                    ${CREDENTIALS_DIRECTORY}/NAME";
                 checker.error(&at, message, help);
             }
-            _ => in_the_store(&entry.node, &at, checker),
+            _ => secrets_in_nix_store(&entry.node, &at, checker),
         }
     }
 }
@@ -343,14 +346,18 @@ fn in_the_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
 fn has_input_and_output(config: &Config, checker: &mut Checker<'_>) {
     let sends = config.send.all().next().is_some();
     let collects = !check_local_sources::sources(config).is_empty();
-    let doubtful = ["receive", "logs", "scrape", "profiles"].iter().any(|path| checker.is_tainted(path));
+    let has_invalid_source = ["receive", "logs", "scrape", "profiles"].iter().any(|path| checker.is_tainted(path));
     let keeps = sends || config.local_view.is_some();
     let receives = !config.receivers().is_empty() || config.receive.edge.is_some();
-    if !receives && !collects && !doubtful {
-        let message = "nothing is received: there is no `receive.otlp`".to_owned();
-        checker.warning("receive", message, "add `receive: { otlp: {} }` for OTLP on the usual loopback ports");
+    if !receives && !collects && !has_invalid_source {
+        let message = "no data source is configured".to_owned();
+        checker.warning(
+            "receive",
+            message,
+            "add `receive: { otlp: {} }` to receive OTLP on the default loopback ports",
+        );
     } else if receives && !keeps && !checker.is_tainted("send") {
-        let message = "nothing is kept: there is neither a destination below `send` nor a `local_view`".to_owned();
+        let message = "no destination is configured below `send`, and there is no `local_view`".to_owned();
         checker.warning(
             "receive",
             message,
@@ -359,11 +366,11 @@ fn has_input_and_output(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-/// Host and port of a URL or of `host:port`; the scheme's port where none is written.
+/// Returns the host and port of a URL or of `host:port`. The port defaults to that of the scheme.
 pub fn host_and_port(address: &str) -> Option<(String, u16)> {
     let whole = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
     let uri: Uri = whole.parse().ok()?;
-    let usual = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+    let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
     let host = uri.host()?.trim_matches(['[', ']']).to_owned();
-    Some((host, uri.port_u16().unwrap_or(usual)))
+    Some((host, uri.port_u16().unwrap_or(default_port)))
 }

@@ -1,4 +1,4 @@
-//! Checks of local sources: sockets, names, intervals, and that each has a destination.
+//! Validates local sources: sockets, names and intervals, and that each source has a destination.
 
 use crate::check::Checker;
 use crate::check_scrape::{self, INTERVAL_MAX, INTERVAL_MIN};
@@ -10,18 +10,18 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// Longest path of a Unix socket, in bytes: `sun_path` without its NUL.
+/// The maximum length of a Unix socket's path, which is `sun_path` without its NUL.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
-/// Shortest and longest `profiles.cpu.window`.
+/// The range of `profiles.cpu.window`.
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 const WINDOW_MAX: Duration = Duration::from_secs(300);
-/// Shortest and longest `profiles.pull.interval`: a CPU profile is measured for a second less.
+/// The range of `profiles.pull.interval`. A CPU profile covers one second less than the interval.
 const PULL_MIN: Duration = Duration::from_secs(2);
 const PULL_MAX: Duration = Duration::from_secs(3600);
-/// Longest name of a unit, in bytes: systemd's own limit.
+/// systemd's limit for the length of a unit name.
 const UNIT_BYTES_MAX: usize = 255;
 
-pub(super) fn collect(config: &Config, checker: &mut Checker<'_>) {
+pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     probe(config, checker);
     if let Some(logs) = &config.logs {
         log_rules(logs, checker);
@@ -46,21 +46,21 @@ pub(super) fn collect(config: &Config, checker: &mut Checker<'_>) {
                 check_scrape::address(checker, &format!("{path}.targets.{at}"), target);
             }
             for label in programs.labels.keys().filter(|label| !is_label(label)) {
-                let message = format!("`{label}` cannot be the name of a label");
+                let message = format!("`{label}` is not a valid label name");
                 checker.error(
                     &format!("{path}.labels.{label}"),
                     message,
-                    "use letters, digits and `_`, not two at the start",
+                    "use letters, digits and `_`, and do not start with a digit or `__`",
                 );
             }
         }
     }
     for (path, signal) in sources(config) {
-        taken(config, checker, path, signal);
+        require_destination(config, checker, path, signal);
     }
 }
 
-/// Every source section other than `receive`, and its signal.
+/// Returns the path and signal of every configured source other than `receive`.
 pub(super) fn sources(config: &Config) -> Vec<(&'static str, Signal)> {
     let logs = config.logs.as_ref();
     let scrape = config.scrape.as_ref();
@@ -85,14 +85,16 @@ fn probe(config: &Config, checker: &mut Checker<'_>) {
     if let Some(probe) = &config.probe {
         let length = probe.socket.as_os_str().as_bytes().len();
         if length > SOCKET_PATH_BYTES_MAX {
-            let message = format!("`probe.socket` has {length} bytes; a Unix socket takes {SOCKET_PATH_BYTES_MAX}");
-            checker.error("probe.socket", message, "put the socket into a folder with a shorter name");
+            let message = format!(
+                "`probe.socket` is {length} bytes long; the maximum for a Unix socket is {SOCKET_PATH_BYTES_MAX}"
+            );
+            checker.error("probe.socket", message, "move the socket to a directory with a shorter path");
         }
         return;
     }
     for path in ["logs.pods", "logs.files", "profiles.cpu"] {
         if sources(config).iter().any(|(source, _)| *source == path) && !checker.is_tainted("probe") {
-            let message = format!("`{path}` comes from the probe, and there is no `probe`");
+            let message = format!("`{path}` requires the probe, but there is no `probe` section");
             checker.warning(path, message, "add `probe: {}`, or remove this section");
         }
     }
@@ -101,25 +103,26 @@ fn probe(config: &Config, checker: &mut Checker<'_>) {
 fn log_rules(logs: &Logs, checker: &mut Checker<'_>) {
     for (name, files) in &logs.files {
         if let (Some(unknown), None) = (&files.encoding, files.encoding()) {
-            let fix = "use a name that web browsers know, such as utf-16le, iso-8859-1, windows-1251, shift_jis, gbk or euc-kr";
-            checker.error(&format!("logs.files.{name}.encoding"), format!("there is no encoding `{unknown}`"), fix);
+            let fix = "use a name from the WHATWG Encoding Standard, such as utf-16le, iso-8859-1, windows-1251, \
+                shift_jis, gbk or euc-kr";
+            checker.error(&format!("logs.files.{name}.encoding"), format!("unknown encoding `{unknown}`"), fix);
         }
     }
     if let Some(pods) = &logs.pods {
         let mut seen = BTreeSet::new();
         for (at, label) in pods.labels.iter().enumerate().filter(|(_, label)| !seen.insert(*label)) {
-            let message = format!("`logs.pods.labels` names {label} twice");
-            checker.error(&format!("logs.pods.labels.{at}"), message, "keep one of them");
+            let message = format!("`logs.pods.labels` lists {label} twice");
+            checker.error(&format!("logs.pods.labels.{at}"), message, "remove the duplicate");
         }
         if pods.labels.is_empty() {
-            let message = "`logs.pods.labels` is empty: a stream without a label cannot be sent".to_owned();
-            checker.error("logs.pods.labels", message, "name at least one, or remove the line for all of them");
+            let message = "`logs.pods.labels` is empty, but a stream needs at least one label".to_owned();
+            checker.error("logs.pods.labels", message, "list at least one label, or remove the key to use all of them");
         }
     }
     for (name, files) in &logs.files {
         let path = format!("logs.files.{name}");
         if !is_name(name) {
-            let message = format!("`{name}` cannot be the name of a set of files");
+            let message = format!("`{name}` is not a valid name for a set of files");
             checker.error(
                 &path,
                 message,
@@ -127,54 +130,59 @@ fn log_rules(logs: &Logs, checker: &mut Checker<'_>) {
             );
         }
         for label in files.labels.keys().filter(|label| !is_label(label)) {
-            let message = format!("`{label}` cannot be the name of a label");
-            let help = "use letters, digits and `_`, not two at the start";
+            let message = format!("`{label}` is not a valid label name");
+            let help = "use letters, digits and `_`, and do not start with a digit or `__`";
             checker.error(&format!("{path}.labels.{label}"), message, help);
         }
     }
     let units = logs.journal.iter().flat_map(|journal| &journal.units);
     for (at, unit) in units.enumerate() {
-        // journalctl takes the name as an argument: a leading dash would make it an option.
-        let fine = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-*?[]".contains(c);
-        if unit.is_empty() || unit.len() > UNIT_BYTES_MAX || unit.starts_with('-') || !unit.chars().all(fine) {
+        // The name is an argument of journalctl, which would read a leading dash as an option.
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-*?[]".contains(c);
+        if unit.is_empty() || unit.len() > UNIT_BYTES_MAX || unit.starts_with('-') || !unit.chars().all(is_allowed) {
             let path = format!("logs.journal.units.{at}");
             checker.error(
                 &path,
-                format!("`{path}` is not the name of a unit"),
-                "write it as systemctl does: ssh.service",
+                format!("`{path}` is not a valid unit name"),
+                "use the name that systemctl shows, such as ssh.service",
             );
         }
     }
 }
 
-/// Reports a source whose signal no destination takes.
-pub(super) fn taken(config: &Config, checker: &mut Checker<'_>, path: &str, signal: Signal) {
-    // Scrapes produce series, which an OTLP destination gets only if it asks for them.
+/// Warns about a source whose signal no destination accepts.
+pub(super) fn require_destination(config: &Config, checker: &mut Checker<'_>, path: &str, signal: Signal) {
+    // Scrapes produce series, which an OTLP destination gets only with `series: true`.
     let mut of_signal = config.send.otlp.iter().filter(|(_, to)| to.signals.contains(&signal));
     let otlp = of_signal.clone().any(|(_, to)| to.series || signal != Signal::Metrics);
-    let takers = match signal {
+    let has_other_destination = match signal {
         _ if config.send.edge.values().any(|to| to.signals.contains(&signal)) => true,
         Signal::Logs => !config.send.loki.is_empty(),
         Signal::Profiles => !config.send.pyroscope.is_empty(),
         Signal::Metrics => !config.send.remote_write.is_empty(),
         Signal::Traces => false,
     };
-    if otlp || takers || config.local_view.is_some() || checker.is_tainted("send") || checker.is_tainted("local_view") {
+    if otlp
+        || has_other_destination
+        || config.local_view.is_some()
+        || checker.is_tainted("send")
+        || checker.is_tainted("local_view")
+    {
         return;
     }
     let message = match signal {
-        Signal::Metrics => format!("`{path}` gives series, and nothing takes series"),
-        _ => format!("`{path}` gives {signal}, and nothing takes {signal}"),
+        Signal::Metrics => format!("`{path}` produces series, but no destination accepts them"),
+        _ => format!("`{path}` produces {signal}, but no destination accepts them"),
     };
     if let Some((name, _)) = of_signal.next() {
-        let help = format!("write `series: true` below `send.otlp.{name}` to send them as OTLP metrics");
+        let help = format!("set `series: true` below `send.otlp.{name}` to send them as OTLP metrics");
         return checker.warning(path, message, help);
     }
     let help = match signal {
         Signal::Logs => "add a destination below `send.loki`, or `local_view: {}`",
         Signal::Profiles => "add a destination below `send.pyroscope`, or `local_view: {}`",
         Signal::Metrics => "add a destination below `send.remote_write`, or `local_view: {}`",
-        Signal::Traces => "add `local_view: {}`, which shows them on the page",
+        Signal::Traces => "add `local_view: {}` to see them in the web UI",
     };
     checker.warning(path, message, help);
 }

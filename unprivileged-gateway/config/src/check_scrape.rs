@@ -1,4 +1,4 @@
-//! Checks of scrape jobs: addresses, rules, times, credentials.
+//! Validates scrape jobs: addresses, relabelling rules, intervals and credentials.
 
 use crate::check::Checker;
 use crate::check_send::{is_label, is_name, oauth2};
@@ -10,18 +10,17 @@ use model::relabel::Rules;
 use std::path::Path;
 use std::time::Duration;
 
-/// Shortest and longest interval of `scrape`.
+/// The range of every interval below `scrape`.
 pub(super) const INTERVAL_MIN: Duration = convert::SCRAPE_INTERVAL_MIN;
 pub(super) const INTERVAL_MAX: Duration = convert::SCRAPE_INTERVAL_MAX;
-/// Shortest and longest `refresh` of a list of targets.
+/// The range of `refresh` in HTTP discovery.
 const REFRESH_MIN: Duration = Duration::from_secs(1);
 const REFRESH_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Shortest `timeout`.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
 pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
     for (section, name, job) in scrape.jobs() {
-        requested(checker, &format!("scrape.{section}.{name}"), name, job);
+        job_settings(checker, &format!("scrape.{section}.{name}"), name, job);
     }
     for (name, job) in &scrape.http {
         http_job(checker, &format!("scrape.http.{name}"), job);
@@ -32,8 +31,8 @@ pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
     for (name, job) in &scrape.listed {
         let path = format!("scrape.static.{name}");
         if job.targets.is_empty() {
-            let message = format!("`{path}.targets` is empty: nothing is scraped");
-            checker.warning(&join(&path, "targets"), message, "name a target, such as 127.0.0.1:9100");
+            let message = format!("`{path}.targets` is empty, so nothing is scraped");
+            checker.warning(&join(&path, "targets"), message, "add a target, such as 127.0.0.1:9100");
         }
         // A rule may turn the target into a parameter for an exporter at another address.
         let is_rewritten = job.requested.relabel.iter().any(|rule| rule.rule().target_label == "__address__");
@@ -46,18 +45,18 @@ pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
     for (name, job) in &scrape.files {
         let path = format!("scrape.files.{name}");
         if job.paths.is_empty() {
-            let message = format!("`{path}.paths` is empty: no file is read");
-            checker.warning(&join(&path, "paths"), message, "name a file, such as /etc/bulkhead/targets/*.yaml");
+            let message = format!("`{path}.paths` is empty, so no file is read");
+            checker.warning(&join(&path, "paths"), message, "add a file, such as /etc/bulkhead/targets/*.yaml");
         }
         for (at, file) in job.paths.iter().enumerate() {
             let stars = |part: &Path| part.to_string_lossy().matches('*').count();
             let (all, last) = (stars(file), file.file_name().map_or(0, |last| stars(Path::new(last))));
             if all > 1 || all != last {
-                let message = format!("`{path}.paths.{at}` has a `*` where none may be");
+                let message = format!("`{path}.paths.{at}` has an unsupported `*`");
                 checker.error(
                     &format!("{path}.paths.{at}"),
                     message,
-                    "one `*` may occur in the last part: targets/*.yaml",
+                    "use at most one `*`, and only in the file name, as in targets/*.yaml",
                 );
             }
         }
@@ -70,17 +69,21 @@ fn http_job(checker: &mut Checker<'_>, path: &str, job: &HttpSdJob) {
     match url.as_ref().and_then(http::Uri::authority) {
         Some(authority) if authority.as_str().contains('@') => {
             let help = "move the user and the password to `discovery.auth.basic`";
-            checker.error(&join(path, "url"), format!("`{path}.url` holds credentials"), help);
+            checker.error(&join(path, "url"), format!("`{path}.url` contains credentials"), help);
         }
         Some(authority) if has_valid_host_and_port(authority) => {}
         _ => {
-            let help = "write the whole URL, such as https://cmdb.example.org/targets";
+            let help = "use a full URL, such as https://cmdb.example.org/targets";
             checker.error(&join(path, "url"), format!("`{path}.url` is not a valid http:// or https:// URL"), help);
         }
     }
     if job.discovery.max_size == 0 {
         let path = join(path, "discovery.max_size");
-        checker.error(&path, format!("`{path}` is 0, so no list would fit"), "remove the key, or write a size");
+        checker.error(
+            &path,
+            format!("`{path}` is 0, so every response would be too large"),
+            "remove the key, or set a larger size",
+        );
     }
     access(checker, &join(path, "discovery"), job.discovery.access());
 }
@@ -115,12 +118,16 @@ fn kubernetes_job(checker: &mut Checker<'_>, path: &str, job: &KubernetesJob) {
     }
 }
 
-/// `HOST:PORT`, or a DNS name that resolves to several targets.
+/// Checks a target, which is `HOST:PORT` or a DNS name that resolves to several targets.
 pub(super) fn address(checker: &mut Checker<'_>, path: &str, target: &str) {
     if let Some(name) = target.strip_prefix("dnssrv+") {
         if name.is_empty() || name.contains([':', '/']) {
-            let message = format!("`{path}` is not dnssrv+NAME");
-            checker.error(path, message, "an SRV name brings its ports: dnssrv+_metrics._tcp.example.com");
+            let message = format!("`{path}` is not of the form dnssrv+NAME");
+            checker.error(
+                path,
+                message,
+                "omit the port, which comes from the SRV record, as in dnssrv+_metrics._tcp.example.com",
+            );
         }
         return;
     }
@@ -128,14 +135,16 @@ pub(super) fn address(checker: &mut Checker<'_>, path: &str, target: &str) {
     let is_invalid = |c: char| c.is_whitespace() || "/@?#".contains(c);
     let port =
         host_and_port.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>().is_ok_and(|port| port > 0)));
-    let help = "write HOST:PORT; `scheme`, `path` and `params` are keys of the job";
+    let help = "use HOST:PORT, and set `scheme`, `path` and `params` as keys of the job";
     match port {
-        _ if host_and_port.contains(is_invalid) => checker.error(path, format!("`{path}` is not HOST:PORT"), help),
-        // The port is that of the scheme.
+        _ if host_and_port.contains(is_invalid) => {
+            checker.error(path, format!("`{path}` is not of the form HOST:PORT"), help)
+        }
+        // Without a port, the scheme's default port is used.
         _ if target.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).is_some_and(is_ipv6) => {}
         None if host_and_port == target && target.contains(|c: char| !c.is_ascii_digit()) => {}
         Some((host, true)) if !host.is_empty() => {}
-        _ => checker.error(path, format!("`{path}` has no usable port or host"), help),
+        _ => checker.error(path, format!("`{path}` has an invalid host or port"), help),
     }
 }
 
@@ -154,16 +163,16 @@ pub(super) fn label_names<'a>(
         let help = match (name.is_empty() || name.starts_with("__"), allows_utf8) {
             (false, true) => continue,
             (false, false) => "use letters, digits and `_`, or add `names: utf8`",
-            (true, _) => "use letters, digits and `_`, not two at the start",
+            (true, _) => "use letters, digits and `_`, and do not start with a digit or `__`",
         };
-        checker.error(&format!("{path}.{name}"), format!("`{name}` cannot be the name of a label"), help);
+        checker.error(&format!("{path}.{name}"), format!("`{name}` is not a valid label name"), help);
     }
 }
 
-fn requested(checker: &mut Checker<'_>, path: &str, name: &str, requested: &ScrapeSettings) {
+fn job_settings(checker: &mut Checker<'_>, path: &str, name: &str, requested: &ScrapeSettings) {
     if !is_name(name) {
         let help = "use letters, digits, `-` and `_`, starting with a letter or digit";
-        checker.error(path, format!("`{name}` cannot be the name of a job"), help);
+        checker.error(path, format!("`{name}` is not a valid job name"), help);
     }
     checker.within(&join(path, "interval"), requested.interval, INTERVAL_MIN, INTERVAL_MAX);
     // The default timeout is lowered to a short interval automatically.
@@ -171,8 +180,8 @@ fn requested(checker: &mut Checker<'_>, path: &str, name: &str, requested: &Scra
         checker.within(&join(path, "timeout"), requested.timeout, TIMEOUT_MIN, requested.interval.max(TIMEOUT_MIN));
     }
     if !requested.path.starts_with('/') || requested.path.contains(['?', '#']) {
-        let message = format!("`{path}.path` is not a path");
-        checker.error(&join(path, "path"), message, "begin with `/`; parameters go into `params`");
+        let message = format!("`{path}.path` is not a valid URL path");
+        checker.error(&join(path, "path"), message, "start it with `/`, and put query parameters into `params`");
     }
     let allows_utf8 = requested.names == Names::Utf8;
     label_names(checker, &join(path, "labels"), requested.labels.keys(), allows_utf8);
@@ -184,7 +193,7 @@ fn requested(checker: &mut Checker<'_>, path: &str, name: &str, requested: &Scra
         && requested.relabel.is_empty()
         && !requested.route.has_tls_proxy()
     {
-        let message = format!("`{path}.tls` is not used: its targets are spoken to over http");
+        let message = format!("`{path}.tls` has no effect, because the targets are scraped over http");
         checker.warning(&join(path, "tls"), message, "add `scheme: https`, or remove `tls`");
     }
 }
@@ -194,9 +203,9 @@ fn rules(checker: &mut Checker<'_>, path: &str, rules: &[Relabel], allows_utf8: 
         if let Err(bad) = Rules::with_utf8(&[rule.rule()], allows_utf8) {
             let help = match Rules::with_utf8(&[rule.rule()], true) {
                 Ok(_) => "correct the name, or add `names: utf8` to the job if labels have such names",
-                Err(_) => "the keys and their meaning are those of Prometheus' relabel_configs",
+                Err(_) => "rules have the same syntax as Prometheus' relabel_configs",
             };
-            checker.error(&format!("{path}.{at}"), format!("`{path}.{at}` cannot be used: {}", bad.why), help);
+            checker.error(&format!("{path}.{at}"), format!("`{path}.{at}` is invalid: {}", bad.why), help);
         }
     }
 }
@@ -214,7 +223,7 @@ fn access(checker: &mut Checker<'_>, path: &str, requested: TargetAccess<'_>) {
         oauth2(checker, &join(path, "oauth2"), to);
         if requested.auth.is_some() {
             let message = format!("`{path}` has both `auth` and `oauth2`");
-            checker.error(&join(path, "oauth2"), message, "both write the header Authorization; keep one of them");
+            checker.error(&join(path, "oauth2"), message, "both set the Authorization header; remove one of them");
         }
     }
     requested.tls.iter().for_each(|tls| check_tls(checker, &join(path, "tls"), tls));
@@ -226,8 +235,9 @@ mod tests {
     use crate::{FakeEnvironment, Request, load};
 
     fn errors(text: &str) -> String {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(&file, format!("storage: {{ path: /nowhere }}\nlocal_view: {{}}\n{text}")).expect("written");
+        let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
+        std::fs::write(&file, format!("storage: {{ path: /nowhere }}\nlocal_view: {{}}\n{text}"))
+            .expect("failed to write the file");
         let request = Request { files: vec![file.path().to_owned()], ..Request::default() };
         load(&request, &FakeEnvironment::default()).err().map(|findings| findings.to_string()).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Checks of destinations: addresses, credentials, headers, names.
+//! Validates destinations: addresses, credentials, headers and names.
 
 use crate::check::Checker;
 use crate::connection::{check_route, check_tls};
@@ -14,49 +14,49 @@ use model::relabel::{Rule, Rules};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Longest name of a destination, in characters: it becomes a label and part of file names.
+/// The maximum length of a destination's name, which becomes a label and part of file names.
 const NAME_CHARS_MAX: usize = 63;
-/// Longest tenant, in bytes; Loki's own limit.
+/// Loki's limit for the length of a tenant ID.
 const TENANT_BYTES_MAX: usize = 150;
-/// Shortest and longest `timeout`.
+/// The range of `timeout`.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// New records wait for up to a second for a fuller batch.
 const MAX_AGE_MIN: Duration = Duration::from_secs(2);
-/// The smallest `at_most`. A smaller one would drop records that are about to be sent.
+/// The minimum `at_most`. A lower value would drop records that are about to be sent.
 const AT_MOST_MIN: u64 = 4 << 20;
-/// Headers that a destination writes itself.
+/// Headers that the gateway sets itself.
 const OWN_HEADERS: [&str; 8] =
     ["connection", "content-encoding", "content-length", "content-type", "host", "te", "transfer-encoding", "upgrade"];
 
 pub(super) fn send(send: &Send, checker: &mut Checker<'_>) {
     for (name, loki) in &send.loki {
         let path = format!("send.loki.{name}");
-        named(checker, &path, name, &loki.common, &send.loki);
+        check_name(checker, &path, name, &loki.common, &send.loki);
         common(checker, &path, &loki.common);
         loki_rules(checker, &path, loki);
     }
     for (name, otlp) in &send.otlp {
         let path = format!("send.otlp.{name}");
-        named(checker, &path, name, &otlp.common, &send.otlp);
+        check_name(checker, &path, name, &otlp.common, &send.otlp);
         common(checker, &path, &otlp.common);
         otlp_rules(checker, &path, otlp);
     }
     for (name, pyroscope) in &send.pyroscope {
         let path = format!("send.pyroscope.{name}");
-        named(checker, &path, name, &pyroscope.common, &send.pyroscope);
+        check_name(checker, &path, name, &pyroscope.common, &send.pyroscope);
         common(checker, &path, &pyroscope.common);
         pyroscope_rules(checker, &path, pyroscope);
     }
     for (name, to) in &send.remote_write {
         let path = format!("send.remote_write.{name}");
-        named(checker, &path, name, &to.common, &send.remote_write);
+        check_name(checker, &path, name, &to.common, &send.remote_write);
         common(checker, &path, &to.common);
         remote_write_rules(checker, &path, to);
     }
     for (name, to) in &send.edge {
         let path = format!("send.edge.{name}");
-        named(checker, &path, name, &to.common, &send.edge);
+        check_name(checker, &path, name, &to.common, &send.edge);
         common(checker, &path, &to.common);
         crate::edge::send(checker, &path, to);
     }
@@ -74,7 +74,7 @@ pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
         if common.max_age.is_some_and(|age| age < MAX_AGE_MIN) {
             let at = format!("send.{kind}.{name}.max_age");
             let message = format!("`{at}` is so short that records would be dropped before they are first sent");
-            checker.error(&at, message, "write at least `2s`, or remove the line");
+            checker.error(&at, message, "set it to at least `2s`, or remove the key");
         }
         let Some(at_most) = common.at_most else { continue };
         let at = format!("send.{kind}.{name}.at_most");
@@ -82,24 +82,26 @@ pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
         let max = config.storage.max;
         if at_most >= max {
             let message = format!(
-                "`{at}` is {} and `storage.max` is {}, so the log is full before the limit is reached",
+                "`{at}` is {} and `storage.max` is {}, so the WAL fills up before the limit is reached",
                 print_size(at_most),
                 print_size(max)
             );
-            checker.warning(&at, message, "write less than `storage.max`, or remove the line");
+            checker.warning(&at, message, "set it to less than `storage.max`, or remove the key");
         }
     }
 }
 
 pub(super) fn is_name(name: &str) -> bool {
-    let fine = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(fine) && name.len() <= NAME_CHARS_MAX
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(is_allowed)
+        && name.len() <= NAME_CHARS_MAX
 }
 
-fn named<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, all: &BTreeMap<String, T>) {
-    let help = format!("use letters, digits, `-` and `_`, at most {NAME_CHARS_MAX}, starting with a letter or digit");
+fn check_name<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, all: &BTreeMap<String, T>) {
+    let help = format!("use at most {NAME_CHARS_MAX} letters, digits, `-` and `_`, starting with a letter or digit");
     if !is_name(name) {
-        checker.error(path, format!("`{name}` cannot be the name of a destination"), help.clone());
+        checker.error(path, format!("`{name}` is not a valid destination name"), help.clone());
     }
     let Some(was) = &common.was else { return };
     let at = join(path, "was");
@@ -107,13 +109,13 @@ fn named<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, 
         checker.error(
             &at,
             format!("`{at}` is the destination's own name"),
-            "write the name it had before, or remove the line",
+            "set it to the previous name, or remove the key",
         );
     } else if all.contains_key(was) {
-        let message = format!("`{at}` names `{was}`, which is still configured");
-        checker.error(&at, message, "remove the old destination, or this line");
+        let message = format!("`{at}` refers to `{was}`, which is still configured");
+        checker.error(&at, message, "remove the old destination, or remove `was`");
     } else if !is_name(was) {
-        checker.error(&at, format!("`{was}` cannot have been the name of a destination"), help);
+        checker.error(&at, format!("`{was}` is not a valid destination name"), help);
     }
 }
 
@@ -122,7 +124,11 @@ fn renames<'a>(checker: &mut Checker<'_>, kind: &str, all: impl Iterator<Item = 
     for (name, common) in all {
         if let Some(was) = common.was.as_deref().filter(|was| !seen.insert(was)) {
             let message = format!("two destinations below `{kind}` have `was: {was}`");
-            checker.error(&format!("{kind}.{name}.was"), message, "a place in the log can go to one of them only");
+            checker.error(
+                &format!("{kind}.{name}.was"),
+                message,
+                "only one of them can take over the position in the WAL; remove `was` from the other",
+            );
         }
     }
 }
@@ -170,7 +176,7 @@ pub(super) fn token_url(checker: &mut Checker<'_>, at: &str, text: &str) {
         && uri.scheme_str() == Some("http")
         && !matches!(uri.host(), Some("localhost" | "127.0.0.1" | "[::1]"))
     {
-        checker.warning(at, format!("`{at}` is http: our secret crosses the network in the clear"), "use https");
+        checker.warning(at, format!("`{at}` uses http, so the client's secret is sent unencrypted"), "use https");
     }
 }
 
@@ -178,23 +184,15 @@ fn header(checker: &mut Checker<'_>, path: &str, name: &str, value: &SecretSourc
     let at = join(path, name);
     let lower = name.to_ascii_lowercase();
     if HeaderName::from_bytes(name.as_bytes()).is_err() {
-        checker.error(
-            &at,
-            format!("`{}` cannot be the name of a header", safe_key(name)),
-            "use letters, digits and `-`",
-        );
+        checker.error(&at, format!("`{}` is not a valid header name", safe_key(name)), "use letters, digits and `-`");
     } else if OWN_HEADERS.contains(&lower.as_str()) {
-        checker.error(&at, format!("the header `{name}` is written by the destination itself"), "remove it");
+        checker.error(&at, format!("the header `{name}` is set by the gateway and cannot be overridden"), "remove it");
     } else if lower == "authorization" && has_credentials {
-        let message = format!("`{at}` and the destination's own credentials exclude each other");
-        checker.error(&at, message, "keep one of them");
+        let message = format!("`{at}` and the destination's own credentials are mutually exclusive");
+        checker.error(&at, message, "remove one of them");
     } else if let SecretSource::Inline(secret) = value {
         if HeaderValue::from_str(secret.expose()).is_err() {
-            checker.error(
-                &at,
-                format!("the value of `{at}` cannot be sent in a header"),
-                "use visible ASCII characters",
-            );
+            checker.error(&at, format!("`{at}` is not a valid header value"), "use visible ASCII characters");
         } else if secret_like(name) || lower == "cookie" {
             checker.inline_secret(&at, &format!("{name}: {{ file: PATH }}"));
         }
@@ -206,7 +204,7 @@ fn loki_rules(checker: &mut Checker<'_>, path: &str, loki: &Loki) {
         tls_agrees(checker, path, "url", uri.scheme_str() == Some("https"), &loki.common);
         if matches!(uri.path(), "" | "/") {
             let message = format!("`{path}.url` has no path");
-            checker.warning(&join(path, "url"), message, "Loki takes pushes at /loki/api/v1/push");
+            checker.warning(&join(path, "url"), message, "Loki's push path is /loki/api/v1/push");
         }
     }
     tenant(checker, path, "Loki", loki.tenant.as_ref(), &loki.common);
@@ -217,8 +215,8 @@ fn loki_rules(checker: &mut Checker<'_>, path: &str, loki: &Loki) {
     if limits.label_names == 0 {
         checker.error(
             &format!("{path}.limits.label_names"),
-            "a stream without a label cannot be sent".to_owned(),
-            "write 1 or more",
+            "the label limit is 0, but a stream needs at least one label".to_owned(),
+            "set it to 1 or more",
         );
     }
 }
@@ -227,8 +225,8 @@ fn pyroscope_rules(checker: &mut Checker<'_>, path: &str, to: &Pyroscope) {
     if let Some(uri) = url(checker, &join(path, "url"), &to.url) {
         tls_agrees(checker, path, "url", uri.scheme_str() == Some("https"), &to.common);
         if uri.path().ends_with("/Push") || uri.path().ends_with("/ingest") {
-            let message = format!("`{path}.url` names the push path, which is added to it");
-            checker.warning(&join(path, "url"), message, "write the address alone, such as http://HOST:4040");
+            let message = format!("`{path}.url` includes the push path, which is appended automatically");
+            checker.warning(&join(path, "url"), message, "use the base URL, such as http://HOST:4040");
         }
     }
     tenant(checker, path, "Pyroscope", to.tenant.as_ref(), &to.common);
@@ -239,8 +237,8 @@ fn pyroscope_rules(checker: &mut Checker<'_>, path: &str, to: &Pyroscope) {
     let sizes = [("label_name", limits.label_name), ("label_value", limits.label_value)];
     sizes.iter().for_each(|(key, value)| checker.at_least(&format!("{path}.limits.{key}"), *value, 1));
     if limits.label_names == 0 {
-        let message = "a profile without a label cannot be sent".to_owned();
-        checker.error(&format!("{path}.limits.label_names"), message, "write 1 or more");
+        let message = "the label limit is 0, but a profile needs at least one label".to_owned();
+        checker.error(&format!("{path}.limits.label_names"), message, "set it to 1 or more");
     }
 }
 
@@ -252,13 +250,13 @@ fn remote_write_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
             checker.warning(
                 &join(path, "url"),
                 message,
-                "Prometheus takes writes at /api/v1/write, Mimir at /api/v1/push",
+                "the path is /api/v1/write for Prometheus, and /api/v1/push for Mimir",
             );
         }
     }
     if !matches!(to.protocol, 1 | 2) {
-        let message = format!("`{path}.protocol` is {}, and there is no such version", to.protocol);
-        checker.error(&join(path, "protocol"), message, "write 1, or 2 where the receiver speaks it");
+        let message = format!("`{path}.protocol` is {}, which is not a version of remote write", to.protocol);
+        checker.error(&join(path, "protocol"), message, "use 1, or 2 if the receiver supports it");
     }
     tenant(checker, path, "Mimir", to.tenant.as_ref(), &to.common);
     let allows_utf8 = to.names.is_some();
@@ -268,42 +266,42 @@ fn remote_write_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
         let at = format!("{path}.write_relabel.{}", bad.at);
         checker.error(
             &at,
-            format!("`{at}` cannot be used: {}", bad.why),
-            "the rules are those of Prometheus' write_relabel_configs",
+            format!("`{at}` is invalid: {}", bad.why),
+            "rules have the same syntax as Prometheus' write_relabel_configs",
         );
     }
     for (key, value) in [("samples", to.limits.samples), ("requests", to.limits.requests)] {
         if value == 0 {
             let at = format!("{path}.limits.{key}");
-            checker.error(&at, format!("`{at}` is 0, so nothing could be sent"), "write 1 or more");
+            checker.error(&at, format!("`{at}` is 0, so nothing could be sent"), "set it to 1 or more");
         }
     }
 }
 
-/// `tenant` of a backend that keeps tenants apart by header.
+/// Checks the `tenant` of a backend that identifies tenants by a header.
 fn tenant(checker: &mut Checker<'_>, path: &str, backend: &str, tenant: Option<&String>, common: &Common) {
     let Some(tenant) = tenant else { return };
-    let fine = |c: char| c.is_ascii_alphanumeric() || "!-_.*'()".contains(c);
-    if tenant.len() > TENANT_BYTES_MAX || !tenant.chars().all(fine) || tenant == "." || tenant == ".." {
-        let help = format!("{backend} takes letters, digits and !-_.*'(), at most {TENANT_BYTES_MAX}");
-        checker.error(&join(path, "tenant"), format!("`{path}.tenant` cannot be a tenant"), help);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "!-_.*'()".contains(c);
+    if tenant.len() > TENANT_BYTES_MAX || !tenant.chars().all(is_allowed) || tenant == "." || tenant == ".." {
+        let help = format!("{backend} accepts at most {TENANT_BYTES_MAX} letters, digits and !-_.*'()");
+        checker.error(&join(path, "tenant"), format!("`{path}.tenant` is not a valid tenant ID"), help);
     }
     if common.headers.keys().any(|name| name.eq_ignore_ascii_case("X-Scope-OrgID")) {
-        let message = format!("`{path}` gives the tenant twice: as `tenant` and as a header");
-        checker.error(&join(path, "tenant"), message, "keep one of them");
+        let message = format!("`{path}` sets the tenant twice, as `tenant` and as a header");
+        checker.error(&join(path, "tenant"), message, "remove one of them");
     }
 }
 
 pub(super) fn is_label(name: &str) -> bool {
-    let fine = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let starts_well = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    starts_well && name.chars().all(fine) && !name.starts_with("__")
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    has_valid_start && name.chars().all(is_allowed) && !name.starts_with("__")
 }
 
 fn external_labels<'a>(checker: &mut Checker<'_>, path: &str, names: impl Iterator<Item = &'a String>) {
     for name in names.filter(|name| !is_label(name)) {
-        let message = format!("`{name}` cannot be the name of a label");
-        let help = "use letters, digits and `_`, not two at the start";
+        let message = format!("`{name}` is not a valid label name");
+        let help = "use letters, digits and `_`, and do not start with a digit or `__`";
         checker.error(&format!("{path}.external_labels.{name}"), message, help);
     }
 }
@@ -312,7 +310,7 @@ fn otlp_rules(checker: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
     endpoint(checker, path, otlp);
     if let Some(end) = crate::destination::signal_path_in(&otlp.endpoint).filter(|_| otlp.protocol == Protocol::Http) {
         let at = join(path, "endpoint");
-        let message = format!("`{at}` ends in `{end}`, and the path of each signal is added to it");
+        let message = format!("`{at}` ends in `{end}`, but the path of each signal is appended automatically");
         checker.warning(&at, message, format!("remove `{end}`"));
     }
     checker.at_least(&join(path, "limits.request"), otlp.limits.request, 1 << 10);
@@ -321,13 +319,13 @@ fn otlp_rules(checker: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
         checker.error(
             &at,
             format!("`{at}` is empty"),
-            "name at least one of logs, traces, metrics; or remove the line for all",
+            "list at least one signal, or remove the key to send logs, traces and metrics",
         );
     }
     let mut seen = BTreeSet::new();
     for (index, signal) in otlp.signals.iter().enumerate() {
         if !seen.insert(signal) {
-            checker.error(&format!("{at}.{index}"), format!("`{at}` names {signal} twice"), "keep one of them");
+            checker.error(&format!("{at}.{index}"), format!("`{at}` lists {signal} twice"), "remove the duplicate");
         }
     }
 }
@@ -338,60 +336,60 @@ fn endpoint(checker: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
         let Some(uri) = url(checker, &at, &otlp.endpoint) else { return };
         tls_agrees(checker, path, "endpoint", uri.scheme_str() == Some("https"), &otlp.common);
         if otlp.protocol == Protocol::Grpc && !matches!(uri.path(), "" | "/") {
-            let message = format!("`{at}` has a path, which OTLP over gRPC does not take");
-            checker.error(&at, message, "remove the path, or write `protocol: http`");
+            let message = format!("`{at}` has a path, which OTLP over gRPC does not support");
+            checker.error(&at, message, "remove the path, or set `protocol: http`");
         }
         return;
     }
     let Some(uri) = url(checker, &at, &format!("http://{}", otlp.endpoint)) else { return };
     if !matches!(uri.path(), "" | "/") {
         let message = format!("`{at}` has a path but no scheme");
-        checker.error(&at, message, "write the whole URL, beginning with http:// or https://");
+        checker.error(&at, message, "use a full URL that starts with http:// or https://");
     } else if uri.port_u16().is_none() {
-        checker.error(&at, format!("`{at}` has no port"), "write HOST:4317 for gRPC, HOST:4318 for HTTP");
+        checker.error(&at, format!("`{at}` has no port"), "use HOST:4317 for gRPC, or HOST:4318 for HTTP");
     }
     if otlp.common.tls.is_none() {
         let message = format!("`{at}` has no scheme, and `{path}` does not specify whether to use TLS");
-        let help = "add `tls: {}` to trust the system's authorities, or `tls: off` to send in the clear";
+        let help = "add `tls: {}` to use TLS with the system's CAs, or `tls: off` to send unencrypted";
         checker.error(&at, message, help);
     }
 }
 
-/// The scheme `http://` or `https://` decides on TLS; a `tls` that contradicts it is a mistake in one of the two.
+/// The scheme determines whether TLS is used, so a `tls` key that contradicts it is an error.
 fn tls_agrees(checker: &mut Checker<'_>, path: &str, key: &str, https: bool, common: &Common) {
     let message = match (https, &common.tls) {
         (true, Some(DestinationTls::Off)) => format!("`{path}.{key}` is https, but `{path}.tls` is off"),
         (false, Some(DestinationTls::On(_))) if !common.route.has_tls_proxy() => {
-            format!("`{path}.{key}` is http, but `{path}.tls` names how to use TLS")
+            format!("`{path}.{key}` is http, but `{path}.tls` has TLS settings")
         }
         _ => return,
     };
     checker.error(&join(path, "tls"), message, "change the scheme, or remove `tls`");
 }
 
-/// Parses a URL; what is wrong with it is reported without repeating it, since it may hold a password.
+/// Parses a URL. Errors do not quote it, because it may contain a password.
 pub(super) fn url(checker: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri> {
-    let wrong = |what: &str| format!("`{at}` {what}");
+    let describe = |what: &str| format!("`{at}` {what}");
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     if !matches!(scheme, "http" | "https") {
-        checker.error(at, wrong("must begin with http:// or https://"), "write the whole URL");
+        checker.error(at, describe("must begin with http:// or https://"), "use a full URL");
     } else if authority.contains('@') {
-        let help =
-            "write `basic: { user: NAME, password_file: PATH }` beside it: a URL is shown in logs and on the page";
-        checker.error(at, wrong("holds credentials"), help);
+        let help = "use `basic: { user: NAME, password_file: PATH }` instead, because URLs are shown in logs and in \
+            the web UI";
+        checker.error(at, describe("contains credentials"), help);
     } else if authority.is_empty() || authority.starts_with(':') {
-        checker.error(at, wrong("has no host"), "write the whole URL");
+        checker.error(at, describe("has no host"), "use a full URL");
     } else if text.contains('#') {
-        checker.error(at, wrong("has a `#` part, which is never sent"), "remove it");
+        checker.error(at, describe("has a `#` fragment, which is never sent"), "remove it");
     } else {
         let uri = text.parse::<Uri>().ok();
         let port = authority.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map(|(_, port)| port);
-        let port_is_fine = port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
+        let is_port_valid = port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
         match uri.filter(|uri| uri.host().is_some()) {
-            Some(uri) if port_is_fine => return Some(uri),
-            Some(_) => checker.error(at, wrong("has a port that is none"), "a port is a number from 1 to 65535"),
-            None => checker.error(at, wrong("cannot be read as a URL"), "check for blanks and invalid characters"),
+            Some(uri) if is_port_valid => return Some(uri),
+            Some(_) => checker.error(at, describe("has an invalid port"), "use a number from 1 to 65535"),
+            None => checker.error(at, describe("is not a valid URL"), "check for spaces and invalid characters"),
         }
     }
     None

@@ -9,64 +9,68 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Default gossip port, UDP and TCP.
+/// The default gossip port, for UDP and TCP.
 pub const CLUSTER_PORT: u16 = 7946;
-/// Default UDP port for the hand-over from a leaving member.
+/// The default UDP port for the hand-over from a leaving member.
 pub const HAND_OVER_PORT: u16 = 7947;
-/// Longest `cluster.name`: it goes into every packet. Unit: bytes.
+/// The maximum length of `cluster.name`, which is sent in every packet.
 const NAME_BYTES_MAX: usize = 64;
-/// Upper limit of `wait_for_size`.
+/// The maximum `wait_for_size`.
 const SIZE_MAX: u32 = 1000;
-/// Default of `join_timeout`: the DNS of Kubernetes repeats an old answer for up to 30 s.
+/// The default `join_timeout`. The DNS of Kubernetes caches a response for up to 30 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(35);
-/// The same where every entry is an address, so that no cache can hide a member.
+/// The default `join_timeout` if every entry is an IP address, so that no cache can hide a member.
 const JOIN_TIMEOUT_FIXED: Duration = Duration::from_secs(5);
 const JOIN_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// Gateways that share their targets out among each other.
+/// A cluster of gateways that distribute scrape targets among themselves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Cluster {
-    /// False: this gateway works standalone, and owns every target.
+    /// Whether to join the cluster. If `false`, this gateway runs standalone and scrapes every target.
     pub enabled: bool,
-    /// Gateways with another name are refused, so that two clusters in one network stay two.
+    /// The name of the cluster, at most 64 bytes long. Gateways with a different name are refused, which keeps two
+    /// clusters in one network separate.
     #[schemars(with = "FreeText")]
     pub name: String,
-    /// Where members talk to each other, UDP and TCP. Not used with `transport: http`.
+    /// The UDP and TCP address for gossip between members. It is ignored with `transport: http`.
     #[serde(with = "unit::address")]
     #[schemars(with = "AddressText")]
     pub listen: SocketAddr,
-    /// `udp-tcp`: on `cluster.listen`; `http`: everything on `http.listen`, where a network policy opens only that port. With `http.tls` that
-    /// is HTTPS on every member.
+    /// How members gossip. `udp-tcp` uses `cluster.listen`. `http` uses `http.listen`, for networks in which only that
+    /// port is open, and is HTTPS if `http.tls` is set.
     pub transport: Transport,
-    /// Port on the same address, UDP (QUIC): a member that leaves permanently hands what it still holds to another one there. 0, or a port that is
-    /// taken: any free one; it is announced to the other members.
+    /// The UDP (QUIC) port, on the same address, at which this member receives the backlog of a member that leaves
+    /// permanently. If it is 0 or in use, a free port is chosen and announced to the other members.
     pub hand_over_port: u16,
-    /// Address under which the others reach this member: `auto` (that of `listen`, `POD_IP`, or of this machine's default route), an address,
-    /// or address and port.
+    /// The IP address, optionally with a port, at which other members reach this one. `auto` uses the address of
+    /// `listen`, then `POD_IP`, then the address of the default route.
     pub advertise: String,
-    /// Members to contact first: `host[:port]`, an address, `dns+NAME` for all addresses of a name, `dnssrv+NAME` for its services,
-    /// `kubernetes+NAMESPACE/SELECTOR[:port]` for the pods with these labels, which needs the right to list pods there.
-    /// Entries are looked up repeatedly, so that a partitioned cluster merges again.
+    /// The members to contact first. An entry is `HOST[:PORT]`, `dns+NAME` for all addresses of a name, `dnssrv+NAME`
+    /// for its SRV records, or `kubernetes+NAMESPACE/SELECTOR[:PORT]` for matching pods, which requires permission to
+    /// list them. Entries are resolved repeatedly, so that a partitioned cluster merges again.
     pub join: Vec<String>,
-    /// Longest time after the start for which this member is not ready because `join` names others and it has met none.
-    /// Default: 35s, or 5s if every entry is an address.
+    /// How long a starting member reports that it is not ready while it has reached none of the members in `join`.
+    /// Defaults to 35s, or to 5s if every entry is an IP address. The maximum is 1h.
     #[serde(with = "unit::duration_if_set", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationText>")]
     pub join_timeout: Option<Duration>,
-    /// File with the secret that all members share, at least 16 characters. Needed wherever others can reach the port.
+    /// The file that contains the secret that all members share, at least 16 characters long. It is required unless the
+    /// cluster listens on loopback.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub key_file: Option<PathBuf>,
-    /// Clustered targets are not scraped until the cluster has this many members; 0: no waiting.
+    /// The number of members that the cluster must have before clustered targets are scraped. This keeps the first
+    /// member from scraping all targets alone. 0 disables the wait.
     pub wait_for_size: u32,
-    /// A member that has ended with undelivered records is reported as orphaned once it has been away for this long.
+    /// How long a member with a backlog must be absent before its WAL is reported as orphaned. Lower values alert
+    /// sooner, but may also alert during a slow restart.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub orphaned_after: Duration,
 }
 
-/// How members talk to each other.
+/// The transport for gossip between members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
@@ -94,53 +98,55 @@ impl Default for Cluster {
     }
 }
 
-/// `cluster.advertise`, parsed.
+/// The parsed value of `cluster.advertise`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advertise {
     Auto,
-    /// Without a port: the one that is listened on.
+    /// An address and its port, which defaults to the listening port.
     At(IpAddr, Option<u16>),
 }
 
-/// One entry of `cluster.join`, parsed.
+/// A parsed entry of `cluster.join`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seed {
     pub kind: SeedKind,
-    /// A name or an address, or `NAMESPACE/SELECTOR` for [`SeedKind::Pods`]; never empty.
+    /// A name or an address, or `NAMESPACE/SELECTOR` for [`SeedKind::Pods`]. It is never empty.
     pub host: String,
-    /// None: the port of the DNS response, else the one this member listens on.
+    /// The port defaults to that of the SRV record, or else to the port that this member listens on.
     pub port: Option<u16>,
 }
 
-/// Where the addresses of an entry are looked up.
+/// How an entry is resolved to addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeedKind {
-    /// Addresses; SRV records if there are none.
+    /// Uses address records, or SRV records if there are none.
     Either,
     Addresses,
     Services,
-    /// Pods, in the Kubernetes API.
+    /// Lists pods in the Kubernetes API.
     Pods,
 }
 
 impl Cluster {
-    /// `join_timeout`, or its default.
+    /// Returns `join_timeout`, or its default.
     pub fn join_timeout(&self) -> Duration {
         let is_fixed = |seed: Seed| seed.host == "localhost" || seed.host.parse::<IpAddr>().is_ok();
         let all_fixed = self.join.iter().all(|entry| Seed::parse(entry).is_ok_and(is_fixed));
         self.join_timeout.unwrap_or(if all_fixed { JOIN_TIMEOUT_FIXED } else { JOIN_TIMEOUT })
     }
 
-    /// Errors: the expected form.
+    /// Parses `advertise`. The error is a help text.
     pub fn advertised(&self) -> Result<Advertise, &'static str> {
-        let help = "write `auto`, an address such as 10.0.0.5, or one with its port";
+        let help = "use `auto`, or an IP address such as 10.0.0.5 with an optional port";
         if self.advertise == "auto" {
             return Ok(Advertise::Auto);
         }
         let bare = self.advertise.trim_matches(['[', ']']).parse().map(|ip| (ip, None));
         let whole = self.advertise.parse::<SocketAddr>().map(|at| (at.ip(), Some(at.port())));
         match bare.or(whole) {
-            Ok((ip, _)) if ip.is_unspecified() => Err("write the address itself: no member can be reached at 0.0.0.0"),
+            Ok((ip, _)) if ip.is_unspecified() => {
+                Err("use this host's IP address, because other members cannot connect to 0.0.0.0")
+            }
             Ok((_, Some(0))) | Err(_) => Err(help),
             Ok((ip, port)) => Ok(Advertise::At(ip, port)),
         }
@@ -148,9 +154,9 @@ impl Cluster {
 }
 
 impl Seed {
-    /// Errors: the expected form.
+    /// Parses an entry. The error is a help text.
     pub fn parse(text: &str) -> Result<Seed, &'static str> {
-        let help = "write host:port, an address, dns+NAME, dnssrv+NAME or kubernetes+NAMESPACE/SELECTOR";
+        let help = "use HOST:PORT, an IP address, dns+NAME, dnssrv+NAME or kubernetes+NAMESPACE/SELECTOR";
         let (kind, rest) = match text.split_once('+') {
             None => (SeedKind::Either, text),
             Some(("dns", rest)) => (SeedKind::Addresses, rest),
@@ -163,16 +169,16 @@ impl Seed {
         }
         let (host, port) = split_port(rest).ok_or(help)?;
         let host = host.trim_matches(['[', ']']);
-        let fine = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if host.is_empty() || !(host.chars().all(fine) || host.parse::<IpAddr>().is_ok()) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        if host.is_empty() || !(host.chars().all(is_allowed) || host.parse::<IpAddr>().is_ok()) {
             return Err(help);
         }
         Ok(Seed { kind, host: host.to_owned(), port })
     }
 
-    /// The API server judges the selector's grammar. An empty one is refused: it would choose every pod.
+    /// The API server validates the selector's syntax. An empty selector is rejected, because it would match every pod.
     fn parse_pods(text: &str) -> Result<Seed, &'static str> {
-        let help = "write a namespace and a label selector, such as kubernetes+telemetry/app=gateway";
+        let help = "use a namespace and a label selector, such as kubernetes+telemetry/app=gateway";
         let (pods, port) = split_port(text).ok_or(help)?;
         let (namespace, selector) = pods.split_once('/').ok_or(help)?;
         let is_namespace = namespace.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
@@ -183,13 +189,13 @@ impl Seed {
         Ok(Seed { kind: SeedKind::Pods, host: pods.to_owned(), port })
     }
 
-    /// The namespace and the label selector, if this entry names pods.
+    /// Returns the namespace and the label selector, if this entry selects pods.
     pub fn pods(&self) -> Option<(&str, &str)> {
         self.host.split_once('/').filter(|_| self.kind == SeedKind::Pods)
     }
 }
 
-/// Splits `:port` off, if it is there. None: what follows the colon is no port.
+/// Splits off an optional `:port`. Returns `None` if the port is invalid.
 fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
     match text.rsplit_once(':') {
         Some((rest, port)) => Some((rest, Some(port.parse().ok().filter(|port| *port != 0)?))),
@@ -200,36 +206,41 @@ fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else { return };
     if cluster.name.len() > NAME_BYTES_MAX {
-        let message = format!("`cluster.name` has {} bytes; it may have {NAME_BYTES_MAX}", cluster.name.len());
-        checker.error("cluster.name", message, "write a shorter name; it goes into every packet");
+        let message = format!("`cluster.name` is {} bytes long; the maximum is {NAME_BYTES_MAX}", cluster.name.len());
+        checker.error("cluster.name", message, "use a shorter name, because it is sent in every packet");
     }
     if let Err(help) = cluster.advertised() {
-        checker.error("cluster.advertise", "`cluster.advertise` is no address that others could use".to_owned(), help);
+        checker.error(
+            "cluster.advertise",
+            "`cluster.advertise` is not an address that other members can reach".to_owned(),
+            help,
+        );
     }
     let is_api_off = config.kubernetes.as_ref().is_some_and(|kubernetes| matches!(kubernetes.api(), Ok(Api::Off)));
     for (at, seed) in cluster.join.iter().enumerate() {
         let path = format!("cluster.join.{at}");
         match Seed::parse(seed) {
-            Err(help) => checker.error(&path, format!("`{path}` names no address to contact"), help),
+            Err(help) => checker.error(&path, format!("`{path}` is not a valid member address"), help),
             Ok(seed) if seed.kind == SeedKind::Pods && is_api_off => {
-                let message = format!("`{path}` names pods, but `kubernetes.api` is off");
-                checker.error(&path, message, "remove the entry, or write `kubernetes.api: auto`");
+                let message = format!("`{path}` selects pods, but `kubernetes.api` is off");
+                checker.error(&path, message, "remove the entry, or set `kubernetes.api: auto`");
             }
             Ok(_) => {}
         }
     }
     checker.within("cluster.join_timeout", cluster.join_timeout(), Duration::ZERO, JOIN_TIMEOUT_MAX);
     if cluster.wait_for_size > SIZE_MAX {
-        let message = format!("`cluster.wait_for_size` is {}; the most is {SIZE_MAX}", cluster.wait_for_size);
-        checker.error("cluster.wait_for_size", message, "write the number of gateways that must be there at least");
+        let message = format!("`cluster.wait_for_size` is {}; the maximum is {SIZE_MAX}", cluster.wait_for_size);
+        checker.error("cluster.wait_for_size", message, "set it to the minimum number of members that you expect");
     }
     let (path, address) = match cluster.transport {
         Transport::UdpTcp => ("cluster.listen", cluster.listen),
         Transport::Http => ("http.listen", config.http.listen),
     };
     if cluster.key_file.is_none() && !address.ip().to_canonical().is_loopback() && !checker.is_tainted(path) {
-        let message = format!("`{path}` is {address}, which others can reach, and `cluster` has no `key_file`");
-        let help = "put one secret into a file on every member (`openssl rand -hex 32`) and write `key_file: PATH`; \
+        let message =
+            format!("`{path}` is {address}, which is reachable from other hosts, but `cluster` has no `key_file`");
+        let help = "store the same secret (`openssl rand -hex 32`) in a file on every member and set `key_file: PATH`, \
                     or listen on 127.0.0.1";
         checker.error("cluster", message, help);
     }
@@ -251,8 +262,8 @@ mod tests {
         assert_eq!(seed("gateway-0:7946"), named(Either, "gateway-0", Some(7946)));
         assert_eq!(seed("dns+a.ns.svc.cluster.local."), named(Addresses, "a.ns.svc.cluster.local.", None));
         assert_eq!(seed("dnssrv+_gossip._tcp.a"), named(Services, "_gossip._tcp.a", None));
-        for wrong in ["", "a:", ":1", "a:0", "a:70000", "http://a:1", "srv+a", "dns+", "a b"] {
-            assert!(Seed::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["", "a:", ":1", "a:0", "a:70000", "http://a:1", "srv+a", "dns+", "a b"] {
+            assert!(Seed::parse(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -261,8 +272,8 @@ mod tests {
         let seed = Seed::parse("kubernetes+telemetry/app.kubernetes.io/name=gateway,tier in (a, b):7000").unwrap();
         assert_eq!(seed.pods(), Some(("telemetry", "app.kubernetes.io/name=gateway,tier in (a, b)")));
         assert_eq!((seed.port, Seed::parse("kubernetes+a/b").unwrap().port), (Some(7000), None));
-        for wrong in ["", "app=gateway", "/app", "a/", "a/ ", "a/b:0", "a/b:c", "../b", "a/b&watch=true", "A/b"] {
-            assert!(Seed::parse(&format!("kubernetes+{wrong}")).is_err(), "{wrong}");
+        for invalid in ["", "app=gateway", "/app", "a/", "a/ ", "a/b:0", "a/b:c", "../b", "a/b&watch=true", "A/b"] {
+            assert!(Seed::parse(&format!("kubernetes+{invalid}")).is_err(), "{invalid}");
         }
     }
 

@@ -8,38 +8,41 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// How a server's certificate is verified, and the client certificate. `{}` trusts the system's CAs.
+/// TLS settings of a client. With `{}`, the system's CAs are trusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientTls {
-    /// PEM file with the CAs to trust, or with the server's own certificate. Absent: the system's CAs.
+    /// The PEM file with the CAs to trust, or with the server's own certificate. If not set, the system's CAs are
+    /// trusted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub ca_file: Option<PathBuf>,
-    /// PEM file with our certificate, for mutual TLS.
+    /// The PEM file with the client certificate, for mutual TLS. It requires `key_file`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub cert_file: Option<PathBuf>,
-    /// PEM file with our private key, for mutual TLS.
+    /// The PEM file with the client's private key, for mutual TLS. It requires `cert_file`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub key_file: Option<PathBuf>,
-    /// Name that is sent in the handshake (SNI) and expected in the certificate. Absent: the host of the address.
+    /// The name that is sent in the handshake (SNI) and expected in the server's certificate. Defaults to the host of
+    /// the address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// Accept any certificate. The connection is encrypted, but the server is not authenticated.
+    /// Disables verification of the server's certificate. The connection is encrypted, but the server is not
+    /// authenticated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(extend("default" = false))]
     pub insecure: bool,
-    /// Oldest version of TLS to accept. Absent: `TLS12`.
+    /// The minimum TLS version. Defaults to `TLS12`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_version: Option<TlsVersion>,
-    /// Newest version of TLS to offer. Absent: `TLS13`.
+    /// The maximum TLS version. Defaults to `TLS13`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_version: Option<TlsVersion>,
 }
 
-/// A version of TLS, as Prometheus writes it.
+/// A TLS version, named as in Prometheus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 #[schemars(inline)]
@@ -64,19 +67,20 @@ impl TlsVersion {
 // How a server is reached. A doc comment would replace the description of the sections that include these keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Route {
-    /// URL of an HTTP, HTTPS or SOCKS5 proxy, `off`, or `environment` for `HTTPS_PROXY` and the like. Absent:
-    /// `environment` for destinations and token servers, `off` for scraping.
+    /// The URL of an HTTP, HTTPS or SOCKS5 proxy, `off` for no proxy, or `environment` to use `HTTPS_PROXY` and related
+    /// variables. Defaults to `environment` for destinations and token servers, and to `off` for scraping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "url"))]
     pub proxy: Option<String>,
-    /// File with the password for the user in the proxy's URL, without percent-encoding; read at each use.
+    /// The file that contains the password of the user in the proxy's URL, without percent-encoding. It is read at each
+    /// use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub proxy_password_file: Option<PathBuf>,
-    /// Hosts, domains and CIDR ranges that are reached without the proxy, separated by commas.
+    /// A comma-separated list of hosts, domains and CIDR ranges that are reached without the proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_proxy: Option<String>,
-    /// Resolve names to addresses of this family only. Absent: both.
+    /// Resolve host names to addresses of this family only. If not set, both families are used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family: Option<IpFamily>,
 }
@@ -90,18 +94,18 @@ pub enum IpFamily {
     Ipv6,
 }
 
-/// The meaning of a value of `proxy`.
+/// The parsed value of `proxy`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ProxyChoice {
     #[default]
     Off,
     Environment,
-    /// The URL may be invalid, and may hold a password.
+    /// The URL may be invalid, and may contain a password.
     Url(crate::Secret),
 }
 
 impl Route {
-    /// Returns what `proxy` says, if it is written.
+    /// Returns the parsed value of `proxy`, if it is set.
     pub fn proxy_choice(&self) -> Option<ProxyChoice> {
         Some(match self.proxy.as_deref()? {
             "off" => ProxyChoice::Off,
@@ -130,8 +134,8 @@ pub fn split_dns_target(target: &str) -> Option<(Option<IpFamily>, &str)> {
 /// Checks the section `tls` at the path `at`.
 pub(crate) fn check_tls(checker: &mut Checker<'_>, at: &str, tls: &ClientTls) {
     if tls.cert_file.is_some() != tls.key_file.is_some() {
-        let message = format!("`{at}` has one of `cert_file` and `key_file`");
-        checker.error(at, message, "a client certificate needs both; name both or neither");
+        let message = format!("`{at}` has only one of `cert_file` and `key_file`");
+        checker.error(at, message, "a client certificate needs both; set both or neither");
     }
     if tls.max_version.is_some_and(|max| max < tls.min_version.unwrap_or(TlsVersion::Tls12)) {
         let message = format!("`{at}.max_version` is older than `min_version`, whose default is TLS12");
@@ -140,7 +144,7 @@ pub(crate) fn check_tls(checker: &mut Checker<'_>, at: &str, tls: &ClientTls) {
     if tls.insecure {
         let message =
             format!("`{at}.insecure` accepts any certificate, so anyone on the network can pose as the server");
-        checker.warning(&join(at, "insecure"), message, "name the server's certificate or its CA as `ca_file`");
+        checker.warning(&join(at, "insecure"), message, "set `ca_file` to the server's certificate or its CA instead");
     }
 }
 
@@ -149,12 +153,12 @@ pub(crate) fn check_route(checker: &mut Checker<'_>, path: &str, route: &Route, 
     let user = route.proxy.as_ref().and_then(|url| ProxyUrl::parse(url).ok()?.credentials);
     if route.proxy_password_file.is_some() && !user.is_some_and(|(_, password)| password.is_empty()) {
         let message = format!("`{path}.proxy_password_file` needs a `proxy` with a user and without a password");
-        checker.error(&join(path, "proxy_password_file"), message, "write `proxy: http://USER@HOST:PORT`");
+        checker.error(&join(path, "proxy_password_file"), message, "set `proxy: http://USER@HOST:PORT`");
     }
     match route.proxy_choice().unwrap_or(default) {
         ProxyChoice::Url(url) => {
             if let Err(why) = ProxyUrl::parse(url.expose()) {
-                let help = "write a URL such as http://proxy:3128, or `off`, or `environment`";
+                let help = "use a URL such as http://proxy:3128, `off`, or `environment`";
                 checker.error(&join(path, "proxy"), format!("`{path}.proxy` {why}"), help);
             }
         }
@@ -172,9 +176,9 @@ mod tests {
 
     /// Returns the errors and warnings of a configuration.
     fn findings(text: &str) -> String {
-        let file = tempfile::NamedTempFile::new().expect("a file");
+        let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
         let start = "storage: { path: /nowhere }\nlocal_view: {}\nreceive: { otlp: {} }";
-        std::fs::write(&file, format!("{start}\n{text}")).expect("written");
+        std::fs::write(&file, format!("{start}\n{text}")).expect("failed to write the file");
         let request = Request { files: vec![file.path().to_owned()], ..Request::default() };
         let findings =
             load(&request, &FakeEnvironment::default()).map_or_else(|errors| errors, |loaded| loaded.findings);
@@ -195,10 +199,10 @@ mod tests {
             let with = |keys| findings(&place.replace("KEYS", keys));
             let all =
                 "proxy: 'socks5://p', no_proxy: .svc, ip_family: ipv6, tls: { server_name: a, min_version: TLS13 }";
-            for fine in
+            for valid in
                 [all, "proxy: off", "proxy: 'http://me@p', proxy_password_file: /p", "proxy: environment, no_proxy: a"]
             {
-                assert_eq!(with(fine), "", "{place}");
+                assert_eq!(with(valid), "", "{place}");
             }
             for (keys, expected) in [
                 ("tls: { insecure: true }", "insecure` accepts any certificate"),

@@ -1,4 +1,4 @@
-//! The credential of a destination: what goes into its `Authorization` header.
+//! The credential of a destination, which provides its `Authorization` header.
 //!
 //! A destination has at most one. Masking and `gateway check` learn about its secrets and files only from
 //! [`Credential::secrets`] and [`Credential::files`], so a new kind does not compile until it names them.
@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// How a destination proves who it is.
+/// The authentication method of a destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "CredentialKeys", into = "CredentialKeys")]
 pub enum Credential {
@@ -32,7 +32,7 @@ pub struct CredentialSecret {
 }
 
 impl Credential {
-    /// The keys that select a credential. They exclude each other.
+    /// The keys that select a credential. They are mutually exclusive.
     pub(crate) const KEYS: [&str; 5] = ["bearer_file", "bearer", "basic", "oauth2", "azuread"];
 
     /// Returns the configured secrets. A token that is fetched with them is not among them.
@@ -85,23 +85,23 @@ impl Credential {
     }
 }
 
-// This is how a credential is written. Validation has refused more than one key before it is converted.
+// This is the YAML form of a credential. Validation rejects more than one key before it is converted.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CredentialKeys {
-    /// User and password for `Authorization: Basic`.
+    /// The user and password for HTTP basic authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     basic: Option<Basic>,
-    /// Token for `Authorization: Bearer`; better kept in `bearer_file`.
+    /// The token for the `Authorization: Bearer` header. Prefer `bearer_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     bearer: Option<Secret>,
-    /// File with the token for `Authorization: Bearer`; read at each use.
+    /// The file that contains the token for the `Authorization: Bearer` header. It is read at each use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     bearer_file: Option<PathBuf>,
-    /// Token for `Authorization: Bearer` that is fetched with client credentials (OAuth 2.0) and renewed.
+    /// Fetch a bearer token with OAuth 2.0 client credentials, and renew it before it expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     oauth2: Option<OAuth2>,
-    /// Token for `Authorization: Bearer` that is fetched for an Azure identity and renewed.
+    /// Fetch a bearer token for an Azure identity, and renew it before it expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     azuread: Option<AzureAd>,
 }

@@ -1,6 +1,7 @@
 //! Settings of destinations: one struct for each kind of backend, and the settings that they share.
 //!
-//! The kind is the key in the file, the name the key below it; together they are the destination's identity in the WAL.
+//! In the file, the kind is a key below `send` and the name is the key below that. Together they identify the
+//! destination in the WAL.
 
 use crate::credential::{Credential, CredentialKeys};
 use crate::secret::{SecretSource, SourceForm};
@@ -12,51 +13,53 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Every destination of this node, by kind and name.
+/// The destinations that records are delivered to, by kind and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Send {
-    /// Loki's push API, one entry a destination; takes logs.
+    /// Destinations that receive logs through Loki's push API, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub loki: BTreeMap<String, Loki>,
-    /// Any OTLP backend (Tempo, a collector), one entry a destination.
+    /// Destinations that receive OTLP, such as Tempo or an OpenTelemetry Collector, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub otlp: BTreeMap<String, OtlpDestination>,
-    /// Pyroscope, one entry a destination; takes profiles.
+    /// Destinations that receive profiles through Pyroscope's push API, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pyroscope: BTreeMap<String, Pyroscope>,
-    /// Prometheus remote write, one entry a destination; takes metrics.
+    /// Destinations that receive metrics through Prometheus remote write, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remote_write: BTreeMap<String, RemoteWrite>,
-    /// Another gateway, over QUIC, one entry a destination; takes every signal.
+    /// Other gateways that receive records of any signal over QUIC, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub edge: BTreeMap<String, EdgeDestination>,
 }
 
-/// One Loki.
+/// A destination that receives logs through Loki's push API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Loki {
-    /// The whole push URL, `http://` or `https://`.
+    /// The full push URL, such as `http://loki:3100/loki/api/v1/push`.
     #[schemars(extend("format" = "url"))]
     pub url: String,
-    /// Sent as `X-Scope-OrgID`; absent: no such header.
+    /// The tenant ID, which is sent in the `X-Scope-OrgID` header. If not set, the header is omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Labels put on every stream; they win over labels of the record. An empty one is left out.
+    /// Labels to add to every stream. A record's own label of the same name takes precedence. Labels with an empty
+    /// value are omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "unit::filled_labels")]
     #[schemars(with = "BTreeMap<String, unit::FreeText>")]
     pub external_labels: BTreeMap<String, String>,
-    /// What the line of an OTLP log record is: its body, or the JSON form that Alloy wrote.
+    /// The format of the line for an OTLP log record. `body` sends the body, with the other fields as structured
+    /// metadata. `alloy_json` sends the record as JSON, as Alloy does.
     #[serde(default)]
     pub line: Line,
-    /// Limits of this Loki; what exceeds them goes to quarantine or is cut before it is sent.
+    /// The limits of this Loki. Records that exceed them are truncated or quarantined before they are sent.
     #[serde(default)]
     pub limits: LokiLimits,
     #[serde(flatten)]
     pub common: Common,
 }
 
-/// The line of an OTLP log record.
+/// The format of the line for an OTLP log record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -66,31 +69,33 @@ pub enum Line {
     AlloyJson,
 }
 
-/// Loki's documented defaults, and the retry time for streams that it limits.
+/// The limits of a Loki destination. The defaults match Loki's own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LokiLimits {
-    /// Longest line; a longer one is cut, with a marker and a counter.
+    /// The maximum size of a line. Longer lines are truncated, marked and counted.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub line: u64,
-    /// Most labels of one stream.
+    /// The maximum number of labels per stream.
     pub label_names: u32,
-    /// Longest label name.
+    /// The maximum length of a label name.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub label_name: u64,
-    /// Longest label value.
+    /// The maximum length of a label value.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub label_value: u64,
-    /// Most structured metadata of one entry, names and values together; long values lose their end.
+    /// The maximum size of an entry's structured metadata, counting names and values. Long values are truncated to fit.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub metadata: u64,
-    /// Most structured metadata entries of one log entry; the longest are left out. 0: this Loki stores none.
+    /// The maximum number of structured metadata pairs per entry. The longest pairs are omitted to fit. Use 0 if this
+    /// Loki does not store structured metadata.
     pub metadata_entries: u32,
-    /// How long to retry a stream that is rate-limited, times out or gets 502 to 504 while other streams succeed. It is then quarantined.
+    /// How long to retry a stream that is rate-limited, times out or gets 502 to 504 while other streams succeed. It is
+    /// then quarantined.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub stream_patience: Duration,
@@ -110,45 +115,46 @@ impl Default for LokiLimits {
     }
 }
 
-/// One Pyroscope.
+/// A destination that receives profiles through Pyroscope's push API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Pyroscope {
-    /// Where it is reached, `http://` or `https://`; `/push.v1.PusherService/Push` is added to it.
+    /// The base URL, such as `http://pyroscope:4040`. The path `/push.v1.PusherService/Push` is appended.
     #[schemars(extend("format" = "url"))]
     pub url: String,
-    /// Sent as `X-Scope-OrgID`; absent: no such header.
+    /// The tenant ID, which is sent in the `X-Scope-OrgID` header. If not set, the header is omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Labels put on every profile; they win over labels of the record. An empty one is left out.
+    /// Labels to add to every profile. They replace a profile's own label of the same name. Labels with an empty value
+    /// are omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "unit::filled_labels")]
     #[schemars(with = "BTreeMap<String, unit::FreeText>")]
     pub external_labels: BTreeMap<String, String>,
-    /// Limits of this Pyroscope; what exceeds them goes to quarantine before it is sent.
+    /// The limits of this Pyroscope. Profiles that exceed them are quarantined without being sent.
     #[serde(default)]
     pub limits: PyroscopeLimits,
     #[serde(flatten)]
     pub common: Common,
 }
 
-/// Pyroscope's documented defaults.
+/// The limits of a Pyroscope destination. The defaults match Pyroscope's own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PyroscopeLimits {
-    /// Has no effect any more: each profile is a request of its own.
+    /// Deprecated: this key has no effect, because each profile is sent in a separate request.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub request: u64,
-    /// Largest profile before compression.
+    /// The maximum size of a profile before compression.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub profile: u64,
-    /// Most labels of one profile.
+    /// The maximum number of labels per profile.
     pub label_names: u32,
-    /// Longest label name.
+    /// The maximum length of a label name.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub label_name: u64,
-    /// Longest label value.
+    /// The maximum length of a label value.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub label_value: u64,
@@ -160,54 +166,56 @@ impl Default for PyroscopeLimits {
     }
 }
 
-/// One OTLP backend.
+/// A destination that receives OTLP.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OtlpDestination {
-    /// `host:port`, or a URL. With `protocol: http` the path `/v1/logs` or `/v1/traces` is added to it.
+    /// The address as `HOST:PORT`, which requires `tls`, or as a URL. With `protocol: http`, the path of the signal is
+    /// appended: `/v1/logs`, `/v1/traces`, `/v1/metrics` or `/v1development/profiles`.
     #[schemars(extend("format" = "endpoint"))]
     pub endpoint: String,
-    /// OTLP over gRPC, or over HTTP with protobuf bodies.
+    /// Whether to send OTLP over gRPC, or over HTTP with protobuf bodies.
     #[serde(default)]
     pub protocol: Protocol,
-    /// Which signals it takes; absent: all but `profiles`, whose form in OTLP is not stable.
+    /// The signals to send. `profiles` is not in the default, because its OTLP format is not stable yet.
     #[serde(default = "served_signals")]
     pub signals: Vec<Signal>,
-    /// Also sends series as OTLP metrics: those that are scraped, and those that come by remote write.
+    /// Also send scraped series, and series received through remote write, as OTLP metrics.
     #[serde(default)]
     pub series: bool,
-    /// How bodies are compressed.
+    /// The compression of request bodies. `none` uses the least CPU and the most bandwidth.
     #[serde(default)]
     pub compression: Compression,
-    /// Limits of this backend.
+    /// The limits of this backend.
     #[serde(default)]
     pub limits: OtlpLimits,
     #[serde(flatten)]
     pub common: Common,
 }
 
-/// What the backend can take in one request.
+/// The limits of an OTLP destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct OtlpLimits {
-    /// Largest request before compression; a larger one is divided.
+    /// The maximum size of a request before compression. Larger requests are split. It should not exceed the backend's
+    /// own limit.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub request: u64,
 }
 
 impl Default for OtlpLimits {
-    /// gRPC servers take 4 MiB by default.
+    /// gRPC servers accept 4 MiB by default.
     fn default() -> OtlpLimits {
         OtlpLimits { request: 4 * 1024 * 1024 }
     }
 }
 
-/// The stable signals of OTLP.
+/// Returns the signals that are stable in OTLP.
 pub fn served_signals() -> Vec<Signal> {
     vec![Signal::Logs, Signal::Traces, Signal::Metrics]
 }
 
-/// How OTLP travels.
+/// The transport of OTLP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -217,7 +225,7 @@ pub enum Protocol {
     Http,
 }
 
-/// How OTLP bodies are compressed.
+/// The compression of OTLP request bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -228,10 +236,11 @@ pub enum Compression {
     Zstd,
 }
 
-/// What every destination takes, whatever its kind.
+/// The settings that all kinds of destination share.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Common {
-    /// `off`, or the certificates to use; an endpoint without a scheme needs one of the two.
+    /// The TLS settings, or `off` for an unencrypted connection. It is required for an endpoint without a scheme.
+    /// Otherwise the scheme decides, and `https://` trusts the system's CAs by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<DestinationTls>,
     #[serde(flatten)]
@@ -239,35 +248,42 @@ pub struct Common {
     #[serde(flatten)]
     #[schemars(with = "CredentialKeys")]
     pub credential: Credential,
-    /// Headers put on every request; a value is a text or `{ file: PATH }`, and is never shown.
+    /// Headers to add to every request. A value is a string or `{ file: PATH }`, and is treated as a secret.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, SourceForm>")]
     pub headers: BTreeMap<String, SecretSource>,
-    /// How long one request may take.
+    /// The timeout of one request, from 100ms to 10m. A request that times out is retried, so a value that is too low
+    /// can cause duplicates.
     #[serde(default = "default_timeout", with = "unit::duration")]
     #[schemars(with = "DurationText", extend("default" = "10s"))]
     pub timeout: Duration,
-    /// Where a destination that was never registered begins: at what arrives from now on, or at the oldest record held.
+    /// Where a new destination starts in the WAL. `now` sends only records that arrive later, and `oldest` starts at
+    /// the oldest stored record. It has no effect on a destination that already has a position.
     #[serde(default)]
     pub from: From,
-    /// The name this destination had before; its place in the log goes with it.
+    /// The previous name of a renamed destination. The destination takes over that name's position and backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub was: Option<String>,
-    /// False: takes nothing new and sends what waits, before it is removed.
+    /// Whether the destination gets new records. If `false`, it only sends its backlog, which lets you drain it before
+    /// you remove it.
     #[serde(default = "yes")]
     pub intake: bool,
-    /// What happens to its waiting records when it disappears from the configuration.
+    /// What happens to the backlog when the destination is removed from the configuration. `keep` keeps it until the
+    /// destination is added again or removed with `gateway wal forget`. `discard` deletes it.
     #[serde(default)]
     pub on_remove: OnRemove,
-    /// Most bytes of the log that may wait for it, over all signals; beyond it the oldest records are dropped. Absent: no limit of its own.
+    /// The maximum size of the backlog across all signals, at least 4MiB. Above it, the oldest records are dropped and
+    /// counted. If not set, the backlog can fill the WAL.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::size_if_set")]
     #[schemars(with = "Option<SizeText>")]
     pub at_most: Option<u64>,
-    /// Records that were received longer ago than this are dropped from the backlog and counted. Absent: no limit.
+    /// The maximum age of records in the backlog, measured from their receipt, and at least 2s. Older records are
+    /// dropped and counted. If not set, there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::duration_if_set")]
     #[schemars(with = "Option<DurationText>")]
     pub max_age: Option<Duration>,
-    /// What happens to rejected records while the quarantine is full: delivery waits for space, or they are dropped and counted.
+    /// What happens to rejected records while the quarantine is full. `wait` pauses delivery until there is space.
+    /// `drop` drops and counts them.
     #[serde(default, skip_serializing_if = "OnQuarantineFull::is_default")]
     #[schemars(extend("default" = "wait"))]
     pub on_quarantine_full: OnQuarantineFull,
@@ -300,7 +316,7 @@ fn yes() -> bool {
     true
 }
 
-/// Where an unregistered destination begins.
+/// Where a new destination starts in the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -336,7 +352,7 @@ impl OnQuarantineFull {
     }
 }
 
-/// TLS towards a backend: off, or on with these files.
+/// The TLS settings for the connection to a backend.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "TlsForm", into = "TlsForm")]
 pub enum DestinationTls {
@@ -344,7 +360,7 @@ pub enum DestinationTls {
     On(ClientTls),
 }
 
-/// How `tls` is written: the word `off`, or a map of files.
+/// The value `off`, or a map of TLS settings.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 enum TlsForm {
@@ -389,7 +405,7 @@ impl JsonSchema for DestinationTls {
     }
 }
 
-/// `host:port` with `tls: off` is plain text, without it TLS; a scheme decides for itself.
+/// Returns the endpoint as a URL. `host:port` uses `https` unless `tls` is `off`.
 pub fn url_of(destination: &OtlpDestination) -> String {
     match destination.endpoint.contains("://") {
         true => destination.endpoint.clone(),
@@ -398,10 +414,10 @@ pub fn url_of(destination: &OtlpDestination) -> String {
     }
 }
 
-/// What is added to the configured address.
+/// The path that is appended to the URL of a Pyroscope destination.
 pub const PATH: &str = "/push.v1.PusherService/Push";
 
-/// Where profiles are pushed to.
+/// Returns the URL that profiles are pushed to.
 pub fn push_url(config: &Pyroscope) -> String {
     with_path(&config.url, PATH)
 }

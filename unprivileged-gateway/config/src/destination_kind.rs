@@ -109,7 +109,7 @@ impl<'a> DestinationRef<'a> {
 }
 
 impl Send {
-    /// Every destination with its name.
+    /// Returns every destination with its name.
     pub fn all(&self) -> impl Iterator<Item = (&String, DestinationRef<'_>)> {
         let Send { loki, otlp, pyroscope, remote_write, edge } = self;
         (loki.iter().map(|(name, to)| (name, DestinationRef::Loki(to))))

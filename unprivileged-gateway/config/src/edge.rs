@@ -1,6 +1,6 @@
 //! Settings of `send.edge` and `receive.edge`: QUIC between gateways, with certificates on both sides.
 //!
-//! Limitation: QUIC is UDP; a network that lets only TCP through needs `send.otlp` instead.
+//! Limitation: QUIC uses UDP, so a network that allows only TCP needs `send.otlp` instead.
 
 use crate::ClientTls;
 use crate::Config;
@@ -15,40 +15,42 @@ use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// Default port of `receive.edge`.
+/// The default port of `receive.edge`.
 pub const EDGE_PORT: u16 = 4319;
 /// A connection must last much longer than its handshake, yet end soon enough for a revocation to take effect.
 const AGE_MIN: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Other gateways, over QUIC. Each shows a certificate; its name owns what it sends.
+/// The listener for other gateways, which connect over QUIC and are identified by their client certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EdgeReceiver {
-    /// Address and UDP port.
-    #[serde(default = "everywhere", with = "unit::address")]
+    /// The UDP address to listen on.
+    #[serde(default = "default_listen", with = "unit::address")]
     #[schemars(with = "AddressText", extend("default" = "0.0.0.0:4319"))]
     pub listen: SocketAddr,
-    /// Our certificate, and in `client_ca_file` the authority that signs those of the other gateways.
+    /// The server certificate. `client_ca_file` is required, and names the CA that signs the certificates of the other
+    /// gateways.
     pub tls: ServerTls,
-    /// After this time a connection is renewed, and with it the question whether its certificate is still good.
-    #[serde(default = "an_hour", with = "unit::duration")]
+    /// How long a connection is used before it is renewed and its certificate is verified again, from 10s to 1d. Lower
+    /// values lock out an untrusted certificate sooner, at the cost of more handshakes.
+    #[serde(default = "default_connection_age", with = "unit::duration")]
     #[schemars(with = "DurationText", extend("default" = "1h"))]
     pub max_connection_age: Duration,
-    /// Most gateways connected at a time.
-    #[serde(default = "a_thousand")]
+    /// The maximum number of gateways that are connected at the same time. Further connections are refused.
+    #[serde(default = "default_max_connections")]
     pub max_connections: u32,
 }
 
-fn everywhere() -> SocketAddr {
+fn default_listen() -> SocketAddr {
     SocketAddr::from((Ipv4Addr::UNSPECIFIED, EDGE_PORT))
 }
 
-fn an_hour() -> Duration {
+fn default_connection_age() -> Duration {
     Duration::from_secs(3600)
 }
 
-fn a_thousand() -> u32 {
+fn default_max_connections() -> u32 {
     1_000
 }
 
@@ -60,11 +62,11 @@ pub struct EdgeDestination {
     pub signals: Vec<Signal>,
     pub congestion: Congestion,
     pub tls: ClientTls,
-    /// The WAL settings; the HTTP fields are never set.
+    /// Only the WAL settings are used. The HTTP fields are never set.
     pub common: Common,
 }
 
-/// The congestion controller.
+/// The congestion control algorithm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Congestion {
@@ -73,38 +75,45 @@ pub enum Congestion {
     Bbr,
 }
 
-/// How an entry of `send.edge` is written.
+/// Another gateway that receives records over QUIC.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct EdgeForm {
-    /// `host:port`, UDP. A name with several addresses: one of them is used, another when it drains or is gone for a minute.
+    /// The UDP address as `HOST:PORT`. If the name has several addresses, one is used until that gateway drains or has
+    /// been unreachable for a minute.
     #[schemars(extend("format" = "endpoint"))]
     endpoint: String,
-    /// Which signals it takes.
+    /// The signals to send.
     #[serde(default = "all_signals")]
     signals: Vec<Signal>,
-    /// What a lost packet means: `cubic` halves its pace for it, `bbr` measures how much the path takes.
+    /// The congestion control algorithm. `cubic` slows down when packets are lost. `bbr` measures the available
+    /// bandwidth, and is faster on long, lossy links but can starve other traffic.
     #[serde(default)]
     congestion: Congestion,
-    /// The trusted authorities and this gateway's certificate; read again for each connection.
+    /// The trusted CAs and this gateway's client certificate. The files are read for each connection.
     tls: ClientTls,
-    /// Where a destination that was never registered begins: at what arrives from now on, or at the oldest record held.
+    /// Where a new destination starts in the WAL. `now` sends only records that arrive later, and `oldest` starts at
+    /// the oldest stored record. It has no effect on a destination that already has a position.
     #[serde(default)]
     from: From,
-    /// The name this destination had before; its place in the log goes with it.
+    /// The previous name of a renamed destination. The destination takes over that name's position and backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     was: Option<String>,
-    /// False: takes nothing new and sends what waits, before it is removed.
+    /// Whether the destination gets new records. If `false`, it only sends its backlog, which lets you drain it before
+    /// you remove it.
     #[serde(default = "yes")]
     intake: bool,
-    /// What happens to its waiting records when it disappears from the configuration.
+    /// What happens to the backlog when the destination is removed from the configuration. `keep` keeps it until the
+    /// destination is added again or removed with `gateway wal forget`. `discard` deletes it.
     #[serde(default)]
     on_remove: OnRemove,
-    /// Records that were received longer ago than this are dropped from the backlog and counted. Absent: no limit.
+    /// The maximum age of records in the backlog, measured from their receipt, and at least 2s. Older records are
+    /// dropped and counted. If not set, there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::duration_if_set")]
     #[schemars(with = "Option<DurationText>")]
     max_age: Option<Duration>,
-    /// What happens to rejected records while the quarantine is full: delivery waits for space, or they are dropped and counted.
+    /// What happens to rejected records while the quarantine is full. `wait` pauses delivery until there is space.
+    /// `drop` drops and counts them.
     #[serde(default, skip_serializing_if = "OnQuarantineFull::is_default")]
     #[schemars(extend("default" = "wait"))]
     on_quarantine_full: OnQuarantineFull,
@@ -153,49 +162,53 @@ impl JsonSchema for EdgeDestination {
     }
 }
 
-/// `receive.edge`: a client certificate is always required, so there is no `auth`.
+/// Checks `receive.edge`. It has no `auth`, because a client certificate is always required.
 pub(super) fn receive(config: &Config, checker: &mut Checker<'_>) {
     let Some(edge) = &config.receive.edge else { return };
     if edge.tls.client_ca_file.is_none() {
-        let message = "`receive.edge.tls` names no `client_ca_file`".to_owned();
-        let help = "add `client_ca_file: PATH`, the authority that signs the certificates of the other gateways";
+        let message = "`receive.edge.tls` has no `client_ca_file`".to_owned();
+        let help = "add `client_ca_file: PATH` with the CA that signs the certificates of the other gateways";
         checker.error("receive.edge.tls", message, help);
     }
     checker.within("receive.edge.max_connection_age", edge.max_connection_age, AGE_MIN, AGE_MAX);
     if edge.max_connections == 0 {
         let message = "`receive.edge.max_connections` is 0, so no edge could connect".to_owned();
-        checker.error("receive.edge.max_connections", message, "write 1 or more, or remove `receive.edge`");
+        checker.error("receive.edge.max_connections", message, "set it to 1 or more, or remove `receive.edge`");
     }
 }
 
-/// One entry of `send.edge`, beyond what all destinations share.
+/// Checks the keys that are specific to an entry of `send.edge`.
 pub(super) fn send(checker: &mut Checker<'_>, path: &str, edge: &EdgeDestination) {
     let at = join(path, "endpoint");
     let port = edge.endpoint.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let fine = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
     match port {
-        Some((host, 1..)) if !host.is_empty() && host.chars().all(fine) => {}
+        Some((host, 1..)) if !host.is_empty() && host.chars().all(is_allowed) => {}
         _ => checker.error(
             &at,
-            format!("`{at}` is not HOST:PORT"),
-            "write the name and the UDP port alone, such as core:4319",
+            format!("`{at}` is not of the form HOST:PORT"),
+            "use only the host name and the UDP port, such as core:4319",
         ),
     }
     if edge.tls.cert_file.is_none() && edge.tls.key_file.is_none() {
-        let message = format!("`{path}.tls` names no certificate of ours, and the other gateway requires one");
+        let message = format!("`{path}.tls` has no client certificate, which the other gateway requires");
         checker.error(&join(path, "tls"), message, "add `cert_file: PATH, key_file: PATH`");
     }
     if edge.tls.insecure || edge.tls.max_version.is_some_and(|max| max < crate::TlsVersion::Tls13) {
-        let message = format!("`{path}.tls` cannot be used: gateways always verify each other, over TLS 1.3");
+        let message = format!("`{path}.tls` is invalid, because gateways always verify each other and use TLS 1.3");
         checker.error(&join(path, "tls"), message, "remove `insecure` and `max_version`");
     }
     let at = join(path, "signals");
     if edge.signals.is_empty() {
-        checker.error(&at, format!("`{at}` is empty"), "name at least one signal, or remove the line for all");
+        checker.error(
+            &at,
+            format!("`{at}` is empty"),
+            "list at least one signal, or remove the key to send all of them",
+        );
     }
     for (index, signal) in edge.signals.iter().enumerate() {
         if edge.signals[..index].contains(signal) {
-            checker.error(&format!("{at}.{index}"), format!("`{at}` names {signal} twice"), "keep one of them");
+            checker.error(&format!("{at}.{index}"), format!("`{at}` lists {signal} twice"), "remove the duplicate");
         }
     }
 }

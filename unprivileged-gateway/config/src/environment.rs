@@ -1,6 +1,6 @@
 //! Access to variables, host name, memory limit and files, behind a trait that tests replace.
 //!
-//! Limitation: the memory limit is read once, at the start; one that is lowered later is not noticed.
+//! Limitation: the memory limit is read once at startup, so a later change is not noticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,13 +9,12 @@ use std::path::{Path, PathBuf};
 pub trait Environment {
     fn variable(&self, name: &str) -> Option<String>;
     fn host_name(&self) -> Option<String>;
-    /// Bytes this process may use before the kernel kills it; None: no limit is set.
+    /// Returns the cgroup's memory limit in bytes, if there is one.
     fn memory_limit(&self) -> Option<u64>;
-    /// Whether the path exists.
     fn exists(&self, path: &Path) -> bool;
 }
 
-/// The real machine.
+/// The environment of the running process.
 pub struct SystemEnvironment;
 
 impl Environment for SystemEnvironment {
@@ -62,11 +61,11 @@ impl Environment for FakeEnvironment {
     }
 }
 
-/// Version 1 writes "no limit" with a number near 2^63; nothing real is above this.
+/// cgroup v1 represents "no limit" as a number near 2^63. No real limit is this high.
 const UNLIMITED_FROM: u64 = 1 << 60;
 
-/// The smallest limit from this process's cgroup up to the root, in version 2 (`0::/path`) or 1 (`N:memory:/path`). Inside a container the host's
-/// path may not exist; then the mounted root is this cgroup.
+/// Returns the lowest limit of this process's cgroup and its ancestors, for cgroup v2 (`0::/path`) or v1
+/// (`N:memory:/path`). Inside a container the host's path may not exist, and the mounted root is then this cgroup.
 fn cgroup_limit(membership: &str, mount: &Path) -> Option<u64> {
     let line_of = |line: &str| {
         let mut parts = line.splitn(3, ':').skip(1);

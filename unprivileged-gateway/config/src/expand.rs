@@ -1,8 +1,8 @@
-//! `${NAME}` in plain scalars.
+//! Expands `${NAME}` in plain scalars.
 //!
-//! Expansion follows parsing, so a variable can never add a key or a list. `${NAME}`, `${NAME:-default}` (also when empty),
-//! `${NAME:?why}`, and `$${` for a literal `${`. There is no nesting. Quoted text is not expanded, with a warning where that looks
-//! unintended.
+//! Expansion follows parsing, so a variable can never add a key or a list. The forms are `${NAME}`, `${NAME:-default}`
+//! (which also applies to an empty value), `${NAME:?why}`, and `$${` for a literal `${`. They cannot be nested. Quoted
+//! text is not expanded, and gets a warning if it contains a reference.
 
 use crate::finding::Finding;
 use crate::size_limit::SizeLimit;
@@ -11,7 +11,7 @@ use crate::yaml_tree::{Node, Scalar, Value};
 /// Looks up one variable.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Expands every plain scalar of a tree in place. One that fails becomes unusable, with a finding.
+/// Expands every plain scalar of a tree in place. A scalar that fails gets a finding and becomes unusable.
 pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, size: &mut SizeLimit, findings: &mut Vec<Finding>) {
     let place = node.place;
     match &mut node.value {
@@ -30,9 +30,9 @@ pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, size: &mut SizeLimit, 
                 }
             }
         }
-        Value::Scalar(scalar) if names_a_variable(&scalar.text) => {
-            let message = "a `${NAME}` between quotes is kept unchanged";
-            let help = "remove the quotes to have it expanded; inside { } write the part in block style";
+        Value::Scalar(scalar) if has_variable_reference(&scalar.text) => {
+            let message = "`${NAME}` is not expanded inside quotes";
+            let help = "remove the quotes to expand it; if the value is inside { }, also switch to block style";
             findings.push(Finding::warning("", Some(node.place), message).help(help));
         }
         Value::Scalar(_) | Value::Null | Value::Removed | Value::Unusable => {}
@@ -49,7 +49,8 @@ enum Failure {
     TooLarge,
 }
 
-/// The new text and whether a variable went into it; None if there was nothing to do. `charge` admits each value.
+/// Returns the expanded text and whether a variable was used, or `None` if the text has no `${`. `charge` checks each
+/// value against the size limit.
 fn substitute(
     text: &str,
     lookup: Lookup<'_>,
@@ -69,7 +70,7 @@ fn substitute(
         }
         out.push_str(before);
         let Some(end) = after.find('}') else {
-            let (message, help) = ("`${` is not closed", "write `${NAME}`, or `$${` for these two characters");
+            let (message, help) = ("`${` is not closed", "write `${NAME}`, or `$${` for a literal `${`");
             return Err(Failure::Invalid { message: message.to_owned(), help: help.to_owned() });
         };
         match split_reference(&after[..end]) {
@@ -82,7 +83,7 @@ fn substitute(
                 out.push_str(&value);
                 used = true;
             }
-            // Not a variable's name, such as the ${1} of a relabel rule.
+            // This is not a variable name. It may be the ${1} of a relabelling rule.
             None => out.push_str(&rest[at..at + 2 + end + 1]),
         }
         rest = &after[end + 1..];
@@ -95,34 +96,34 @@ fn substitute(
 fn split_reference(inner: &str) -> Option<(&str, &str)> {
     let end = inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inner.len());
     let (name, operator) = inner.split_at(end);
-    let starts_well = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    starts_well.then_some((name, operator))
+    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    has_valid_start.then_some((name, operator))
 }
 
 fn resolve(name: &str, operator: &str, lookup: Lookup<'_>) -> Result<String, (String, String)> {
     let value = lookup(name);
-    let filled = value.clone().filter(|value| !value.is_empty());
+    let non_empty = value.clone().filter(|value| !value.is_empty());
     if operator.is_empty() {
         let help = format!("set it, or give a default: `${{{name}:-value}}`");
         return value.ok_or((format!("the variable `{name}` is not set"), help));
     }
     if let Some(default) = operator.strip_prefix(":-") {
         if default.contains("${") {
-            let help = "give a plain default; a variable inside a variable is not expanded".to_owned();
-            return Err((format!("the default of `{name}` holds another variable"), help));
+            let help = "use a literal default, because nested variables are not expanded".to_owned();
+            return Err((format!("the default of `{name}` contains another variable"), help));
         }
-        return Ok(filled.unwrap_or_else(|| default.to_owned()));
+        return Ok(non_empty.unwrap_or_else(|| default.to_owned()));
     }
     if let Some(why) = operator.strip_prefix(":?") {
         let why = if why.is_empty() { "it is required" } else { why };
-        return filled
+        return non_empty
             .ok_or((format!("the variable `{name}` is not set: {why}"), format!("set `{name}` and start again")));
     }
     let help = "write `${NAME}`, `${NAME:-default}` or `${NAME:?why}`".to_owned();
-    Err((format!("`${{{name}{operator}}}` is not a form that is known"), help))
+    Err((format!("`${{{name}{operator}}}` is not a valid variable reference"), help))
 }
 
-fn names_a_variable(text: &str) -> bool {
+fn has_variable_reference(text: &str) -> bool {
     let mut parts = text.split("${").skip(1);
     parts.any(|part| part.find('}').and_then(|end| split_reference(&part[..end])).is_some())
 }
@@ -140,7 +141,7 @@ mod tests {
         substitute(text, &lookup, &mut |_| true).map(|done| done.map(|(text, _)| text)).map_err(|failure| match failure
         {
             Failure::Invalid { message, .. } => message,
-            Failure::TooLarge => unreachable!("everything is admitted"),
+            Failure::TooLarge => unreachable!("this test has no size limit"),
         })
     }
 
@@ -164,7 +165,7 @@ mod tests {
         );
         assert_eq!(run("${EMPTY:?}"), Err("the variable `EMPTY` is not set: it is required".to_owned()));
         assert!(run("${A").is_err_and(|message| message.contains("not closed")));
-        assert!(run("${A%x}").is_err_and(|message| message.contains("not a form")));
+        assert!(run("${A%x}").is_err_and(|message| message.contains("not a valid variable reference")));
         assert!(run("${B:-${A}}").is_err_and(|message| message.contains("another variable")));
     }
 }

@@ -2,20 +2,20 @@
 //!
 //! Secrets on a shown line are replaced by `(secret)` before anything is printed, and the caret moves with them.
 
-use crate::mask::{comment_cut, doubtful_cuts, mask, safe_key};
+use crate::mask::{comment_cut, mask, safe_key, unparsed_line_cuts};
 use crate::source::{Layer, Place, Source, Sources};
 use model::visible::is_hidden;
 use serde::Serialize;
 use std::fmt::Write;
 
-/// Widest excerpt, in characters; a longer line is cut around the mark.
+/// The maximum width of an excerpt, in characters. A longer line is truncated around the caret.
 const EXCERPT_WIDTH_MAX: usize = 100;
 /// A longer line gets no excerpt, because all of it would be masked again for each finding.
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of errors, and of warnings, that are reported.
 const FINDINGS_MAX: usize = 200;
 
-/// An error keeps the configuration from being used; a warning does not.
+/// An error prevents the configuration from being used, and a warning does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -27,15 +27,15 @@ pub enum Severity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub severity: Severity,
-    /// The configuration path it is about, such as `send.loki.logs.url`; empty for a whole file.
+    /// The configuration path, such as `send.loki.logs.url`. It is empty if the finding concerns a whole file.
     pub path: String,
-    /// None if it concerns a default or the whole configuration.
+    /// The source position. A finding about a default or about the whole configuration has none.
     pub place: Option<Place>,
     /// The sentence after `error: `.
     pub message: String,
-    /// Shown next to the caret: `did you mean ...`.
+    /// The suggestion that is shown next to the caret, such as `did you mean ...`.
     pub hint: Option<String>,
-    /// What to do.
+    /// The text after `help: `, which explains the fix.
     pub help: Option<String>,
 }
 
@@ -88,7 +88,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Sorted by source, line and column; findings without a place come last.
+    /// Sorts the findings by source, line and column. Those without a position come last.
     pub fn new(mut all: Vec<Finding>, sources: Sources) -> Findings {
         all.iter_mut().for_each(|finding| finding.path = safe_key(&finding.path));
         all.sort_by_cached_key(|finding| {
@@ -123,7 +123,7 @@ impl Findings {
         self.all.len() - self.errors()
     }
 
-    /// `2 errors, 1 warning`.
+    /// Returns a summary such as `2 errors, 1 warning`.
     pub fn count(&self) -> String {
         let plural = |count: usize, word: &str| format!("{count} {word}{}", if count == 1 { "" } else { "s" });
         match (self.errors(), self.warnings()) {
@@ -133,7 +133,7 @@ impl Findings {
         }
     }
 
-    /// The text for a terminal, one block per finding; ends with a newline unless it is empty.
+    /// Renders one block per finding for a terminal. The text ends with a newline unless it is empty.
     pub fn render(&self) -> String {
         let mut out = String::new();
         for finding in &self.all {
@@ -164,16 +164,16 @@ impl Findings {
         }
     }
 
-    /// The line with secrets masked, where the caret starts in it, and how many carets.
+    /// Returns the masked line, the column of the first caret, and the number of carets.
     fn excerpt(&self, place: Place, source: &Source) -> Option<(String, usize, usize)> {
         let raw = source.text.lines().nth(place.line.checked_sub(1)?).filter(|line| line.len() <= LINE_BYTES_MAX)?;
         let chars: Vec<char> = raw.chars().map(|c| if c == '\t' { ' ' } else { c }).collect();
         let end = if place.end_line > place.line { chars.len() } else { place.end_column.min(chars.len()) };
         let mut cuts: Vec<(usize, usize)> = self.hidden_on(place.source, place.line, chars.len());
-        if self.sources.is_understood(place.source) {
+        if self.sources.is_parsed(place.source) {
             cuts.extend(comment_cut(&chars));
         } else {
-            cuts.extend(doubtful_cuts(&chars, source.layer > Layer::File));
+            cuts.extend(unparsed_line_cuts(&chars, source.layer > Layer::File));
         }
         cuts.sort_unstable();
         let (line, start) = mask(&chars, &cuts, place.column);
@@ -191,7 +191,7 @@ impl Findings {
         self.sources.hidden().iter().filter(on_line).map(range).filter(|(from, to)| from < to).collect()
     }
 
-    /// For `--format json`: what a script needs to annotate files; holds no excerpt and no value of a secret.
+    /// Returns the findings for `--format json`. They include positions, but no excerpts and no secrets.
     pub fn json(&self) -> serde_json::Value {
         let one = |finding: &Finding| {
             let source = finding.place.and_then(|place| self.sources.get(place.source));
@@ -219,7 +219,7 @@ impl std::fmt::Display for Findings {
 
 impl std::error::Error for Findings {}
 
-/// Cuts a long line to a window around the mark; returns line, caret start, caret width.
+/// Truncates a long line around the caret. Returns the line, the column of the first caret, and the number of carets.
 fn window(line: String, start: usize, end: usize) -> (String, usize, usize) {
     let length = line.chars().count();
     if length <= EXCERPT_WIDTH_MAX {
@@ -240,7 +240,7 @@ mod tests {
     fn shown(text: &str, hide: &[(usize, usize)], mark: (usize, usize)) -> String {
         let mut sources = Sources::default();
         let source = sources.add(Source::new(Layer::File, "gateway.yaml", text));
-        sources.understand(source);
+        sources.mark_parsed(source);
         let place = |(from, to)| Place { source, line: 1, column: from, end_line: 1, end_column: to };
         hide.iter().for_each(|cut| sources.hide(place(*cut)));
         Findings::new(vec![Finding::error("", Some(place(mark)), "no")], sources).render()

@@ -1,6 +1,6 @@
-//! Knows where a configuration holds or names secrets, so that they can be masked in any output.
+//! Lists the settings that contain or refer to secrets, so that they can be masked in any output.
 //!
-//! A new setting with a credential or a URL must be entered here. Private keys of certificates are not listed, because
+//! A new setting with a credential or a URL must be added here. Private keys of certificates are not listed, because
 //! nothing reads them as text.
 
 use crate::secret::read_file;
@@ -186,7 +186,7 @@ mod tests {
     use crate::schema::{self, Form, Schema};
     use serde_json::{Value as Json, json};
 
-    /// A value for the schema in which every URL and every parameter holds `hunter2`.
+    /// Returns a value that matches the schema, and in which every URL and every parameter contains `hunter2`.
     fn filled(shape: &Schema) -> Option<Json> {
         match shape {
             Schema::Text(Form::Url | Form::Endpoint) => Some(json!("http://user:hunter2@host/path?token=hunter2")),
@@ -219,15 +219,15 @@ mod tests {
     #[test]
     fn every_url_of_the_schema_is_masked() {
         let written = filled(schema::root()).expect("the schema has URLs");
-        let config: Config = serde_json::from_value(written).expect("a configuration");
-        let shown = serde_json::to_string(&config.masked()).expect("JSON");
+        let config: Config = serde_json::from_value(written).expect("the value should be a valid configuration");
+        let shown = serde_json::to_string(&config.masked()).expect("the configuration should serialise");
         assert!(shown.contains("http://(secret)@host/path?token=(secret)") && !shown.contains("hunter2"), "{shown}");
     }
 
     #[test]
-    fn a_destination_knows_all_its_secrets() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(&file, "from-file\n").expect("written");
+    fn all_secrets_of_a_destination_are_masked() {
+        let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
+        std::fs::write(&file, "from-file\n").expect("failed to write the file");
         let oauth2 = json!({
             "client_id": "id", "client_secret": "the-client", "token_url": "http://host/?a=the-token-url",
             "endpoint_params": { "b": "the-parameter" },
@@ -242,7 +242,7 @@ mod tests {
             (json!({ "azuread": { "workload_identity": { "token_file_path": file.path() } } }), "from-file"),
         ] {
             keys["headers"] = json!({ "X-Anything": "the-header" });
-            let common: Common = serde_json::from_value(keys).expect("settings");
+            let common: Common = serde_json::from_value(keys).expect("the keys should be valid destination settings");
             let mask = SecretMask::of_destination("http://host/?c=the%2Fquery", &common);
             let secrets = format!("{secrets} the-header the%2Fquery the/query");
             let masked = " (secret)".repeat(secrets.split(' ').count());

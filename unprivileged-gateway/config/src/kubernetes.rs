@@ -1,4 +1,4 @@
-//! Settings of the Kubernetes API and of discovery through it. The needed rights are in `docs/kubernetes.md`.
+//! Settings of the Kubernetes API and of discovery through it. `docs/kubernetes.md` lists the permissions.
 
 use crate::check::Checker;
 use crate::check_scrape::{INTERVAL_MAX, INTERVAL_MIN};
@@ -13,23 +13,26 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The Kubernetes API: whose pods these are, and what is to be scraped.
+/// Access to the Kubernetes API, which provides pod metadata and scrape targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Kubernetes {
-    /// `auto` (the pod's own service account, else none), `off`, or an `http://` URL on loopback, for tests.
+    /// How to reach the API. `auto` uses the pod's service account if there is one, and `off` disables the API. An
+    /// `http://` URL on loopback is accepted for tests.
     pub api: String,
-    /// A kubeconfig file to reach the API with, instead of the pod's service account.
+    /// A kubeconfig file to use instead of the pod's service account.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "PathText")]
     pub kubeconfig: Option<PathBuf>,
-    /// Name of this node, as the API has it: unless pods are scraped, only this node's pods are watched. Empty: all.
+    /// The name of this Kubernetes node. Unless pods are scraped, only this node's pods are watched, which saves memory
+    /// and load on the API server. If empty, the pods of all nodes are watched.
     #[schemars(with = "FreeText")]
     pub node: String,
-    /// Namespaces that are watched wherever all would be, each on its own, so that Roles suffice. Empty: all.
+    /// Restricts watches that would cover the whole cluster to these namespaces. Each is watched separately, so Roles
+    /// are sufficient. If empty, all namespaces are watched.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
-    /// Labels and annotations of pods, namespaces and nodes that are added to the records of pods.
+    /// Labels and annotations of pods, namespaces and nodes to add to the records of pods.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub metadata: Vec<crate::PodMetadata>,
 }
@@ -46,29 +49,29 @@ impl Default for Kubernetes {
     }
 }
 
-/// `kubernetes.api`, parsed.
+/// The parsed value of `kubernetes.api`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Api {
     Auto,
     Off,
-    /// Without credentials, hence only on loopback.
+    /// A URL that is used without credentials, and must therefore be on loopback.
     Url(Uri),
 }
 
 impl Kubernetes {
-    /// Errors: the expected form.
+    /// Parses `api`. The error is a help text.
     pub fn api(&self) -> Result<Api, &'static str> {
         let url = match self.api.as_str() {
             "auto" => return Ok(Api::Auto),
             "off" => return Ok(Api::Off),
-            other => other.parse::<Uri>().map_err(|_| "write `auto`, `off`, or `http://127.0.0.1:PORT`")?,
+            other => other.parse::<Uri>().map_err(|_| "use `auto`, `off`, or `http://127.0.0.1:PORT`")?,
         };
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
         let loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         match url.scheme_str() {
             Some("http") if loopback => Ok(Api::Url(url)),
             _ => Err(
-                "write `auto` or `off`, or name a kubeconfig; a bare URL carries no credentials and is for loopback",
+                "use `auto` or `off`, or set `kubeconfig`; a URL has no credentials and must be http:// on loopback",
             ),
         }
     }
@@ -78,26 +81,28 @@ impl Kubernetes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Monitors {
-    /// Namespaces in which these objects are looked for. Their targets may be elsewhere. Empty: all.
+    /// The namespaces in which to look for these objects. Their targets may be in other namespaces. If empty, all
+    /// namespaces are searched.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
-    /// A label selector for these objects, as for `kubectl -l`. Empty: all.
+    /// A label selector for these objects, in the syntax of `kubectl -l`. If empty, all objects are used.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(with = "FreeText")]
     pub selector: String,
-    /// Time between two scrapes, where the monitor names none.
+    /// The scrape interval for objects that do not set their own.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub interval: Duration,
-    /// Share the targets out over the cluster.
+    /// Distribute the targets among the members of the cluster. If `false`, every member scrapes all of them.
     pub clustered: bool,
-    /// Request native histograms, where the monitor has no `scrapeNativeHistograms`.
+    /// Request native histograms for objects that do not set `scrapeNativeHistograms`.
     pub native_histograms: bool,
-    /// `utf8` keeps metric and label names such as `http.requests`; the other values escape them as Prometheus does.
+    /// How UTF-8 metric and label names such as `http.requests` are handled. `utf8` keeps them, and the other values
+    /// escape them as Prometheus does.
     pub names: Names,
-    /// Let monitors name files of this machine (`bearerTokenFile`, `caFile`, `certFile`, `keyFile`, `fileSDConfigs`).
-    /// Set false where users write monitors who may not read those files: a monitor decides to whom a token is shown.
-    /// False in one section holds for all four kinds of object.
+    /// Allow objects to refer to files on this machine (`bearerTokenFile`, `caFile`, `certFile`, `keyFile`,
+    /// `fileSDConfigs`). Set it to `false` if their authors must not read those files, because an object can send a
+    /// file's content to any target. `false` in one section applies to all four kinds of object.
     pub files: bool,
 }
 
@@ -115,19 +120,20 @@ impl Default for Monitors {
     }
 }
 
-/// Pods with the annotation `prometheus.io/scrape: "true"`.
+/// Scraping of pods that have the annotation `prometheus.io/scrape: "true"`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AnnotatedPods {
-    /// Time between two scrapes.
+    /// How often each pod is scraped.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub interval: Duration,
-    /// Share the targets out over the cluster.
+    /// Distribute the targets among the members of the cluster. If `false`, every member scrapes all of them.
     pub clustered: bool,
-    /// `utf8` keeps metric and label names such as `http.requests`; the other values escape them as Prometheus does.
+    /// How UTF-8 metric and label names such as `http.requests` are handled. `utf8` keeps them, and the other values
+    /// escape them as Prometheus does.
     pub names: Names,
-    /// Pods of these applications are left out, whatever their annotations are.
+    /// Pods of these applications are skipped, regardless of their annotations.
     pub exclude_apps: Vec<String>,
 }
 
@@ -146,12 +152,11 @@ impl Default for AnnotatedPods {
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     if let Some(kubernetes) = &config.kubernetes {
         if let Err(help) = kubernetes.api() {
-            checker.error("kubernetes.api", "`kubernetes.api` names no API that can be used".to_owned(), help);
+            checker.error("kubernetes.api", "`kubernetes.api` is invalid".to_owned(), help);
         }
         if kubernetes.api != "auto" && kubernetes.kubeconfig.is_some() {
-            let message =
-                "`kubernetes.kubeconfig` names an API server, and `kubernetes.api` specifies something else".to_owned();
-            checker.error("kubernetes.kubeconfig", message, "keep one of the two");
+            let message = "`kubernetes.kubeconfig` cannot be used unless `kubernetes.api` is `auto`".to_owned();
+            checker.error("kubernetes.kubeconfig", message, "remove one of them");
         }
         namespaces(checker, "kubernetes", &kubernetes.namespaces);
     }
@@ -168,13 +173,13 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
     if config.kubernetes.is_none() && !checker.is_tainted("kubernetes") {
         for path in scrape.kubernetes_sections() {
-            let message = format!("`{path}` is found through the Kubernetes API, and there is no `kubernetes`");
+            let message = format!("`{path}` requires the Kubernetes API, but there is no `kubernetes` section");
             checker.warning(path, message, "add `kubernetes: {}`, or remove this section");
         }
     }
 }
 
-/// Whether a text can be the name of a namespace. Such names become part of a URL's path.
+/// Returns whether this is a valid namespace name. Such names become part of a URL's path.
 pub fn is_namespace(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     (1..=63).contains(&name.len()) && name.chars().all(is_allowed) && !name.starts_with('-') && !name.ends_with('-')
@@ -183,7 +188,7 @@ pub fn is_namespace(name: &str) -> bool {
 /// Checks the key `namespaces` below `path`.
 pub(super) fn namespaces(checker: &mut Checker<'_>, path: &str, names: &[String]) {
     for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_namespace(name)) {
-        let help = "write one name for each entry, in lower-case letters, digits and `-`; there are no patterns";
-        checker.error(&format!("{path}.namespaces.{at}"), format!("`{name}` cannot be the name of a namespace"), help);
+        let help = "use one name per entry, with lower-case letters, digits and `-`; patterns are not supported";
+        checker.error(&format!("{path}.namespaces.{at}"), format!("`{name}` is not a valid namespace name"), help);
     }
 }

@@ -6,18 +6,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Targets that are Kubernetes objects of one role, with Prometheus' meta labels.
+/// A scrape job whose targets are Kubernetes objects of one role, with the same meta labels as in Prometheus.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KubernetesJob {
     /// The kind of object that becomes a target.
     pub role: Role,
-    /// Namespaces in which objects are looked for. Empty: all.
+    /// The namespaces in which to look for objects. If empty, all namespaces are searched.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
     /// Add the gateway's own namespace to `namespaces`.
     #[serde(default)]
     pub own_namespace: bool,
-    /// Label and field selectors that limit the objects, at most one entry for each role.
+    /// Label and field selectors that limit the objects. Each role may have one entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub selectors: Vec<RoleSelector>,
     /// Related objects whose meta labels are added to each target.
@@ -68,10 +68,10 @@ impl Role {
         }
     }
 
-    /// Returns the mistakes in a job's selectors: the index of the entry, what is wrong, and what to do.
+    /// Returns the index, message and help text of each invalid selector.
     pub fn selector_errors(self, selectors: &[RoleSelector]) -> Vec<(usize, String, String)> {
         let error = |at: usize, RoleSelector { role, label, field }: &RoleSelector| {
-            let is_test = |part: &str| part.split_once('=').is_some_and(|(name, _)| !name.trim().is_empty());
+            let is_comparison = |part: &str| part.split_once('=').is_some_and(|(name, _)| !name.trim().is_empty());
             if !self.selectable().contains(role) {
                 let allowed: Vec<&str> = self.selectable().iter().map(|role| role.name()).collect();
                 let message = format!("a job of the role `{self}` cannot select by `{role}`");
@@ -80,8 +80,9 @@ impl Role {
                 Some((format!("there are two selectors for `{role}`"), "join them with a comma".to_owned()))
             } else if let Err(why) = LabelSelector::parse(label) {
                 Some((format!("`label` is invalid: {why}"), LabelSelector::HELP.to_owned()))
-            } else if !field.replace("\\,", "").split(',').all(|part| part.is_empty() || is_test(part)) {
-                let help = "write it as for `kubectl --field-selector`: `spec.nodeName=n1,status.phase!=Failed`";
+            } else if !field.replace("\\,", "").split(',').all(|part| part.is_empty() || is_comparison(part)) {
+                let help =
+                    "use the syntax of `kubectl --field-selector`, such as `spec.nodeName=n1,status.phase!=Failed`";
                 Some((format!("`field` is invalid: `{field}`"), help.to_owned()))
             } else {
                 None
@@ -102,13 +103,13 @@ impl fmt::Display for Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoleSelector {
-    /// The objects that this selector applies to.
+    /// The role of the objects that this selector applies to.
     pub role: Role,
-    /// A label selector, as for `kubectl -l`.
+    /// A label selector, in the syntax of `kubectl -l`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(with = "FreeText")]
     pub label: String,
-    /// A field selector, as for `kubectl --field-selector`. The API server applies it.
+    /// A field selector, in the syntax of `kubectl --field-selector`. The API server applies it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(with = "FreeText")]
     pub field: String,

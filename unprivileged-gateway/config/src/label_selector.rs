@@ -1,11 +1,11 @@
-//! Kubernetes' label selectors in their text form, as `kubectl -l` takes them.
+//! Parses and evaluates Kubernetes label selectors in the syntax of `kubectl -l`.
 
 /// A parsed selector. All of its requirements must hold; an empty one matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LabelSelector(Vec<(String, Test)>);
+pub struct LabelSelector(Vec<(String, Operator)>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Test {
+enum Operator {
     In(Vec<String>),
     NotIn(Vec<String>),
     Exists,
@@ -16,7 +16,7 @@ enum Test {
 
 impl LabelSelector {
     /// The accepted forms, for error messages.
-    pub const HELP: &str = "write it as for `kubectl -l`: `app=web,tier!=db,team in (a,b),canary,!legacy`";
+    pub const HELP: &str = "use the syntax of `kubectl -l`, such as `app=web,tier!=db,team in (a,b),canary,!legacy`";
 
     /// Parses a selector. The error quotes the requirement that is invalid.
     pub fn parse(text: &str) -> Result<LabelSelector, String> {
@@ -28,7 +28,8 @@ impl LabelSelector {
             in_list = c == '(' || (in_list && c != ')');
             c == ',' && !in_list
         });
-        let parsed = parts.map(|part| requirement(part.trim()).ok_or(format!("`{}` is no requirement", part.trim())));
+        let parsed =
+            parts.map(|part| requirement(part.trim()).ok_or(format!("`{}` is not a valid requirement", part.trim())));
         parsed.collect::<Result<_, _>>().map(LabelSelector)
     }
 
@@ -39,12 +40,12 @@ impl LabelSelector {
             let is_in = |values: &[String]| values.iter().any(|one| Some(one.as_str()) == value);
             let number = || value.and_then(|value| value.parse::<i64>().ok());
             match test {
-                Test::In(values) => is_in(values),
-                Test::NotIn(values) => !is_in(values),
-                Test::Exists => value.is_some(),
-                Test::Absent => value.is_none(),
-                Test::Above(limit) => number().is_some_and(|number| number > *limit),
-                Test::Below(limit) => number().is_some_and(|number| number < *limit),
+                Operator::In(values) => is_in(values),
+                Operator::NotIn(values) => !is_in(values),
+                Operator::Exists => value.is_some(),
+                Operator::Absent => value.is_none(),
+                Operator::Above(limit) => number().is_some_and(|number| number > *limit),
+                Operator::Below(limit) => number().is_some_and(|number| number < *limit),
             }
         })
     }
@@ -54,7 +55,7 @@ fn is_value_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "-_.".contains(c)
 }
 
-fn requirement(text: &str) -> Option<(String, Test)> {
+fn requirement(text: &str) -> Option<(String, Operator)> {
     let (is_negated, text) = text.strip_prefix('!').map_or((false, text), |rest| (true, rest.trim_start()));
     let (key, rest) = text.split_at(text.find(|c| !is_value_char(c) && c != '/').unwrap_or(text.len()));
     let value = |text: &str| text.trim().chars().all(is_value_char).then(|| text.trim().to_owned());
@@ -65,14 +66,14 @@ fn requirement(text: &str) -> Option<(String, Test)> {
     let operator = ["==", "!=", "=", ">", "<", "notin", "in"].into_iter().find(|word| rest.starts_with(word));
     let operand = &rest[operator.map_or(0, str::len)..];
     let test = match (is_negated, operator) {
-        (true, None) if rest.is_empty() => Test::Absent,
-        (false, None) if rest.is_empty() => Test::Exists,
-        (false, Some("=" | "==")) => Test::In(vec![value(operand)?]),
-        (false, Some("!=")) => Test::NotIn(vec![value(operand)?]),
-        (false, Some("in")) => Test::In(list(operand)?),
-        (false, Some("notin")) => Test::NotIn(list(operand)?),
-        (false, Some(">")) => Test::Above(operand.trim().parse().ok()?),
-        (false, Some("<")) => Test::Below(operand.trim().parse().ok()?),
+        (true, None) if rest.is_empty() => Operator::Absent,
+        (false, None) if rest.is_empty() => Operator::Exists,
+        (false, Some("=" | "==")) => Operator::In(vec![value(operand)?]),
+        (false, Some("!=")) => Operator::NotIn(vec![value(operand)?]),
+        (false, Some("in")) => Operator::In(list(operand)?),
+        (false, Some("notin")) => Operator::NotIn(list(operand)?),
+        (false, Some(">")) => Operator::Above(operand.trim().parse().ok()?),
+        (false, Some("<")) => Operator::Below(operand.trim().parse().ok()?),
         _ => return None,
     };
     (!key.is_empty()).then(|| (key.to_owned(), test))
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn selectors_mean_what_they_mean_to_kubectl() {
+    fn selectors_match_as_in_kubectl() {
         let labels = [("app", "web"), ("example.org/tier", ""), ("rank", "3")];
         let matches = |text: &str| {
             let selector = LabelSelector::parse(text).unwrap_or_else(|why| panic!("{text}: {why}"));

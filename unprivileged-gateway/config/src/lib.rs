@@ -1,8 +1,9 @@
-//! Loads the configuration into one immutable value, or reports all of its mistakes together.
+//! Loads the configuration into one immutable value, or reports all of its errors together.
 //!
-//! Defaults, files, environment and flags are merged in this order, validated against the schema of the types, and checked. [`Config`] is what the
-//! rest of the program sees: plain values that compare equal slice by slice, so that a reload can see what changed. [`Finding`] is a mistake with its
-//! position; [`Secret`] never prints its value. Files that settings name are read by the component that uses them.
+//! Defaults, files, environment variables and flags are merged in this order, validated against the schema of the
+//! types, and checked. [`Config`] consists of plain values that can be compared section by section, so that a reload
+//! can detect what changed. A [`Finding`] is an error or warning with its position, and a [`Secret`] never prints its
+//! value. Files that settings refer to are read by the component that uses them.
 
 mod azure;
 pub mod check;
@@ -107,63 +108,66 @@ use std::path::PathBuf;
 use std::time::Duration;
 use unit::{AddressOrOffText, AddressText, DurationText, PathText, SizeText};
 
-/// The whole configuration of one gateway.
+/// The configuration of one gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(title = "Bulkhead gateway configuration")]
 pub struct Config {
-    /// This node, as shown to users.
+    /// The name of this gateway.
     #[serde(default)]
     pub node: Node,
-    /// The folder that holds every accepted record until it is delivered.
+    /// The WAL, which stores every accepted record until it is delivered.
     #[serde(default)]
     pub storage: Storage,
-    /// How much memory records in flight may use.
+    /// The memory limit for records in flight.
     #[serde(default)]
     pub memory: Memory,
-    /// The web UI, the API, health and metrics.
+    /// The listener for the web UI, the API, health checks and metrics.
     #[serde(default)]
     pub http: Http,
-    /// The connection to the probe; absent: no probe is expected.
+    /// The connection to the probe. If not set, the gateway runs without a probe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Probe>,
-    /// The Kubernetes API; absent: not used.
+    /// Access to the Kubernetes API, which provides pod metadata and scrape targets. If not set, the API is not used
+    /// for either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Kubernetes>,
-    /// What comes in.
+    /// The listeners that receive data from senders.
     #[serde(default)]
     pub receive: Receive,
-    /// Logs that this node reads itself.
+    /// The logs that this node collects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logs: Option<Logs>,
-    /// Metrics that this node reads itself.
+    /// The metrics that this node scrapes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scrape: Option<Scrape>,
-    /// Profiles that this node takes itself.
+    /// The profiles that this node collects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profiles: Option<Profiles>,
-    /// The table of who sends most.
+    /// Settings of the usage table, which lists the largest senders.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
-    /// What is done to records before they are recorded, in this order; absent: nothing.
+    /// The stages that are applied to records, in order, before they are stored. If not set, records are stored
+    /// unchanged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub process: Vec<Stage>,
-    /// What goes out.
+    /// The destinations that records are delivered to.
     #[serde(default)]
     pub send: Send,
-    /// Gateways that share their targets out among each other; absent: this one owns every target.
+    /// The cluster of gateways that share scrape targets. If not set, this gateway scrapes every target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Cluster>,
-    /// Gateways that this node reports its state to; absent: only those of `send.edge`.
+    /// The gateways to which this node reports its status. If not set, it reports only to those in `send.edge`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet: Option<Fleet>,
-    /// The last minutes in memory for the web UI; absent with a configuration file: off.
+    /// Keeps recent records in memory for the web UI. If a configuration file is used, it is disabled unless this
+    /// section is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_view: Option<LocalView>,
 }
 
 impl Config {
-    /// Destinations that send in clear text because of `tls: off`; they are logged at startup.
+    /// Returns the destinations that send unencrypted because of `tls: off`. They are logged at startup.
     pub fn sent_in_the_clear(&self) -> Vec<String> {
         let off = |to: &&OtlpDestination| to.common.tls == Some(DestinationTls::Off) && !to.endpoint.contains("://");
         let named = self.send.otlp.iter().filter(|(_, to)| off(to));
@@ -171,45 +175,51 @@ impl Config {
     }
 }
 
-/// This node, as shown to users.
+/// The name of this gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Node {
-    /// Shown in the web UI and in labels, never an identity. Default: `K8S_NODE_NAME`, then the host name;
-    /// in a cluster without a probe the host name, because members need names of their own.
+    /// The name that is shown in the web UI and in labels. It must be unique within a cluster. Defaults to
+    /// `K8S_NODE_NAME`, or else to the host name. A cluster member without a probe always defaults to the host name.
     pub name: String,
 }
 
-/// The folder that holds every accepted record until it is delivered.
+/// The WAL, which stores every accepted record until it is delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Storage {
-    /// The folder. Default: `STATE_DIRECTORY`, else `XDG_STATE_HOME/bulkhead`, else `~/.local/state/bulkhead`.
+    /// The storage directory. Defaults to `$STATE_DIRECTORY`, then `$XDG_STATE_HOME/bulkhead`, then
+    /// `~/.local/state/bulkhead`.
     #[schemars(with = "PathText")]
     pub path: PathBuf,
-    /// Most bytes on disk, all signals and quarantine together.
+    /// The maximum disk space for all signals and the quarantine together, at least 16MiB per shard. Higher values
+    /// cover longer outages of a backend. When the space is used up, senders are refused.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max: u64,
-    /// Longest wait of a commit for more requests to share one sync. It falls to a quarter while senders wait for their answers.
+    /// The maximum time for which requests are batched into one `fdatasync`, at most 1s. Higher values use less CPU and
+    /// delay responses. The window shrinks to a quarter while senders are blocked on their responses.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub commit_window: Duration,
-    /// Stores logs, traces and OTLP metrics with LZ4, as scraped series always are: less disk for more CPU.
+    /// Compress logs, traces and OTLP metrics on disk with LZ4, which saves disk space and uses more CPU. Scraped
+    /// series are always compressed.
     pub compress: bool,
-    /// Number of WALs for logs and traces that come as OTLP, 1 to 64. Each has its own writer and its own thread for each destination. For a machine with
-    /// many cores and many senders: the sender's address chooses the shard.
+    /// The number of WALs for logs and traces that arrive as OTLP, from 1 to 64. Each shard has its own writer and one
+    /// thread per destination, so more shards use more cores. The sender's address selects the shard, so they help only
+    /// with many senders.
     pub shards: u16,
-    /// How long delivered records are kept, by signal; they are deleted earlier when space is needed.
+    /// How long to keep records after delivery, as a map from `logs`, `traces`, `metrics` or `profiles` to a duration.
+    /// They are deleted earlier if the space is needed. If not set, delivered records are not retained.
     #[serde(with = "unit::durations", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<Signal, DurationText>")]
     pub retain: BTreeMap<Signal, Duration>,
-    /// True: the folder is gone when this gateway ends (an `emptyDir`, a container's own disk). At each end it then hands what it still
-    /// holds to another member of its cluster.
+    /// Set this to `true` if the directory is lost when the gateway exits, as an `emptyDir` or a container's own disk
+    /// is. The gateway then hands its backlog over to another cluster member at every stop.
     pub ephemeral: bool,
 }
 
-/// Largest `storage.shards`.
+/// The maximum `storage.shards`.
 pub const SHARDS_MAX: u16 = 64;
 
 impl Default for Storage {
@@ -226,33 +236,35 @@ impl Default for Storage {
     }
 }
 
-/// Gateways that this node reports its state to.
+/// The gateways to which this node reports its status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fleet {
-    /// Their `http.listen`, such as `http://gateways:12345`. Every address of the name gets each report.
+    /// The URL of their `http.listen`, such as `http://gateways:12345`. Each report is sent to every address of the
+    /// name.
     #[schemars(extend("format" = "url"))]
     pub url: String,
-    /// File with the token of their `http.auth`.
+    /// The file that contains the token for their `http.auth`. If not set, no token is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub bearer_file: Option<PathBuf>,
-    /// Certificates for `https://`; absent: the system's authorities.
+    /// TLS settings for an `https://` URL. If not set, the system's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
 }
 
-/// How much memory records in flight may use.
+/// The memory limit for records in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Memory {
-    /// Bytes of requests and batches held at a time. Default: 64 MiB, or a quarter of the cgroup's limit if that is less.
+    /// The maximum memory for requests and batches in flight, at least 1MiB. Higher values allow larger requests and
+    /// more of them at once. Defaults to 64MiB, or to a quarter of the cgroup's memory limit if that is less.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub budget: u64,
 }
 
-/// Default of `memory.budget`, in bytes, before the cgroup limit is applied.
+/// The default `memory.budget`, before the cgroup limit is applied.
 pub const BUDGET_BYTES_DEFAULT: u64 = 64 << 20;
 
 impl Default for Memory {
@@ -261,28 +273,30 @@ impl Default for Memory {
     }
 }
 
-/// The web UI, the API, health and metrics.
+/// The listener for the web UI, the API, health checks and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Http {
-    /// Where the web UI, the API, health and metrics are served.
+    /// The address to listen on. An address other than loopback requires `auth`.
     #[serde(with = "unit::address")]
     #[schemars(with = "AddressText")]
     pub listen: SocketAddr,
-    /// Further names under which browsers may reach it, beyond localhost and the address itself.
+    /// The host names by which browsers may reach the gateway, in addition to `localhost` and its IP address. Web pages
+    /// on these hosts may also send OTLP.
     pub hosts: Vec<String>,
-    /// Serve HTTPS with this certificate.
+    /// Serve HTTPS with this certificate. If not set, plain HTTP is served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
-    /// Who may see the web UI and use the API: `none`, `mtls`, or a map with `bearer_file` or `basic`.
+    /// Authentication for the web UI and the API. If not set, the listener must be on loopback, and the web UI requires
+    /// the token that is printed at startup.
     #[serde(skip_serializing_if = "Auth::is_unset")]
     pub auth: Auth,
-    /// True: the network is trusted, so credentials without `tls` cause no warning.
+    /// Set this to `true` on a trusted network to suppress the warning about credentials without `tls`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_cleartext: bool,
 }
 
-/// The well-known ports: web UI, OTLP over gRPC, OTLP over HTTP.
+/// The default ports of the web UI, OTLP over gRPC, and OTLP over HTTP.
 pub const HTTP_PORT: u16 = 12345;
 pub const OTLP_GRPC_PORT: u16 = 4317;
 pub const OTLP_HTTP_PORT: u16 = 4318;
@@ -297,17 +311,17 @@ impl Default for Http {
     }
 }
 
-/// What comes in.
+/// The listeners that receive data from senders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Receive {
-    /// OTLP over gRPC and HTTP; `{}` opens both usual ports on loopback.
+    /// Receive OTLP over gRPC and HTTP. `{}` listens on ports 4317 and 4318 on loopback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub otlp: Option<Otlp>,
-    /// Prometheus remote write 1.0 and 2.0; `{}` opens port 9201 on loopback.
+    /// Receive Prometheus remote write 1.0 and 2.0. `{}` listens on port 9201 on loopback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote_write: Option<RemoteWriteReceiver>,
-    /// Other gateways, over QUIC with certificates on both sides.
+    /// Receive records from other gateways, over QUIC with mutual TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edge: Option<EdgeReceiver>,
 }
@@ -316,41 +330,44 @@ pub struct Receive {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Otlp {
-    /// Address for OTLP over gRPC, or `off`. With neither `grpc` nor `http` both are open on loopback; with one, only that.
+    /// The address for OTLP over gRPC, or `off`. If only one of `grpc` and `http` is set, the other is off.
     #[serde(with = "unit::address_or_off")]
     #[schemars(with = "AddressOrOffText")]
     pub grpc: Option<SocketAddr>,
-    /// Address for OTLP over HTTP, or `off`.
+    /// The address for OTLP over HTTP, or `off`.
     #[serde(with = "unit::address_or_off")]
     #[schemars(with = "AddressOrOffText")]
     pub http: Option<SocketAddr>,
-    /// Largest request after decompression; at most half of `memory.budget`.
+    /// The maximum size of a request after decompression. Larger requests are refused. It must not exceed half of
+    /// `memory.budget`.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max_request: u64,
-    /// After this time a connection is closed gracefully, so that senders spread over replicas.
+    /// How long a connection is used before it is closed gracefully, at least 1s. Lower values spread senders over new
+    /// replicas sooner, at the cost of more reconnects.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub max_connection_age: Duration,
-    /// Connections that stay open, of both listeners together. Further ones are answered too, and closed after one request.
+    /// The maximum number of open connections, for both listeners together. Further connections are closed after one
+    /// request.
     pub max_connections: u32,
-    /// Serve both listeners with this certificate.
+    /// Serve both listeners over TLS with this certificate. If not set, connections are unencrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
-    /// Who may send: `none`, `mtls`, or a map with `bearer_file` or `basic`.
+    /// Authentication of senders. It is required unless both listeners are on loopback.
     #[serde(skip_serializing_if = "Auth::is_unset")]
     pub auth: Auth,
-    /// True: the network is trusted, so credentials without `tls` cause no warning.
+    /// Set this to `true` on a trusted network to suppress the warning about credentials without `tls`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_cleartext: bool,
-    /// After SIGTERM the gateway reports that it is not ready and serves for this long, so that a load balancer can drop
-    /// it first. At most 1m.
+    /// How long the gateway keeps serving after SIGTERM while it reports that it is not ready, at most 1m. This gives a
+    /// load balancer time to remove it.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub shutdown_delay: Duration,
 }
 
-/// Default of `receive.otlp.max_request`, in bytes.
+/// The default `receive.otlp.max_request`.
 pub const REQUEST_BYTES_DEFAULT: u64 = 16 << 20;
 
 impl Default for Otlp {
@@ -369,15 +386,16 @@ impl Default for Otlp {
     }
 }
 
-/// The last minutes in memory, for the web UI.
+/// Keeps recent records in memory for the web UI.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LocalView {
-    /// Most bytes it holds, on top of `memory.budget`.
+    /// The maximum memory for the local view, at least 1MiB. It is used in addition to `memory.budget`. If it is too
+    /// low, the view covers less than `window`.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max: u64,
-    /// How far back it reaches.
+    /// How far back the local view reaches, from 1s to 1d.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub window: Duration,
@@ -389,11 +407,12 @@ impl Default for LocalView {
     }
 }
 
-/// The table of who sends most.
+/// Settings of the usage table, which lists the largest senders.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Usage {
-    /// What 10^9 bytes cost, in any currency; the table then shows what each sender's rate costs in 30 days.
+    /// The price of 10^9 bytes, in any currency. The usage table then shows what each sender costs over 30 days at its
+    /// current rate.
     #[schemars(range(min = 0))]
     pub price_per_gb: f64,
 }

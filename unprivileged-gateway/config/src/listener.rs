@@ -1,7 +1,7 @@
 //! Lists every address that a configuration listens on, and the settings that the receivers of pushed data share.
 //!
 //! The port check, the authentication rule, the banner, `gateway check` and the mask of secrets all read these lists,
-//! so a new listener is entered here and nowhere else in this crate.
+//! so a new listener is added here and nowhere else in this crate.
 
 use crate::unit::{self, AddressText, DurationText, SizeText};
 use crate::{Auth, Config, Otlp, ServerTls, Transport};
@@ -17,30 +17,32 @@ pub const REMOTE_WRITE_PORT: u16 = 9201;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoteWriteReceiver {
-    /// Address and port. Senders write to the path `/api/v1/write`.
+    /// The address to listen on. Senders write to the path `/api/v1/write`.
     #[serde(with = "unit::address")]
     #[schemars(with = "AddressText")]
     pub listen: SocketAddr,
-    /// Maximum size of a request after decompression; at most half of `memory.budget`.
+    /// The maximum size of a request after decompression. Larger requests are refused. It must not exceed half of
+    /// `memory.budget`.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max_request: u64,
-    /// After this time a connection is closed gracefully, and the sender opens a new one.
+    /// How long a connection is used before it is closed gracefully, at least 1s. The sender then reconnects.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub max_connection_age: Duration,
-    /// Maximum number of connections that stay open. Further ones are closed after one request.
+    /// The maximum number of open connections. Further connections are closed after one request.
     pub max_connections: u32,
-    /// Serve HTTPS with this certificate.
+    /// Serve HTTPS with this certificate. If not set, plain HTTP is served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
-    /// Who may send: `none`, `mtls`, or a map with `bearer_file` or `basic`.
+    /// Authentication of senders. It is required unless the listener is on loopback.
     #[serde(skip_serializing_if = "Auth::is_unset")]
     pub auth: Auth,
-    /// True: the network is trusted, so credentials without `tls` cause no warning.
+    /// Set this to `true` on a trusted network to suppress the warning about credentials without `tls`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_cleartext: bool,
-    /// The same as `receive.otlp.shutdown_delay`. The longer of the two applies.
+    /// How long the gateway keeps serving after SIGTERM while it reports that it is not ready, at most 1m. If
+    /// `receive.otlp.shutdown_delay` is longer, that value applies.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub shutdown_delay: Duration,
@@ -62,7 +64,7 @@ impl Default for RemoteWriteReceiver {
     }
 }
 
-/// Who may connect to the listeners of one section.
+/// The authentication and TLS settings of one section's listeners.
 #[derive(Clone, Copy, Debug)]
 pub struct Access<'a> {
     /// The section's path, such as `receive.otlp`.
@@ -92,7 +94,7 @@ pub struct Listener<'a> {
     pub address: SocketAddr,
     pub is_tcp: bool,
     pub is_udp: bool,
-    /// It is `None` where the protocol has an authentication of its own.
+    /// The access settings, or `None` if the protocol has its own authentication.
     pub access: Option<Access<'a>>,
 }
 
@@ -196,7 +198,7 @@ mod tests {
     fn remote_write_follows_the_rules_of_the_other_listeners() {
         let table: [(&[&str], &str); 6] = [
             (&["receive.remote_write.listen=0.0.0.0:9201"], "`receive.remote_write` has no `auth`"),
-            (&["receive.remote_write.auth=mtls"], "`receive.remote_write.tls` names no `client_ca_file`"),
+            (&["receive.remote_write.auth=mtls"], "`receive.remote_write.tls` has no `client_ca_file`"),
             (&["receive.remote_write.listen=127.0.0.1:4318"], "and `receive.otlp.http` are both on port 4318"),
             (&["receive.remote_write.max_request=1GiB"], "`receive.remote_write.max_request` is 1GiB, more than half"),
             (&["receive.remote_write.shutdown_delay=2m"], "`receive.remote_write.shutdown_delay` is 2m"),

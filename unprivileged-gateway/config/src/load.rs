@@ -1,7 +1,7 @@
-//! From files, variables and flags to one [`Config`].
+//! Merges files, environment variables and flags into one [`Config`].
 //!
-//! Later layers win: defaults, files in the order given, `BULKHEAD_` variables, flags. Every value keeps its origin. Limitation: a
-//! later layer cannot remove a key.
+//! Later layers override earlier ones: defaults, files in the order given, `BULKHEAD_` variables, flags. Every value
+//! keeps its origin, and `key: null` removes what an earlier layer has set.
 
 use crate::azure::{self, defaults::VariableDefault};
 use crate::environment::Environment;
@@ -16,82 +16,82 @@ use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, schema}
 use model::quantity::print_size;
 use std::path::{Path, PathBuf};
 
-/// Largest configuration file, in bytes.
+/// The maximum size of a configuration file.
 pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;
-/// The maximum number of files that are given as texts. Even an empty one takes memory.
+/// The maximum number of files that are given as texts. Even an empty one uses memory.
 const TEXTS_MAX: usize = 10_000;
 
-/// The configuration when no file is named: both OTLP listeners on loopback, own and host metrics, the local view; nothing leaves the machine.
+/// The configuration that is used without a file. It has no destinations, so no data leaves the machine.
 const BUILT_IN: &str = "receive: { otlp: {} }\nscrape: { self: {}, host: {} }\nlocal_view: {}\n";
-/// Added where a probe is to be expected: its socket is named or already there.
+/// This part is added if the probe's socket exists or is set in the environment.
 const BUILT_IN_PROBE: &str = "probe: {}\nlogs: { pods: {} }\nprofiles: { cpu: {} }\n";
-/// Added where journalctl is installed.
+/// This part is added if journalctl is installed.
 const BUILT_IN_JOURNAL: &str = "logs: { journal: {} }\n";
 /// The variable that names the probe's socket.
 const SOCKET_VARIABLE: &str = "BULKHEAD_PROBE_SOCKET";
-/// Where programs are looked for when `PATH` is not set.
+/// The search path for programs if `PATH` is not set.
 const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
 
-/// What to load.
+/// The inputs of a load.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// Files, or folders whose `*.yaml` are read in name order. None: the built-in local view.
+    /// Files, or directories whose `*.yaml` files are read in name order. If empty, the built-in configuration is used.
     pub files: Vec<PathBuf>,
-    /// From variables and flags; applied in this order, so variables first.
+    /// Values from variables and flags. They are applied in this order, so variables must come first.
     pub overrides: Vec<Override>,
     /// Warnings from the caller, reported with the others.
     pub notices: Vec<Finding>,
 }
 
-/// One value that a variable or a flag gives.
+/// One value from a variable or a flag.
 #[derive(Clone, Debug)]
 pub struct Override {
     pub layer: Layer,
-    /// As the operator wrote it: `--http`, `BULKHEAD_HTTP`.
+    /// The name as the user wrote it, such as `--http` or `BULKHEAD_HTTP`.
     pub name: String,
     pub value: OverrideValue,
 }
 
-/// How it is given.
+/// The form of an override.
 #[derive(Clone, Debug)]
 pub enum OverrideValue {
     /// A text for one fixed path.
     At(&'static str, String),
-    /// `a.b=c`, the value in YAML.
+    /// An assignment `a.b=c`, whose value is YAML.
     Set(String),
 }
 
-/// A configuration that may be used, and where its values come from.
+/// A valid configuration, and the origins of its values.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     pub config: Config,
-    /// Warnings only.
+    /// The warnings. A loaded configuration has no errors.
     pub findings: Findings,
-    /// Files that were read, in order; empty for the built-in local view.
+    /// The files that were read, in order. It is empty for the built-in configuration.
     pub files: Vec<PathBuf>,
     pub(super) tree: Node,
     pub(super) sources: Sources,
 }
 
 impl Loaded {
-    /// True when no file was named, so that the built-in local view runs.
+    /// Returns whether the built-in configuration is used, because no file was given.
     pub fn built_in(&self) -> bool {
         self.files.is_empty()
     }
 }
 
-/// Reads, merges, expands, checks. `Err` holds at least one error, and every one that could be found.
+/// Reads, merges, expands and validates the configuration. `Err` contains every error that could be found.
 pub fn load(request: &Request, environment: &dyn Environment) -> Result<Loaded, Findings> {
     load_with_texts(request, &[], environment)
 }
 
-/// As [`load`], with further files given by name and text.
+/// Works like [`load`], with additional files that are given by name and text.
 pub fn load_with_texts(
     request: &Request,
     texts: &[(String, String)],
     environment: &dyn Environment,
 ) -> Result<Loaded, Findings> {
-    let mut load = Loading {
+    let mut load = Loader {
         sources: Sources::default(),
         size: SizeLimit::default(),
         findings: request.notices.clone(),
@@ -108,45 +108,45 @@ pub fn load_with_texts(
         trees.extend(load.file(&file));
     }
     if texts.len() > TEXTS_MAX {
-        let finding = Finding::error("", None, format!("a configuration has at most {TEXTS_MAX} files"));
+        let finding = Finding::error("", None, format!("the configuration has more than {TEXTS_MAX} files"));
         return Err(Findings::new(vec![finding.help("combine some of them")], load.sources));
     }
     trees.extend(texts.iter().filter_map(|(name, text)| load.text(Source::new(Layer::File, name.clone(), text), text)));
-    trees.extend(request.overrides.iter().filter_map(|given| load.given(given)));
+    trees.extend(request.overrides.iter().filter_map(|given| load.parse_override(given)));
     let start = Place { source: usize::MAX, line: 1, column: 0, end_line: 1, end_column: 0 };
     let empty = Node { place: start, value: Value::Map(Vec::new()) };
     trees.insert(0, empty.clone());
     let mut tree = yaml_tree::merge(trees).unwrap_or(empty);
     tree.prune();
     load.fill_defaults(&mut tree);
-    load.checker(tree)
+    load.validate(tree)
 }
 
-struct Loading<'a> {
+struct Loader<'a> {
     sources: Sources,
     size: SizeLimit,
     findings: Vec<Finding>,
     environment: &'a dyn Environment,
-    /// A text could not be read; its keys are not known.
+    /// Whether a text could not be read, so that its keys are unknown.
     partial: bool,
 }
 
-impl Loading<'_> {
-    /// The parts of the built-in configuration that make sense on this machine.
+impl Loader<'_> {
+    /// Returns the parts of the built-in configuration that apply to this machine.
     fn built_in(&self) -> Vec<&'static str> {
         let probe = self.variable(SOCKET_VARIABLE).is_some() || self.environment.exists(Path::new(PROBE_SOCKET));
-        let folders = self.variable("PATH").unwrap_or_else(|| PATH_DEFAULT.to_owned());
-        let journal = folders.split(':').any(|folder| self.environment.exists(&Path::new(folder).join("journalctl")));
+        let search_path = self.variable("PATH").unwrap_or_else(|| PATH_DEFAULT.to_owned());
+        let journal = search_path.split(':').any(|dir| self.environment.exists(&Path::new(dir).join("journalctl")));
         let parts = [(BUILT_IN, true), (BUILT_IN_PROBE, probe), (BUILT_IN_JOURNAL, journal)];
         parts.into_iter().filter(|(_, on)| *on).map(|(text, _)| text).collect()
     }
 
-    /// A variable that is set and not empty.
+    /// Returns the value of a variable that is set and not empty.
     fn variable(&self, name: &str) -> Option<String> {
         self.environment.variable(name).filter(|value| !value.is_empty())
     }
 
-    /// The files a `-c` stands for, in order.
+    /// Returns the files for one `-c` argument, in order.
     fn yaml_files(&mut self, path: &Path) -> Vec<PathBuf> {
         if !path.is_dir() {
             return vec![path.to_owned()];
@@ -155,7 +155,7 @@ impl Loading<'_> {
         let entries = match std::fs::read_dir(path).and_then(|entries| entries.collect::<Result<Vec<_>, _>>()) {
             Ok(entries) => entries,
             Err(error) => {
-                let finding = Finding::error("", None, format!("cannot read the folder {name}: {error}"));
+                let finding = Finding::error("", None, format!("cannot read the directory {name}: {error}"));
                 self.findings.push(finding.help("check the path given with -c and its permissions"));
                 self.partial = true;
                 return Vec::new();
@@ -166,13 +166,13 @@ impl Loading<'_> {
         files.sort();
         let ends = |path: &PathBuf, end: &str| path.extension().is_some_and(|extension| extension == end);
         for other in files.iter().filter(|path| ends(path, "yml")) {
-            let finding = Finding::warning("", None, format!("{} is not read", other.display()));
-            self.findings.push(finding.help("of a folder, files named *.yaml are read; rename it"));
+            let finding = Finding::warning("", None, format!("{} is ignored", other.display()));
+            self.findings.push(finding.help("only *.yaml files are read from a directory; rename it"));
         }
         files.retain(|path| ends(path, "yaml"));
         if files.is_empty() {
-            let finding = Finding::error("", None, format!("the folder {name} holds no *.yaml file"));
-            self.findings.push(finding.help("put the configuration there, or name another path with -c"));
+            let finding = Finding::error("", None, format!("the directory {name} contains no *.yaml file"));
+            self.findings.push(finding.help("put the configuration there, or give another path with -c"));
             self.partial = true;
         }
         files
@@ -185,7 +185,7 @@ impl Loading<'_> {
             Err(error) => {
                 let error = error.to_string();
                 let (why, help) =
-                    error.split_once("; ").unwrap_or((&error, "check the path given with -c, and who may read it"));
+                    error.split_once("; ").unwrap_or((&error, "check the path given with -c and its permissions"));
                 self.findings.push(Finding::error("", None, format!("cannot read {name}: {why}")).help(help));
                 self.partial = true;
                 None
@@ -210,7 +210,7 @@ impl Loading<'_> {
             return None;
         };
         hide_secrets(&node, Some(schema::root()), &mut self.sources);
-        self.sources.understand(source);
+        self.sources.mark_parsed(source);
         let environment = self.environment;
         // Shells know HOSTNAME without exporting it, and systemd does not set it.
         let variable =
@@ -219,7 +219,7 @@ impl Loading<'_> {
         Some(node)
     }
 
-    fn given(&mut self, given: &Override) -> Option<Node> {
+    fn parse_override(&mut self, given: &Override) -> Option<Node> {
         let text = match &given.value {
             OverrideValue::At(_, text) | OverrideValue::Set(text) => text,
         };
@@ -228,16 +228,16 @@ impl Loading<'_> {
         let whole = Place { source, line: 1, column: 0, end_line: 1, end_column: width };
         match &given.value {
             OverrideValue::At(path, text) => {
-                self.sources.understand(source);
+                self.sources.mark_parsed(source);
                 Some(nest(path, Node::plain(text, whole), whole))
             }
             OverrideValue::Set(text) => {
                 let Some((path, value)) = text.split_once('=').filter(|(path, _)| well_formed(path)) else {
-                    let finding = Finding::error("", Some(whole), format!("{} takes PATH=VALUE", given.name));
+                    let finding = Finding::error("", Some(whole), format!("{} expects PATH=VALUE", given.name));
                     self.findings.push(finding.help("for example: --set storage.max=16GiB"));
                     return None;
                 };
-                // Blanks in place of the path keep the value's column as it was typed.
+                // Spaces in place of the path keep the value's column as it was typed.
                 let padded = format!("{}{value}", " ".repeat(path.chars().count() + 1));
                 let keys = Place { end_column: path.chars().count(), ..whole };
                 let node = yaml_tree::parse_value(&padded, source, &mut self.size, &mut self.findings)
@@ -252,8 +252,8 @@ impl Loading<'_> {
         let listeners = tree.entry("receive").and_then(|receive| receive.node.entry("otlp")).map(|otlp| &otlp.node);
         if let Some(otlp) = listeners.filter(|node| matches!(node.value, Value::Map(_))) {
             let named = otlp.entry("grpc").is_some() || otlp.entry("http").is_some();
-            for (key, usual) in [("grpc", "127.0.0.1:4317"), ("http", "127.0.0.1:4318")] {
-                self.default(tree, &["receive", "otlp", key], if named { "off" } else { usual }, "default");
+            for (key, default_address) in [("grpc", "127.0.0.1:4317"), ("http", "127.0.0.1:4318")] {
+                self.default(tree, &["receive", "otlp", key], if named { "off" } else { default_address }, "default");
             }
         }
         if tree.entry("probe").is_some_and(|probe| matches!(probe.node.value, Value::Map(_))) {
@@ -272,7 +272,7 @@ impl Loading<'_> {
             hide_secrets(tree, Some(schema::root()), &mut self.sources);
         }
         let variable = |name: &str| self.variable(name);
-        // Members of a cluster need names of their own, and several may run on one Kubernetes node; one that has a probe is its node's only one.
+        // Cluster members need unique names, and several may run on one Kubernetes node. Only one per node has a probe.
         let shared = tree.entry("cluster").is_some() && tree.entry("probe").is_none();
         let name = match variable("K8S_NODE_NAME").filter(|_| !shared) {
             Some(name) => (name, "K8S_NODE_NAME"),
@@ -293,7 +293,7 @@ impl Loading<'_> {
             None if tree.nearest("storage.path").is_some_and(|(_, exact)| exact) => {}
             None => {
                 let message = "`storage.path` is not set, and neither is STATE_DIRECTORY, XDG_STATE_HOME or HOME";
-                self.findings.push(Finding::error("storage.path", None, message).help("give --storage DIR"));
+                self.findings.push(Finding::error("storage.path", None, message).help("set it, or pass --storage DIR"));
                 self.default(tree, &["storage", "path"], "unknown", "default");
             }
         }
@@ -301,20 +301,20 @@ impl Loading<'_> {
 
     fn default(&mut self, tree: &mut Node, path: &[&str], text: &str, because: &str) {
         let source = self.sources.add(Source::new(Layer::Default, because, text));
-        self.sources.understand(source);
+        self.sources.mark_parsed(source);
         let place = Place { source, line: 1, column: 0, end_line: 1, end_column: text.chars().count() };
         tree.put_if_absent(path, Node::plain(text, place));
     }
 
-    fn checker(mut self, tree: Node) -> Result<Loaded, Findings> {
+    fn validate(mut self, tree: Node) -> Result<Loaded, Findings> {
         let walked = walk(&tree, self.partial);
         self.findings.extend(walked.findings);
         let config: Config = match serde_json::from_value(walked.json) {
             Ok(config) => config,
             Err(error) => {
-                // Schema and type disagree: a bug, reported as a finding rather than as a panic.
+                // The schema and the type disagree. This is a bug, but it is reported as a finding instead of a panic.
                 let finding = Finding::error("", None, format!("the configuration could not be read: {error}"));
-                self.findings.push(finding.help("please report this with the file"));
+                self.findings.push(finding.help("this is a bug; please report it and include the file"));
                 return Err(Findings::new(self.findings, self.sources));
             }
         };

@@ -16,7 +16,8 @@ pub const PROBE_SOCKET: &str = "/run/bulkhead/probe.sock";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Probe {
-    /// The Unix socket on which the probe listens. Default: `BULKHEAD_PROBE_SOCKET`, else `/run/bulkhead/probe.sock`.
+    /// The Unix socket on which the probe listens, at most 107 bytes long. Defaults to `BULKHEAD_PROBE_SOCKET`, or else
+    /// to `/run/bulkhead/probe.sock`.
     #[schemars(with = "PathText")]
     pub socket: PathBuf,
 }
@@ -27,31 +28,31 @@ impl Default for Probe {
     }
 }
 
-/// Logs that this node reads itself.
+/// The logs that this node collects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Logs {
-    /// Logs of pods below the probe's log roots.
+    /// Collect the logs of pods from the probe's log roots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pods: Option<Pods>,
-    /// Plain files that the probe reads, by the name it was given with `--files NAME=GLOB`.
+    /// Collect plain log files through the probe. Each key is the NAME of one of the probe's `--files NAME=GLOB` flags.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, LogFiles>,
-    /// The journal of this machine; the gateway reads it itself, through journalctl.
+    /// Collect the systemd journal of this machine. The gateway reads it through journalctl, without the probe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal: Option<Journal>,
 }
 
-/// Logs of pods.
+/// The collection of pod logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Pods {
-    /// The built-in labels that each stream carries. `kubernetes.metadata` adds others.
+    /// The built-in labels to add to each stream. `kubernetes.metadata` adds others.
     #[schemars(with = "Vec<PodLabel>")]
     pub labels: Vec<String>,
 }
 
-/// The labels that a pod's log can carry; only a schema, so that `check` knows the words.
+/// The built-in labels of pod logs. This type is used only to validate their names.
 #[derive(JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -77,77 +78,79 @@ impl Default for Pods {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogFiles {
-    /// Labels of every line of these files; `job` is the set's name where none is given.
+    /// Labels to add to every line of these files. `job` defaults to the name of the set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Encoding of files without a byte order mark, such as `windows-1252`, `shift_jis` or `utf-16le`. Absent: UTF-8.
+    /// The encoding of files without a byte order mark, such as `windows-1252`, `shift_jis` or `utf-16le`. Defaults to
+    /// UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
 }
 
 impl LogFiles {
-    /// None: there is none, or no encoding has that name.
+    /// Returns the configured encoding, or `None` if it is not set or unknown.
     pub fn encoding(&self) -> Option<&'static encoding_rs::Encoding> {
         encoding_rs::Encoding::for_label_no_replacement(self.encoding.as_ref()?.as_bytes())
     }
 }
 
-/// The journal of this machine.
+/// The systemd journal of this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Journal {
-    /// Units to read, such as `ssh.service`; empty: all.
+    /// The units to read, such as `ssh.service`. If empty, all units are read.
     pub units: Vec<String>,
-    /// A folder of journal files, as journalctl's `-D`; empty: the machine's own journal.
+    /// A directory of journal files, as for `journalctl -D`. If empty or not set, the machine's own journal is read.
     #[serde(with = "unit::path_or_empty", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "PathOrEmptyText")]
     pub directory: Option<PathBuf>,
 }
 
-/// Metrics that this node reads itself.
+/// The metrics that this node scrapes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Scrape {
-    /// The gateway's own metrics, those of `/metrics`, as series with `job="bulkhead"`.
+    /// Collect the gateway's own metrics, as served at `/metrics`, with the label `job="bulkhead"`.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
     pub own: Option<ReadInterval>,
-    /// This host's processor, memory, disks, network and pressure under node-exporter's names, with `job="host"`.
+    /// Collect this host's CPU, memory, disk, network and pressure metrics, with node-exporter's names and the label
+    /// `job="host"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<ReadInterval>,
-    /// Targets that are listed here, one entry a job.
+    /// Jobs with a fixed list of targets, by name.
     #[serde(rename = "static", skip_serializing_if = "BTreeMap::is_empty")]
     pub listed: BTreeMap<String, StaticJob>,
-    /// Targets that are listed in files, one entry a job.
+    /// Jobs that read their targets from files, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileSdJob>,
-    /// Targets that an HTTP server lists, one entry a job.
+    /// Jobs that fetch their targets from an HTTP server, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub http: BTreeMap<String, crate::HttpSdJob>,
-    /// Targets that are Kubernetes objects of one role, one entry a job.
+    /// Jobs that discover their targets in the Kubernetes API, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub kubernetes: BTreeMap<String, crate::KubernetesJob>,
-    /// Targets of the Prometheus operator's ServiceMonitors and PodMonitors.
+    /// Scrape the targets of the Prometheus operator's ServiceMonitors and PodMonitors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub servicemonitors: Option<Monitors>,
-    /// Separate settings for PodMonitors; absent: they follow `servicemonitors`.
+    /// Separate settings for PodMonitors. If not set, those of `servicemonitors` apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub podmonitors: Option<Monitors>,
-    /// Targets of the Prometheus operator's Probes.
+    /// Scrape the targets of the Prometheus operator's Probes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probes: Option<Monitors>,
-    /// Targets of the Prometheus operator's ScrapeConfigs.
+    /// Scrape the targets of the Prometheus operator's ScrapeConfigs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scrapeconfigs: Option<Monitors>,
-    /// Pods with the annotation `prometheus.io/scrape: "true"`.
+    /// Scrape pods that have the annotation `prometheus.io/scrape: "true"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotated_pods: Option<AnnotatedPods>,
 }
 
-/// How often something is read.
+/// The collection interval of built-in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ReadInterval {
-    /// Time from one reading to the next; the first one is at the start.
+    /// How often the metrics are collected, from 100ms to 1d. The first collection happens at startup.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub interval: Duration,
@@ -159,33 +162,32 @@ impl Default for ReadInterval {
     }
 }
 
-/// Profiles that this node takes itself.
+/// The profiles that this node collects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Profiles {
-    /// Processor time of every process, sampled by the probe.
+    /// Collect CPU profiles of all processes, which the probe samples.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
-    /// Profiles that programs offer as Go's `net/http/pprof` does: pods with the annotation `profiles.grafana.com/cpu.scrape: "true"`, and
-    /// programs that are listed.
+    /// Fetch profiles from Go's `net/http/pprof` endpoints of annotated pods and of the programs below `static`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull: Option<Pull>,
 }
 
-/// Profiles that are fetched.
+/// Profiles that are fetched from pprof endpoints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Pull {
-    /// Share the targets out over the cluster; `false`: every node scrapes all of them.
+    /// Distribute the targets among the members of the cluster. If `false`, every member fetches from all of them.
     pub clustered: bool,
-    /// Time from one profile of a type to the next; `cpu` is measured for a second less.
+    /// How often each type of profile is fetched, from 2s to 1h. A `cpu` profile covers one second less than this.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub interval: Duration,
-    /// What is requested.
+    /// The types of profile to fetch.
     #[schemars(with = "Vec<ProfileType>")]
     pub types: Vec<String>,
-    /// Programs outside of Kubernetes, by the name of their service.
+    /// Programs outside of Kubernetes, by service name.
     #[serde(rename = "static", skip_serializing_if = "BTreeMap::is_empty")]
     pub listed: BTreeMap<String, ProfiledPrograms>,
 }
@@ -198,7 +200,7 @@ impl Default for Pull {
     }
 }
 
-/// The types of profiles that are fetched; only a schema, so that `check` knows the words.
+/// The types of profile that can be fetched. This type is used only to validate their names.
 #[derive(JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -212,22 +214,23 @@ enum ProfileType {
     Fgprof,
 }
 
-/// Instances of one program.
+/// The instances of one program.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProfiledPrograms {
-    /// `HOST:PORT` of each.
+    /// The address of each instance, as `HOST:PORT`.
     pub targets: Vec<String>,
-    /// Labels of their profiles; `service_name` is the program's name where none is given.
+    /// Labels to add to their profiles. `service_name` defaults to the name of the program.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }
 
-/// Processor profiles from the probe.
+/// CPU profiles from the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Cpu {
-    /// How much time one profile covers.
+    /// The time that one profile is expected to cover, from 1s to 5m. The probe's `--window` flag sets the actual
+    /// value, and the gateway logs a warning if they differ.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub window: Duration,

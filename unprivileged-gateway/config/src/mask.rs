@@ -1,25 +1,25 @@
 //! Masks secrets in lines that are shown in error messages.
 //!
-//! Known secrets are masked by position. Of a text that could not be parsed, only keys and the values of keys that never hold a secret
-//! stay readable.
+//! Known secrets are masked by position. In a text that could not be parsed, only keys and the values of keys that
+//! never hold a secret stay readable.
 
 use crate::schema;
 use crate::secret::MASK;
 
-/// Words in a key after which a value is secret, even where the key is unknown.
+/// A value is treated as a secret if its key contains one of these words, even if the key is unknown.
 const SECRET_WORDS: [&str; 8] =
     ["password", "passwd", "pasword", "secret", "token", "bearer", "authorization", "api-key"];
 
-/// Longest text in key position that is treated as a key, in characters.
+/// Longer text in the position of a key is not treated as a key.
 const KEY_CHARS_MAX: usize = 40;
 
-/// Longest path that a message quotes, in characters.
+/// The maximum length of a path that a message quotes.
 const PATH_CHARS_MAX: usize = 200;
 
-/// A range of a line in characters, the end exclusive.
+/// A range of characters in a line. The end is exclusive.
 pub(super) type Cut = (usize, usize);
 
-/// True for a key whose value should not be shown even though the key is not known. File forms hold a path, which is fine.
+/// Returns whether a key's name suggests a secret. Keys that end in `_file` hold a path, which may be shown.
 pub fn secret_like(key: &str) -> bool {
     let key = key.to_ascii_lowercase().replace('_', "-");
     !key.ends_with("-file") && SECRET_WORDS.iter().any(|word| key.contains(word))
@@ -32,20 +32,20 @@ pub(super) fn may_hold_credential(text: &str) -> bool {
     text.contains('@') || text.split_once('?').is_some_and(has_query)
 }
 
-/// A key as it may be shown. A malformed key may contain its intended value: `bearer x`, `password:x`.
+/// Returns a key as it may be shown. A malformed key may contain its intended value, as in `bearer x`.
 pub(super) fn safe_key(key: &str) -> String {
     let word = word_of(key);
     if word.len() == key.len() { key.to_owned() } else { format!("{word}...") }
 }
 
-/// The leading word of a key or path.
+/// Returns the leading word of a key or path.
 pub(super) fn word_of(key: &str) -> &str {
     let end = key.find(|c: char| !c.is_alphanumeric() && !"_-./".contains(c)).unwrap_or(key.len());
     let end = key.char_indices().nth(PATH_CHARS_MAX).map_or(end, |(at, _)| end.min(at));
     &key[..end]
 }
 
-/// Where a comment on this line seems to hold a secret; comments are not in the tree.
+/// Returns the range of a comment that seems to contain a secret. Comments are not part of the tree.
 pub(super) fn comment_cut(line: &[char]) -> Option<Cut> {
     let at = line.windows(2).position(|pair| pair == [' ', '#'])? + 1;
     let comment: String = line[at..].iter().collect();
@@ -53,27 +53,28 @@ pub(super) fn comment_cut(line: &[char]) -> Option<Cut> {
     (SECRET_WORDS.iter().any(|word| lower.contains(word)) || may_hold_credential(&comment)).then_some((at, line.len()))
 }
 
-/// The ranges to mask in a line of a text that could not be parsed. `path`: the line begins with `a.b.c=`.
-pub(super) fn doubtful_cuts(line: &[char], path: bool) -> Vec<Cut> {
-    let mut reader = Reader { cuts: Vec::new(), key: None, at_key: true };
+/// Returns the ranges to mask in a line of a text that could not be parsed. `path` is true if the line begins with
+/// `a.b.c=`.
+pub(super) fn unparsed_line_cuts(line: &[char], path: bool) -> Vec<Cut> {
+    let mut scanner = LineScanner { cuts: Vec::new(), key: None, at_key: true };
     let mut at = 0;
     if path && let Some(equals) = line.iter().position(|c| *c == '=') {
         let keys: String = line[..equals].iter().collect();
-        reader.key = keys.rsplit('.').next().map(str::to_owned);
-        reader.at_key = false;
+        scanner.key = keys.rsplit('.').next().map(str::to_owned);
+        scanner.at_key = false;
         at = equals + 1;
     }
     while at < line.len() {
         let end = (at..line.len()).find(|at| is_structure(line[*at]) || is_separator(line, *at)).unwrap_or(line.len());
         if end > at {
-            reader.run(line, at, end);
+            scanner.run(line, at, end);
             at = end;
         } else {
             match line[at] {
-                '{' | ',' => (reader.key, reader.at_key) = (None, true),
-                '}' | ']' => (reader.key, reader.at_key) = (None, false),
+                '{' | ',' => (scanner.key, scanner.at_key) = (None, true),
+                '}' | ']' => (scanner.key, scanner.at_key) = (None, false),
                 '#' => {
-                    reader.cuts.push((at, line.len()));
+                    scanner.cuts.push((at, line.len()));
                     break;
                 }
                 _ => {}
@@ -81,27 +82,27 @@ pub(super) fn doubtful_cuts(line: &[char], path: bool) -> Vec<Cut> {
             at += 1;
         }
     }
-    reader.cuts
+    scanner.cuts
 }
 
 fn is_structure(c: char) -> bool {
     matches!(c, '{' | '}' | '[' | ']' | ',' | '"' | '\'' | '#')
 }
 
-/// Returns whether this is a colon that YAML takes for a separator.
+/// Returns whether this is a colon that YAML treats as a separator.
 fn is_separator(line: &[char], at: usize) -> bool {
     line[at] == ':' && line.get(at + 1).is_none_or(|next| *next == ' ')
 }
 
-struct Reader {
+struct LineScanner {
     cuts: Vec<Cut>,
     /// The key whose value comes next, while that is certain.
     key: Option<String>,
-    /// A key may begin here: at the start of the line, after `{` and `,`.
+    /// Whether a key may begin here, which is at the start of the line and after `{` or `,`.
     at_key: bool,
 }
 
-impl Reader {
+impl LineScanner {
     /// Handles one run of text without structure: a key, a value, or neither.
     fn run(&mut self, line: &[char], from: usize, to: usize) {
         let text: String = line[from..to].iter().collect();
@@ -129,7 +130,7 @@ impl Reader {
     }
 }
 
-/// Replaces each cut by `(secret)`; returns the line and where `column` has moved to. Overlapping cuts become one.
+/// Replaces each range with `(secret)`, merging those that overlap. Returns the line and the new position of `column`.
 pub(super) fn mask(chars: &[char], cuts: &[Cut], column: usize) -> (String, usize) {
     let (mut line, mut width, mut at, mut moved) = (String::new(), 0, 0, None);
     for (from, to) in cuts.iter().copied() {
@@ -163,7 +164,7 @@ mod tests {
 
     fn shown(line: &str, path: bool) -> String {
         let chars: Vec<char> = line.chars().collect();
-        mask(&chars, &doubtful_cuts(&chars, path), 0).0
+        mask(&chars, &unparsed_line_cuts(&chars, path), 0).0
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `oauth2`: a token that is fetched, sent with requests, and renewed before it expires (RFC 6749, section 4.4).
+//! Settings of `oauth2`, the OAuth 2.0 client credentials grant (RFC 6749, section 4.4).
 
 use crate::secret::{Secret, SecretSource};
 use crate::server::{one_of, split};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Client credentials, and where they are exchanged for a token.
+/// Client credentials, and the endpoint that exchanges them for a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuth2 {
     pub client_id: String,
@@ -21,29 +21,29 @@ pub struct OAuth2 {
     pub route: Route,
 }
 
-/// How `oauth2` is written.
+/// OAuth 2.0 client credentials, and the endpoint that exchanges them for a token.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Form {
-    /// The OAuth 2.0 client id.
+struct Keys {
+    /// The client ID.
     client_id: String,
-    /// Our secret there; better kept in `client_secret_file`.
+    /// The client secret. Prefer `client_secret_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     client_secret: Option<Secret>,
-    /// File with our secret; read for each token.
+    /// The file that contains the client secret. It is read for each token request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     client_secret_file: Option<PathBuf>,
-    /// URL of the token endpoint.
+    /// The URL of the token endpoint.
     #[schemars(extend("format" = "url"))]
     token_url: String,
-    /// Scopes to request.
+    /// The scopes to request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     scopes: Vec<String>,
-    /// Further fields of the request for a token, such as `audience`.
+    /// Additional parameters of the token request, such as `audience`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     endpoint_params: BTreeMap<String, String>,
-    /// Certificates for the token server. Absent: the system's CAs are trusted, and a destination's `tls.ca_file`.
+    /// TLS settings for the token server. If not set, the system's CAs and the destination's `tls.ca_file` are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tls: Option<ClientTls>,
     #[serde(flatten)]
@@ -54,15 +54,15 @@ impl Serialize for OAuth2 {
     fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         let (client_secret, client_secret_file) = split(&self.client_secret);
         let OAuth2 { client_id, token_url, scopes, endpoint_params, tls, route, .. } = self.clone();
-        Form { client_id, client_secret, client_secret_file, token_url, scopes, endpoint_params, tls, route }
+        Keys { client_id, client_secret, client_secret_file, token_url, scopes, endpoint_params, tls, route }
             .serialize(s)
     }
 }
 
 impl<'de> Deserialize<'de> for OAuth2 {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<OAuth2, D::Error> {
-        let Form { client_id, client_secret, client_secret_file, token_url, scopes, endpoint_params, tls, route } =
-            Form::deserialize(d)?;
+        let Keys { client_id, client_secret, client_secret_file, token_url, scopes, endpoint_params, tls, route } =
+            Keys::deserialize(d)?;
         let client_secret = one_of(client_secret, client_secret_file)
             .ok_or_else(|| serde::de::Error::custom("oauth2 needs client_secret_file or client_secret"))?;
         Ok(OAuth2 { client_id, client_secret, token_url, scopes, endpoint_params, tls, route })
@@ -74,6 +74,6 @@ impl JsonSchema for OAuth2 {
         "OAuth2".into()
     }
     fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        Form::json_schema(generator)
+        Keys::json_schema(generator)
     }
 }

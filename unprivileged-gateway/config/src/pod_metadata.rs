@@ -19,8 +19,8 @@ const RESERVED: [&str; 8] =
 pub struct PodMetadata {
     /// The name of the attribute. In the name of a label, characters other than letters and digits become `_`.
     pub name: String,
-    /// The sources, of which the first with a value is used: `pod`, `namespace` or `node` followed by `.label.KEY` or
-    /// `.annotation.KEY`, or `node.name`.
+    /// The sources, of which the first with a value is used. A source is `node.name`, or `pod`, `namespace` or `node`
+    /// followed by `.label.KEY` or `.annotation.KEY`.
     pub from: Vec<String>,
     /// The kinds of records that get the value.
     #[serde(default = "all_targets")]
@@ -32,7 +32,7 @@ fn all_targets() -> Vec<MetadataTarget> {
 }
 
 impl Kubernetes {
-    /// The entries of `metadata` with their sources parsed. The check has reported those that cannot be parsed.
+    /// Returns the entries of `metadata` with their sources parsed. Validation has already reported invalid sources.
     pub fn metadata_rules(&self) -> Vec<MetadataRule> {
         let rule = |entry: &PodMetadata| MetadataRule {
             name: entry.name.clone(),
@@ -47,7 +47,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     let Some(Kubernetes { metadata, api, .. }) = &config.kubernetes else { return };
     if metadata.len() > RULES_MAX {
         let message = format!("`{PATH}` has {} entries; the maximum is {RULES_MAX}", metadata.len());
-        checker.error(PATH, message, "keep the values that queries select by");
+        checker.error(PATH, message, "keep only the values that your queries filter by");
     }
     if !metadata.is_empty() && api == "off" {
         let message = format!("`{PATH}` has no effect, because `kubernetes.api` is `off`");
@@ -58,11 +58,11 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         check_name(entry, &metadata[..at], &format!("{path}.name"), checker);
         if entry.from.is_empty() {
             let path = format!("{path}.from");
-            checker.error(&path, format!("`{path}` is empty"), "name a source, such as `pod.label.team`");
+            checker.error(&path, format!("`{path}` is empty"), "add a source, such as `pod.label.team`");
         }
         for (at, source) in entry.from.iter().enumerate() {
             if let Err(error) = source.parse::<MetadataSource>() {
-                let message = format!("`{source}` is not a source of pod metadata");
+                let message = format!("`{source}` is not a valid source of pod metadata");
                 checker.error(&format!("{path}.from.{at}"), message, error.to_string());
             }
         }
@@ -81,7 +81,7 @@ fn check_name(entry: &PodMetadata, earlier: &[PodMetadata], path: &str, checker:
         |other: &&PodMetadata| label(&other.name) == as_label && other.to.iter().any(|to| entry.to.contains(to));
     if !is_key(name) || !name.starts_with(|c: char| c.is_ascii_alphabetic()) || name.len() > NAME_BYTES_MAX {
         let help = format!("begin with a letter, and use at most {NAME_BYTES_MAX} letters, digits and `_ . - /`");
-        checker.error(path, format!("`{name}` cannot be the name of a label or an attribute"), help);
+        checker.error(path, format!("`{name}` is not a valid label or attribute name"), help);
     } else if reserved.any(|reserved| label(reserved) == as_label) {
         let message = format!("`{name}` is reserved, because it identifies a pod or a series");
         checker.error(path, message, "choose another name; docs/pod-metadata.md lists what every record gets");

@@ -10,37 +10,38 @@ use serde::Serialize;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// One value and where it comes from; the rows of `config print --explain` and of `/api/v1/config`.
+/// One value and its origin. These are the rows of `config print --explain` and of `/api/v1/config`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Explained {
     pub path: String,
     pub value: String,
-    /// `default`, `file`, `env` or `flag`.
+    /// One of `default`, `file`, `env` and `flag`.
     pub layer: &'static str,
-    /// `gateway.yaml:3`, `BULKHEAD_HTTP`, `--http`; for a default what decided it, or nothing.
+    /// The origin, such as `gateway.yaml:3`, `BULKHEAD_HTTP` or `--http`. For a default, it names what determined the
+    /// value, or is empty.
     #[serde(rename = "where")]
     pub place: String,
 }
 
 impl Loaded {
-    /// The whole configuration as YAML, defaults included, secrets masked.
+    /// Returns the whole configuration as YAML, with defaults included and secrets masked.
     pub fn yaml(&self) -> String {
         serde_saphyr::to_string(&self.config.masked()).unwrap_or_else(|error| format!("# cannot be shown: {error}\n"))
     }
 
-    /// The same as JSON.
+    /// Returns the whole configuration as JSON, with defaults included and secrets masked.
     pub fn json(&self) -> Json {
         serde_json::to_value(self.config.masked()).unwrap_or(Json::Null)
     }
 
-    /// Every value with its layer, sorted by path.
+    /// Returns every value with its origin, sorted by path.
     pub fn explain(&self) -> Vec<Explained> {
         let mut rows = Vec::new();
         self.collect(&self.json(), None, Some(&self.tree), String::new(), &mut rows);
         rows
     }
 
-    /// `node` is the value as it was written, if it was, and `key_place` the place of its key.
+    /// `node` is the value in the source, if it was set there, and `key_place` is the position of its key.
     fn collect(
         &self,
         value: &Json,
@@ -71,7 +72,7 @@ impl Loaded {
         }
     }
 
-    /// The rows in columns, for a terminal.
+    /// Formats the rows of [`Loaded::explain`] as a table for a terminal.
     pub fn explained_text(&self) -> String {
         let rows = self.explain();
         let width = |text: fn(&Explained) -> usize| rows.iter().map(text).max().unwrap_or(0).min(48);

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Longest name of a stage, in characters.
+/// The maximum length of a stage's name.
 const NAME_CHARS_MAX: usize = 64;
 /// The default replacement of `redact`.
-const STARS: &str = "***";
+const DEFAULT_REPLACEMENT: &str = "***";
 /// The value of `with` that requests a hash.
 const HASH: &str = "hash";
 /// Keys of `redact` that are not fields.
@@ -33,41 +33,44 @@ const OTHER_NAMES: [(&str, &str); 6] = [
     ("detected_level", "level"),
 ];
 
-/// One stage: what is done to records before they are recorded. Exactly one of the actions `drop` to `sample`.
+/// A stage that is applied to records before they are stored. It has exactly one action: `drop`, `redact`, `set`,
+/// `delete`, `rename`, `relabel` or `sample`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stage {
-    /// Names it in findings, and in the label `rule` of what it drops.
+    /// A unique name for the stage. It appears in errors, and in the `rule` label of the records that the stage drops.
     pub name: String,
-    /// Whose records.
+    /// The signal that this stage applies to.
     pub signal: Records,
-    /// Which of them: FIELD: REGEX, all must match. Absent: every record.
+    /// Restricts the stage to records that match every `FIELD: REGEX` pair. If not set, the stage applies to all
+    /// records of the signal.
     #[serde(default, rename = "where", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, FreeText>")]
     pub chosen: BTreeMap<String, String>,
-    /// Drops records: FIELD: REGEX, all must match.
+    /// Drop the records that match every `FIELD: REGEX` pair.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
     pub drop: Option<BTreeMap<String, String>>,
-    /// Replaces what matches: FIELD: REGEX, and `with: TEXT` (default `***`) or `with: hash`, whose key is in `key_file`.
+    /// Replace the matches of each `FIELD: REGEX` pair. `with: TEXT` sets the replacement, which defaults to `***`.
+    /// `with: hash` replaces a match with its hash, keyed with the content of `key_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
     pub redact: Option<BTreeMap<String, String>>,
-    /// Writes attributes or labels: NAME: VALUE.
+    /// Set attributes or labels, given as `NAME: VALUE` pairs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
     pub set: Option<BTreeMap<String, String>>,
-    /// Removes attributes or labels of these names.
+    /// Remove the attributes or labels with these names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete: Option<Vec<String>>,
-    /// Renames attributes or labels: OLD: NEW.
+    /// Rename attributes or labels, given as `OLD: NEW` pairs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
     pub rename: Option<BTreeMap<String, String>>,
-    /// Relabelling rules as Prometheus has them.
+    /// Apply relabelling rules, in the syntax of Prometheus' `relabel_configs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relabel: Option<Vec<Relabel>>,
-    /// Keeps this share, such as `10%`: of traces, of log records, of series.
+    /// Keep this percentage of the traces, log records or series, such as `10%`, and drop the rest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sample: Option<String>,
 }
@@ -83,7 +86,7 @@ pub enum Records {
 }
 
 impl Records {
-    fn over(self) -> StageSignal {
+    fn stage_signal(self) -> StageSignal {
         match self {
             Records::Logs => StageSignal::Logs,
             Records::Traces => StageSignal::Traces,
@@ -97,7 +100,7 @@ fn pairs(map: &BTreeMap<String, String>) -> Pairs {
 }
 
 impl Stage {
-    /// The keys of the actions that it has.
+    /// Returns the keys of the actions that are set.
     fn actions(&self) -> Vec<&'static str> {
         let given = [
             ("drop", self.drop.is_some()),
@@ -111,12 +114,12 @@ impl Stage {
         given.into_iter().filter(|(_, given)| *given).map(|(key, _)| key).collect()
     }
 
-    /// The file with the key for `with: hash`.
+    /// Returns the file that contains the key for `with: hash`.
     pub fn key_file(&self) -> Option<PathBuf> {
         self.redact.as_ref()?.get(KEY_FILE).map(PathBuf::from)
     }
 
-    /// The part that `sample` keeps, 0 to 1.
+    /// Returns the fraction that `sample` keeps, from 0 to 1.
     pub fn share(&self) -> Option<f64> {
         share(self.sample.as_ref()?)
     }
@@ -125,7 +128,8 @@ impl Stage {
         self.redact.as_ref().and_then(|redact| redact.get(WITH)).is_some_and(|with| with == HASH)
     }
 
-    /// The stage in the form of `model::process`; `hasher` is used by `with: hash`. None: it has no action.
+    /// Converts the stage for `model::process`, or returns `None` if it has no action. `hasher` is used by `with:
+    /// hash`.
     pub fn compiled(&self, hasher: Hasher) -> Option<model::process::Stage> {
         let action = if let Some(tests) = &self.drop {
             Action::Drop(pairs(tests))
@@ -134,7 +138,7 @@ impl Stage {
             fields.remove(KEY_FILE);
             let with = match fields.remove(WITH) {
                 Some(with) if with == HASH => Replacement::Hash(hasher),
-                with => Replacement::Text(with.unwrap_or_else(|| STARS.to_owned())),
+                with => Replacement::Text(with.unwrap_or_else(|| DEFAULT_REPLACEMENT.to_owned())),
             };
             Action::Redact(pairs(&fields), with)
         } else if let Some(values) = &self.set {
@@ -149,11 +153,16 @@ impl Stage {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
         };
         let chosen = pairs(&self.chosen);
-        Some(model::process::Stage { name: self.name.clone(), signal: self.signal.over(), selector: chosen, action })
+        Some(model::process::Stage {
+            name: self.name.clone(),
+            signal: self.signal.stage_signal(),
+            selector: chosen,
+            action,
+        })
     }
 }
 
-/// `10%` as 0.1.
+/// Parses a percentage such as `10%` into a fraction.
 fn share(text: &str) -> Option<f64> {
     let number = text.strip_suffix('%')?;
     let plain =
@@ -168,33 +177,39 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         let path = format!("process.{at}");
         let name = &stage.name;
         if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.contains(char::is_control) {
-            let message = format!("`{path}.name` has no characters, more than {NAME_CHARS_MAX}, or invalid ones");
-            checker.error(&format!("{path}.name"), message, "write a short word, such as no-health");
+            let message = format!(
+                "`{path}.name` is empty, is longer than {NAME_CHARS_MAX} characters, or contains a control character"
+            );
+            checker.error(&format!("{path}.name"), message, "use a short name, such as no-health");
         }
         if !names.insert(name) {
-            let message = format!("two stages of `process` are called `{name}`");
+            let message = format!("two stages of `process` are named `{name}`");
             checker.error(
                 &format!("{path}.name"),
                 message,
-                "what is dropped is counted by this name: give each its own",
+                "give each stage a unique name, because dropped records are counted by stage name",
             );
         }
         match stage.actions()[..] {
             // A mistyped action already has a finding.
             [] if ACTIONS.iter().any(|key| checker.is_tainted(&format!("{path}.{key}"))) => {}
             [] => {
-                let message = format!("stage `{name}` does nothing");
+                let message = format!("stage `{name}` has no action");
                 checker.error(&path, message, format!("add one of {}", ACTIONS.join(", ")));
             }
             [_] => {
-                unlikely(&path, stage, checker);
-                hashed(&path, stage, checker);
+                check_field_names(&path, stage, checker);
+                check_hash_key(&path, stage, checker);
                 stages.extend(stage.compiled(Hasher(Arc::new(|_| 0))));
                 places.push(path);
             }
             [first, second, ..] => {
                 let message = format!("stage `{name}` has both `{first}` and `{second}`");
-                checker.error(&format!("{path}.{second}"), message, "make two stages of it, in the order you want");
+                checker.error(
+                    &format!("{path}.{second}"),
+                    message,
+                    "split it into two stages, in the order in which they should run",
+                );
             }
         }
     }
@@ -206,7 +221,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
 }
 
 /// Warns about an attribute name that probably means `line` or `level`.
-fn unlikely(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
+fn check_field_names(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     if stage.signal != Records::Logs {
         return;
     }
@@ -219,22 +234,25 @@ fn unlikely(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
             let near =
                 near.map(|near| OTHER_NAMES.iter().find(|(theirs, _)| *theirs == near).map_or(near, |(_, ours)| ours));
             if let Some(near) = near.filter(|near| near != field && ![WITH, KEY_FILE].contains(&field.as_str())) {
-                let message = format!("stage `{}` looks at an attribute called `{field}`", stage.name);
+                let message = format!("stage `{}` refers to an attribute named `{field}`", stage.name);
                 checker.warning(&format!("{path}.{key}.{field}"), message, format!("did you mean `{near}`?"));
             }
         }
     }
 }
 
-fn hashed(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
+fn check_hash_key(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     let key = format!("{path}.redact");
     match (stage.is_hashed(), stage.key_file()) {
         (true, None) => {
-            let message = format!("stage `{}` hashes without a key: short secrets can be found by trying", stage.name);
+            let message = format!(
+                "stage `{}` hashes without a key, so short secrets can be recovered by brute force",
+                stage.name
+            );
             checker.warning(&format!("{key}.{WITH}"), message, "add `key_file: PATH`, a file with 32 random bytes");
         }
         (false, Some(_)) => {
-            let message = format!("stage `{}` has a `key_file` and does not hash", stage.name);
+            let message = format!("stage `{}` has a `key_file` but does not hash", stage.name);
             checker.error(&format!("{key}.{KEY_FILE}"), message, "add `with: hash`, or remove `key_file`");
         }
         _ => {}

@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 use std::fmt;
 
-/// The protocol that is spoken with a proxy.
+/// The protocol of a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyProtocol {
     Http,
@@ -15,14 +15,14 @@ pub enum ProxyProtocol {
 #[derive(Clone, PartialEq, Eq)]
 pub struct ProxyUrl {
     pub protocol: ProxyProtocol,
-    /// `host:port`.
+    /// The address as `host:port`.
     pub address: String,
     /// The user and the password, with their percent-encoding removed.
     pub credentials: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl ProxyUrl {
-    /// An error continues a sentence whose subject is the setting.
+    /// Parses a proxy's URL. The error continues a sentence whose subject is the setting.
     pub fn parse(text: &str) -> Result<ProxyUrl, &'static str> {
         let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
         let (protocol, default_port) = match scheme.to_ascii_lowercase().as_str() {

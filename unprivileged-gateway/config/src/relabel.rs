@@ -1,4 +1,4 @@
-//! Relabelling rules as they are in Prometheus' own files, so that they can be pasted.
+//! Relabelling rules in the syntax of Prometheus, so that they can be copied from its configuration.
 
 use crate::finding::{Finding, Findings};
 use crate::schema;
@@ -11,28 +11,28 @@ use model::relabel::{Action, Rule, Rules};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One relabelling rule; the keys, their meaning and their defaults are Prometheus'.
+/// A relabelling rule. The keys, their meaning and their defaults are the same as in Prometheus.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Relabel {
-    /// Labels whose values are read, joined by `separator`.
+    /// The labels whose values are joined with `separator` and matched against `regex`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_labels: Vec<String>,
-    /// What is between the values.
+    /// The separator between the values of `source_labels`.
     #[schemars(with = "FreeText")]
     pub separator: String,
-    /// RE2 expression that must match the whole text.
+    /// An RE2 expression that must match the whole joined value.
     #[schemars(with = "FreeText")]
     pub regex: String,
-    /// For `hashmod`: the hash is taken modulo this.
+    /// The modulus that the `hashmod` action applies to the hash of the joined value.
     pub modulus: u32,
-    /// Label that is written.
+    /// The label to which the result is written.
     #[schemars(with = "FreeText")]
     pub target_label: String,
-    /// What is written; `$1` is the first group of `regex`.
+    /// The value to write if `regex` matches. `$1` refers to its first capture group.
     #[schemars(with = "FreeText")]
     pub replacement: String,
-    /// What the rule does.
+    /// The action to perform.
     pub action: RelabelAction,
 }
 
@@ -71,7 +71,7 @@ impl Default for Relabel {
 }
 
 impl Relabel {
-    /// The rule in the form of `model::relabel`.
+    /// Converts the rule for `model::relabel`.
     pub fn rule(&self) -> Rule {
         Rule {
             source_labels: self.source_labels.clone(),
@@ -97,17 +97,18 @@ impl Relabel {
     }
 }
 
-/// Reads a file that holds a list of rules, or returns all its mistakes. `name`: the file's, for findings.
+/// Reads a file that contains a list of rules, or returns all its errors. `name` is the file name for findings.
 pub fn read_rules(name: &str, text: &str) -> Result<(Vec<Rule>, Rules), Findings> {
     let mut sources = Sources::default();
     let source = sources.add(Source::new(Layer::File, name, text));
     let mut findings = Vec::new();
     let tree = parse_value(text, source, &mut SizeLimit::default(), &mut findings);
-    sources.understand(source);
+    sources.mark_parsed(source);
     let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
     if !matches!(tree.value, Value::List(_)) {
-        let finding = Finding::error("", Some(tree.place), "this is no list of relabelling rules");
-        let help = "write the rules as below `relabel_configs`, each with a dash: `- source_labels: [job]`";
+        let finding = Finding::error("", Some(tree.place), "expected a list of relabelling rules");
+        let help =
+            "write the rules as in `relabel_configs`, each starting with a dash, such as `- source_labels: [job]`";
         return Err(Findings::new(vec![finding.help(help)], sources));
     }
     let walked = walk_part(&tree, &schema::of::<Vec<Relabel>>(), "rules");

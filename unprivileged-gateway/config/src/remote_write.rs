@@ -8,51 +8,54 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// One receiver of Prometheus remote write: Prometheus, Mimir, and all who speak it.
+/// A destination that receives Prometheus remote write, such as Prometheus or Mimir.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RemoteWrite {
-    /// The whole URL: `/api/v1/write` at Prometheus, `/api/v1/push` at Mimir.
+    /// The full URL. Its path is `/api/v1/write` for Prometheus, and `/api/v1/push` for Mimir.
     #[schemars(extend("format" = "url"))]
     pub url: String,
-    /// Version of the protocol: 1, or 2 where the receiver speaks it.
-    #[serde(default = "one")]
+    /// The version of the remote write protocol, 1 or 2. Use 2 only if the receiver supports it.
+    #[serde(default = "default_protocol")]
     pub protocol: u32,
-    /// Sent as `X-Scope-OrgID`; absent: no such header.
+    /// The tenant ID, which is sent in the `X-Scope-OrgID` header. If not set, the header is omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Labels put on every series that has no label of that name. An empty one is left out.
+    /// Labels to add to every series. A series' own label of the same name takes precedence. Labels with an empty value
+    /// are omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "unit::filled_labels")]
     #[schemars(with = "BTreeMap<String, unit::FreeText>")]
     pub external_labels: BTreeMap<String, String>,
-    /// Prometheus' `write_relabel_configs`, applied after `external_labels`.
+    /// Relabelling rules that are applied after `external_labels`, like Prometheus' `write_relabel_configs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub write_relabel: Vec<Relabel>,
-    /// How UTF-8 names are escaped for a receiver that rejects them. Absent: names are sent as they are. Any value
+    /// How UTF-8 names are escaped, for a receiver that rejects them. If not set, names are sent unchanged. Any value
     /// allows UTF-8 names in `external_labels` and `write_relabel`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub names: Option<Names>,
-    /// False: native histograms are left out, and counted.
+    /// Whether to send native histograms. If `false`, they are dropped and counted.
     #[serde(default = "yes")]
     pub native_histograms: bool,
-    /// How OTLP metrics become series.
+    /// How OTLP metrics are converted to series.
     #[serde(default, skip_serializing_if = "crate::OtlpTranslation::is_default")]
     pub otlp: crate::OtlpTranslation,
-    /// Size and concurrency of requests.
+    /// The size, concurrency and retry time of requests.
     #[serde(default)]
     pub limits: RemoteWriteLimits,
     #[serde(flatten)]
     pub common: Common,
 }
 
-/// How much this receiver takes.
+/// The limits of a remote write destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoteWriteLimits {
-    /// Most samples and native histograms of one request.
+    /// The maximum number of samples and native histograms per request. Higher values send fewer but larger requests.
     pub samples: u32,
-    /// Maximum number of concurrent requests; how many there are follows from how fast they are answered.
+    /// The maximum number of concurrent requests. The actual number adapts to the receiver's response time. Higher
+    /// values drain a backlog faster and put more load on the receiver.
     pub requests: u32,
-    /// How long to retry a series that keeps timing out or getting 429 or 502 to 504 while other series succeed. It is then quarantined.
+    /// How long to retry a series that keeps timing out or getting 429 or 502 to 504 while other series succeed. It is
+    /// then quarantined.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub patience: Duration,
@@ -64,7 +67,7 @@ impl Default for RemoteWriteLimits {
     }
 }
 
-fn one() -> u32 {
+fn default_protocol() -> u32 {
     1
 }
 

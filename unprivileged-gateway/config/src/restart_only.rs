@@ -1,15 +1,15 @@
-//! Settings that only a restart changes. A reload keeps their old values and lists them.
+//! Settings that take effect only after a restart. A reload keeps their old values and lists them.
 //!
-//! Where a new setting would be unsafe with a kept one, it is kept too ([`retain_fixed`]).
+//! If a new setting would be unsafe in combination with a kept one, it is kept too ([`retain_fixed`]).
 
 use crate::{Config, Storage};
 
-/// The new configuration with the old restart-only settings, and the keys that wait for a restart.
+/// Returns the new configuration with the old restart-only settings, and the keys that need a restart.
 pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
-    let mut waiting = Vec::new();
+    let mut pending = Vec::new();
     let mut hold = |key, same: bool| {
         if !same {
-            waiting.push(key);
+            pending.push(key);
         }
         !same
     };
@@ -24,7 +24,8 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
     hold("storage.retain", *retain == new.storage.retain);
     hold("storage.ephemeral", *ephemeral == new.storage.ephemeral);
     let budget = hold("memory.budget", old.memory == new.memory);
-    // Another address or certificate with the old credentials, or the other way round, would admit the wrong users or none.
+    // Combining a new address or certificate with the old credentials, or the reverse, could admit the wrong users or
+    // lock everyone out.
     let listener = (&old.http.listen, &old.http.tls) == (&new.http.listen, &new.http.tls);
     if hold("http.listen or http.tls", listener) {
         new.http = old.http.clone();
@@ -38,7 +39,7 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
         *max_request = (*max_request).min(old.memory.budget / 2);
     }
     let Config { node, storage, memory, probe, kubernetes, cluster, local_view, .. } = old.clone();
-    (Config { node, storage, memory, probe, kubernetes, cluster, local_view, ..new }, waiting)
+    (Config { node, storage, memory, probe, kubernetes, cluster, local_view, ..new }, pending)
 }
 
 #[cfg(test)]
@@ -54,8 +55,8 @@ mod tests {
         requested.http.hosts = vec!["telemetry.example".into()];
         let loki = Loki { url: "http://loki:3100".into(), ..serde_json::from_str(r#"{"url":"x"}"#).unwrap() };
         requested.send.loki.insert("logs".into(), loki);
-        let (new, waiting) = retain_fixed(&old, requested.clone());
-        assert_eq!(waiting, ["storage.max"]);
+        let (new, pending) = retain_fixed(&old, requested.clone());
+        assert_eq!(pending, ["storage.max"]);
         assert_eq!((new.storage.max, &new.http.hosts), (old.storage.max, &requested.http.hosts));
         assert_eq!(new.send, requested.send);
         assert_eq!(retain_fixed(&new, new.clone()), (new, Vec::new()));
@@ -76,8 +77,8 @@ mod tests {
         (requested.http.listen, requested.http.auth) = ("0.0.0.0:1".parse().unwrap(), Auth::Open);
         requested.memory.budget *= 4;
         requested.receive.otlp = Some(Otlp { max_request: old.memory.budget, ..Otlp::default() });
-        let (new, waiting) = retain_fixed(&old, requested);
-        assert_eq!(waiting, ["memory.budget", "http.listen or http.tls"]);
+        let (new, pending) = retain_fixed(&old, requested);
+        assert_eq!(pending, ["memory.budget", "http.listen or http.tls"]);
         assert_eq!(new.http, old.http);
         assert_eq!(new.receive.otlp.unwrap().max_request, old.memory.budget / 2);
     }

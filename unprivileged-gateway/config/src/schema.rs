@@ -1,7 +1,7 @@
 //! The shapes that a configuration is validated against, derived from the JSON schema of its types.
 //!
-//! So the types, the published schema, the checks and the suggestions cannot disagree. Limitation: only the subset of JSON schema that our own types
-//! produce is supported; a test fails when a new type needs more.
+//! The types, the published schema, the checks and the suggestions therefore cannot disagree. Limitation: only the
+//! subset of JSON schema that our own types produce is supported. A test fails when a new type needs more.
 
 use crate::{AzureAd, Config, Credential};
 use schemars::JsonSchema;
@@ -10,26 +10,27 @@ use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// Most keys of a struct that is nothing but a credential.
+/// The maximum number of keys in a struct that counts as a credential.
 const CREDENTIAL_KEYS_MAX: usize = 3;
 
 /// The values that are allowed at one key.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Schema {
-    /// Known keys. `one_of`: groups of which exactly one key, or (`false`) at most one, may be given.
+    /// A map with fixed keys. `one_of` lists groups of keys of which exactly one (`true`) or at most one (`false`) may
+    /// be set.
     Struct {
         fields: BTreeMap<String, Field>,
         one_of: Vec<(bool, Vec<String>)>,
     },
-    /// Free keys, one shape of value.
+    /// A map with arbitrary keys, whose values all have one shape.
     Map(Box<Schema>),
     List(Box<Schema>),
     Text(Form),
     /// One of these words.
     Enum(Vec<String>),
-    /// Whole number up to this.
+    /// An unsigned integer up to this maximum.
     Integer(u64),
-    /// Not negative.
+    /// A number that is not negative.
     Number,
     Bool,
     /// A scalar or a map, such as `auth: none` and `auth: { ... }`.
@@ -49,7 +50,7 @@ pub(super) struct Field {
 /// The required form of a text, from the schema's `format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// Not empty.
+    /// Any text that is not empty.
     Any,
     Free,
     Size,
@@ -64,7 +65,8 @@ pub(super) enum Form {
 }
 
 impl Schema {
-    /// True if any value here, valid or not, may be a secret: credentials and maps of them, not whole destinations.
+    /// Returns whether any value here, valid or not, may be a secret. This holds for credentials and maps of them, but
+    /// not for whole destinations.
     pub(super) fn is_credential(&self) -> bool {
         match self {
             Schema::Text(form) => *form == Form::Secret,
@@ -80,15 +82,15 @@ impl Schema {
         }
     }
 
-    /// The expected form, for error messages.
+    /// Describes the expected form, for error messages.
     pub(super) fn describe(&self) -> String {
         match self {
-            Schema::Struct { fields, .. } => format!("a map with {}", list_of(fields.keys())),
+            Schema::Struct { fields, .. } => format!("a map with the keys {}", list_of(fields.keys())),
             Schema::Map(_) => "a map of names to values".to_owned(),
             Schema::List(_) => "a list".to_owned(),
             Schema::Text(form) => form.describe().to_owned(),
             Schema::Enum(words) => format!("one of {}", list_of(words.iter())),
-            Schema::Integer(_) => "a whole number".to_owned(),
+            Schema::Integer(_) => "a non-negative integer".to_owned(),
             Schema::Number => "a number, such as 0.5".to_owned(),
             Schema::Bool => "true or false".to_owned(),
             Schema::Either { scalar, map } => format!("{}, or {}", scalar.describe(), map.describe()),
@@ -96,7 +98,7 @@ impl Schema {
     }
 }
 
-/// `a, b, c`.
+/// Joins the words with commas.
 pub(super) fn list_of<'a>(words: impl Iterator<Item = &'a String>) -> String {
     let words: Vec<&str> = words.map(String::as_str).collect();
     words.join(", ")
@@ -105,33 +107,33 @@ pub(super) fn list_of<'a>(words: impl Iterator<Item = &'a String>) -> String {
 impl Form {
     pub(super) const fn describe(self) -> &'static str {
         match self {
-            Form::Any | Form::Free => "a text",
-            Form::Size => "a size with its unit, such as 64MiB",
-            Form::Duration => "a duration with its unit, such as 30s or 1h30m",
+            Form::Any | Form::Free => "a string",
+            Form::Size => "a size with a unit, such as 64MiB",
+            Form::Duration => "a duration with a unit, such as 30s or 1h30m",
             Form::Address => "an address and port, such as 127.0.0.1:4317",
             Form::AddressOrOff => "an address and port, such as 127.0.0.1:4317, or off",
             Form::Path | Form::PathOrEmpty => "a path",
-            Form::Secret => "a secret text",
+            Form::Secret => "a secret string",
             Form::Url => "an http:// or https:// URL",
             Form::Endpoint => "host:port, or an http:// or https:// URL",
         }
     }
 }
 
-/// The shape of a whole configuration; built once.
+/// Returns the shape of a whole configuration, which is built once.
 pub(super) fn root() -> &'static Schema {
     static ROOT: LazyLock<Schema> = LazyLock::new(of::<Config>);
     &ROOT
 }
 
-/// The shape of a part of the configuration that is read alone.
+/// Returns the shape of a part of the configuration that is read on its own.
 pub(super) fn of<T: JsonSchema>() -> Schema {
     let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
     let schema = settings.into_generator().into_root_schema_for::<T>();
     shape_of(&schema.to_value()).unwrap_or(Schema::Struct { fields: BTreeMap::new(), one_of: Vec::new() })
 }
 
-/// None: an unsupported part of JSON schema; `the_types_stay_within_the_shapes` keeps that from shipping.
+/// Returns `None` for an unsupported part of JSON schema, which makes `every_type_has_a_supported_schema` fail.
 fn shape_of(schema: &Json) -> Option<Schema> {
     if let Some(options) = schema.get("anyOf").and_then(Json::as_array) {
         return either_of(options);
@@ -158,7 +160,7 @@ fn shape_of(schema: &Json) -> Option<Schema> {
     }
 }
 
-/// The type, whether or not it is nullable.
+/// Returns the type, ignoring whether it is nullable.
 fn type_of(schema: &Json) -> Option<&str> {
     match schema.get("type")? {
         Json::String(name) => Some(name),
@@ -183,7 +185,7 @@ fn struct_of(schema: &Json, properties: &Map<String, Json>) -> Option<Schema> {
     for (key, value) in properties {
         fields.insert(key.clone(), Field { shape: shape_of(value)?, required: is_required(key) });
     }
-    // Mutually exclusive credentials; a destination (recognised by its timeout) may have none.
+    // These credentials are mutually exclusive. A destination, which is recognised by its `timeout`, may have none.
     let groups = [
         (true, &["password_file", "password"][..]),
         (true, &["client_secret_file", "client_secret"][..]),
@@ -217,7 +219,7 @@ fn form_of(format: Option<&str>) -> Option<Form> {
     })
 }
 
-/// Every path that is a key of a struct, for `did you mean` across levels; free names are `NAME`.
+/// Returns the path of every struct key, for suggestions across levels. `NAME` stands for a user-defined name.
 pub(super) fn paths() -> Vec<String> {
     fn collect(shape: &Schema, at: &str, out: &mut Vec<String>) {
         match shape {
@@ -238,7 +240,7 @@ pub(super) fn paths() -> Vec<String> {
     out
 }
 
-/// True for a key whose value is a non-secret scalar wherever the key is known.
+/// Returns whether the key's value is a non-secret scalar wherever the key occurs in the schema.
 pub(super) fn is_harmless_key(key: &str) -> bool {
     static HARMLESS: LazyLock<BTreeMap<String, bool>> = LazyLock::new(|| {
         fn collect(shape: &Schema, out: &mut BTreeMap<String, bool>) {
@@ -251,7 +253,7 @@ pub(super) fn is_harmless_key(key: &str) -> bool {
                         );
                         let word_or_map = matches!(field.shape, Schema::Either { .. } | Schema::Struct { .. });
                         let harmless = (scalar || word_or_map) && !field.shape.is_credential();
-                        // `scrape.http` holds jobs and no scalar, so it says nothing about other keys named `http`.
+                        // `scrape.http` holds jobs and no scalar, so it does not affect other keys named `http`.
                         let holds_jobs = matches!(&field.shape, Schema::Map(job)
                             if matches!(&**job, Schema::Struct { fields, .. } if fields.contains_key("relabel")));
                         if !holds_jobs {
@@ -272,14 +274,15 @@ pub(super) fn is_harmless_key(key: &str) -> bool {
     HARMLESS.get(key).copied().unwrap_or(false)
 }
 
-/// The schema for editors and Helm: what `gateway config schema` prints and `docs/config.schema.json` holds.
+/// Returns the schema for editors and Helm, as printed by `gateway config schema` and stored in
+/// `docs/config.schema.json`.
 pub fn published() -> Json {
     let mut schema = SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<Config>().to_value();
     tidy(&mut schema);
     schema
 }
 
-/// States what the checks do: no nulls, no unknown keys; and drops defaults that depend on the machine.
+/// Makes the schema reject nulls and unknown keys, as validation does, and removes machine-dependent defaults.
 fn tidy(schema: &mut Json) {
     match schema {
         Json::Object(map) => {
@@ -319,7 +322,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_types_stay_within_the_shapes() {
+    fn every_type_has_a_supported_schema() {
         let known = paths();
         for path in ["http.listen", "receive.otlp.auth.basic.password_file", "send.loki.NAME.limits.stream_patience"] {
             assert!(known.iter().any(|known| known == path), "{path} is missing from {known:?}");

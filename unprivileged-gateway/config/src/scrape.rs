@@ -1,4 +1,4 @@
-//! Settings of scrape jobs, with the meaning that Prometheus gives them.
+//! Settings of scrape jobs, which have the same meaning as in Prometheus.
 
 use crate::server::Basic;
 use crate::unit::{self, DurationText, PathText, SizeText};
@@ -11,66 +11,68 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Defaults of every kind of scrape job.
+/// The defaults of every kind of scrape job.
 pub const SCRAPE_INTERVAL: Duration = Duration::from_secs(30);
 pub const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Targets that are listed here.
+/// A scrape job with a fixed list of targets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StaticJob {
-    /// `HOST:PORT` or `HOST`; `dns+NAME:PORT` for every address of a name (`dns4+`, `dns6+`: of one family); `dnssrv+NAME` for every host and port of an SRV name.
+    /// The targets, each as `HOST:PORT` or `HOST`. `dns+NAME:PORT` expands to every address of a name, and `dns4+` or
+    /// `dns6+` to those of one family. `dnssrv+NAME` expands to every host and port of its SRV records.
     pub targets: Vec<String>,
     #[serde(flatten)]
     pub requested: ScrapeSettings,
 }
 
-/// Targets that are listed in files, in the form of Prometheus' `file_sd_configs`.
+/// A scrape job that reads its targets from files, like Prometheus' `file_sd_configs`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FileSdJob {
-    /// YAML or JSON files, read again when they change; the last part may hold one `*`.
+    /// The YAML or JSON files that list the targets. They are read again when they change. The file name may contain
+    /// one `*`.
     #[schemars(with = "Vec<PathText>")]
     pub paths: Vec<PathBuf>,
     #[serde(flatten)]
     pub requested: ScrapeSettings,
 }
 
-/// Targets that an HTTP server lists, in the form of Prometheus' `http_sd_configs`.
+/// A scrape job that fetches its targets from an HTTP server, like Prometheus' `http_sd_configs`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HttpSdJob {
-    /// URL that responds with the list of targets as JSON.
+    /// The URL that returns the list of targets as JSON.
     #[schemars(extend("format" = "url"))]
     pub url: String,
-    /// Time from one request for the list to the next. After an error the last good list stays in use.
+    /// How often the list is fetched, from 1s to 1d. After an error, the last valid list stays in use.
     #[serde(default = "refresh", with = "unit::duration")]
     #[schemars(with = "DurationText", extend("default" = print_duration(HTTP_SD_REFRESH)))]
     pub refresh: Duration,
-    /// How `url` is requested. The job's own `auth`, `oauth2`, `tls` and `proxy` are for the targets.
+    /// Settings for the request to `url`. The job's own `auth`, `oauth2`, `tls` and `proxy` apply only to the targets.
     #[serde(default)]
     pub discovery: HttpSdRequest,
     #[serde(flatten)]
     pub requested: ScrapeSettings,
 }
 
-/// Default of `scrape.http.NAME.refresh`.
+/// The default `scrape.http.NAME.refresh`.
 pub const HTTP_SD_REFRESH: Duration = Duration::from_secs(60);
 
-/// How a list of targets is requested.
+/// Settings for the request that fetches the list of targets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpSdRequest {
-    /// Maximum size of the list after decompression.
+    /// The maximum size of the list after decompression. A larger list is an error.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max_size: u64,
-    /// Follow redirects; credentials are not sent to other hosts.
+    /// Whether to follow redirects. Credentials are not sent to other hosts.
     pub follow_redirects: bool,
-    /// Certificates for an `https://` URL.
+    /// TLS settings for an `https://` URL. If not set, the system's CAs are trusted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
-    /// Credentials for the server.
+    /// The credentials for the server. They cannot be combined with `oauth2`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<TargetAuth>,
-    /// Send the server a token that is fetched with client credentials.
+    /// Authenticate to the server with a token that is fetched with OAuth 2.0 client credentials.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oauth2: Option<OAuth2>,
     #[serde(flatten)]
@@ -156,69 +158,72 @@ impl Scrape {
     }
 }
 
-/// Scrape settings of a job, for every kind of discovery.
+/// The settings that all kinds of scrape job share.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScrapeSettings {
-    /// Time from one scrape of a target to the next, from 100ms to 1d.
+    /// How often each target is scraped, from 100ms to 1d. Lower values give a finer resolution and produce more
+    /// samples.
     #[serde(default = "interval", with = "unit::duration")]
     #[schemars(with = "DurationText", extend("default" = print_duration(SCRAPE_INTERVAL)))]
     pub interval: Duration,
-    /// How long one scrape may take; never longer than the interval.
+    /// The timeout of one scrape. It must not exceed `interval`, and the default is lowered to a shorter interval.
     #[serde(default = "timeout", with = "unit::duration")]
     #[schemars(with = "DurationText", extend("default" = print_duration(SCRAPE_TIMEOUT)))]
     pub timeout: Duration,
-    /// Where a target shows its metrics.
+    /// The HTTP path from which metrics are fetched.
     #[serde(default = "path")]
     pub path: String,
-    /// Protocol of the scrape.
+    /// The protocol scheme of scrape requests.
     #[serde(default)]
     pub scheme: Scheme,
-    /// Parameters of the URL.
+    /// Query parameters to add to the URL.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub params: BTreeMap<String, Vec<String>>,
-    /// Labels of every series of these targets; `job` is the job's name where none is given.
+    /// Labels to add to every series of these targets. `job` defaults to the name of the job.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Share the targets out over the cluster; `false`: every node scrapes all of them.
+    /// Distribute the targets among the members of the cluster. If `false`, every member scrapes all of them.
     #[serde(default = "yes")]
     pub clustered: bool,
-    /// Rules that change or drop targets.
+    /// Rules that change or drop targets before the scrape, like Prometheus' `relabel_configs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub relabel: Vec<Relabel>,
-    /// Rules that change or drop series.
+    /// Rules that change or drop series after the scrape, like Prometheus' `metric_relabel_configs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub metric_relabel: Vec<Relabel>,
-    /// Labels of a series win over those of its target; otherwise they are renamed to `exported_NAME`.
+    /// How a conflict between a scraped label and a target label is resolved. If `true`, the scraped label is kept. If
+    /// `false`, it is renamed to `exported_NAME`.
     #[serde(default)]
     pub honor_labels: bool,
-    /// Take the times that a target gives with its samples.
+    /// Whether to use the timestamps that a target exposes. If `false`, samples get the time of the scrape.
     #[serde(default = "yes")]
     pub honor_timestamps: bool,
-    /// Series with times of their own end with a staleness marker when they leave the page, as others do.
+    /// Whether series with explicit timestamps also get a staleness marker when they disappear from the target.
     #[serde(default)]
     pub track_timestamps_staleness: bool,
-    /// Request protobuf first, the only form with native histograms.
+    /// Whether to prefer the protobuf format, which is the only one with native histograms.
     #[serde(default = "yes")]
     pub native_histograms: bool,
-    /// The format of a page whose `Content-Type` is missing or unknown.
+    /// The format to assume if a response has a missing or unknown `Content-Type`.
     #[serde(default)]
     pub fallback_format: PageFormat,
-    /// `utf8` keeps metric and label names such as `http.requests`; the other values escape them as Prometheus does.
+    /// How UTF-8 metric and label names such as `http.requests` are handled. `utf8` keeps them, and the other values
+    /// escape them as Prometheus does.
     #[serde(default)]
     pub names: Names,
-    /// Follow redirects; credentials are not sent to other hosts.
+    /// Whether to follow redirects. Credentials are not sent to other hosts.
     #[serde(default = "yes")]
     pub follow_redirects: bool,
-    /// Beyond these a whole scrape fails.
+    /// Limits that fail the whole scrape when they are exceeded.
     #[serde(default)]
     pub limits: ScrapeLimits,
-    /// Certificates towards these targets.
+    /// TLS settings for the targets. If not set, `https` trusts the system's CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
-    /// Credentials for these targets.
+    /// The credentials for the targets. They cannot be combined with `oauth2`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<TargetAuth>,
-    /// Send these targets a token that is fetched with client credentials.
+    /// Authenticate to the targets with a token that is fetched with OAuth 2.0 client credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oauth2: Option<OAuth2>,
     #[serde(flatten)]
@@ -245,7 +250,7 @@ fn yes() -> bool {
     true
 }
 
-/// Protocol of the scrape.
+/// The protocol scheme of scrape requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -255,7 +260,7 @@ pub enum Scheme {
     Https,
 }
 
-/// The format of a page of metrics.
+/// The exposition format of a scrape response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -266,44 +271,45 @@ pub enum PageFormat {
     Protobuf,
 }
 
-/// Beyond these a whole scrape fails, as in Prometheus; 0: no limit.
+/// Limits that fail the whole scrape when they are exceeded, as in Prometheus. 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScrapeLimits {
-    /// Most samples of one scrape, after `metric_relabel`.
+    /// The maximum number of samples per scrape, after `metric_relabel`.
     pub samples: u32,
-    /// Most targets of the job; with more, none is scraped.
+    /// The maximum number of targets of the job. If there are more, none is scraped.
     pub targets: u32,
-    /// Most labels of one series.
+    /// The maximum number of labels per series.
     pub labels: u32,
-    /// Longest name of a label.
+    /// The maximum length of a label name.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub label_name: u64,
-    /// Longest value of a label.
+    /// The maximum length of a label value.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub label_value: u64,
-    /// Largest body, after decompression. 0: a body is cut at the size of `memory.budget`, and the scrape succeeds.
+    /// The maximum size of a response after decompression. With 0, a response is truncated at `memory.budget` and the
+    /// scrape succeeds.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub body: u64,
-    /// Most buckets of a native histogram; a finer one is made coarser.
+    /// The maximum number of buckets of a native histogram. The resolution of a larger histogram is reduced to fit.
     pub buckets: u32,
 }
 
-/// Exactly one kind of credential.
+/// The credentials for a target. Exactly one key must be set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TargetAuth {
-    /// Token for `Authorization: Bearer`; better kept in `bearer_file`.
+    /// The token for the `Authorization: Bearer` header. Prefer `bearer_file`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bearer: Option<Secret>,
-    /// File with the token for `Authorization: Bearer`; read at each use.
+    /// The file that contains the token for the `Authorization: Bearer` header. It is read at each use.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub bearer_file: Option<PathBuf>,
-    /// User and password for `Authorization: Basic`.
+    /// The user and password for HTTP basic authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub basic: Option<Basic>,
 }

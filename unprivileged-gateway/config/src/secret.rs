@@ -1,8 +1,8 @@
 //! Secrets of the configuration.
 //!
-//! A [`Secret`] prints, serialises and formats as `(secret)`, and its text is reached by one named method that a reviewer can search
-//! for. A file form is read when it is used, so a rotated credential needs no restart. Limitation: the text is ordinary memory; a core
-//! dump of this process holds it.
+//! A [`Secret`] prints and serialises as `(secret)`. Only [`Secret::expose`] returns its text, so every use is easy to
+//! find. A secret in a file is read when it is used, so a rotated credential needs no restart. Limitation: the text is
+//! in ordinary memory, so a core dump of this process contains it.
 
 use crate::text_file;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 /// The replacement of a masked secret.
 pub const MASK: &str = "(secret)";
 
-/// Largest credential file that is read, in bytes; a larger one is a wrong path.
+/// The maximum size of a credential file. A larger file means that the path is wrong.
 pub const SECRET_FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// A text that is never shown. Compares by content, so that a changed credential counts as a changed configuration.
+/// A string that is never shown. It compares by content, so a changed credential is a changed configuration.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
@@ -27,7 +27,7 @@ impl Secret {
         Secret(text.into())
     }
 
-    /// The text itself, for the one place that sends or compares it.
+    /// Returns the text, for code that sends or compares it.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -69,7 +69,7 @@ impl JsonSchema for Secret {
     }
 }
 
-/// Where a secret comes from: the configuration itself (a warning of `check`), or a file that is read at each use.
+/// The source of a secret: the configuration itself, which causes a warning, or a file that is read at each use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretSource {
     Inline(Secret),
@@ -77,7 +77,7 @@ pub enum SecretSource {
 }
 
 impl SecretSource {
-    /// The current value. A file is read again each time; surrounding white space is not part of the secret.
+    /// Returns the current value. A file is read each time, and surrounding white space is removed.
     pub fn read(&self) -> Result<Secret, SecretError> {
         match self {
             SecretSource::Inline(secret) => Ok(secret.clone()),
@@ -110,7 +110,7 @@ impl From<SecretSource> for SourceForm {
     }
 }
 
-/// How a header's value is written: the text, or the file that holds it.
+/// The value of a header, as a string or as the file that contains it.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum SourceForm {
@@ -118,55 +118,56 @@ pub(super) enum SourceForm {
     File(FileForm),
 }
 
-/// The file form of a header's value.
+/// A header value that is read from a file.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub(super) struct FileForm {
-    /// File that holds the value; read at each use.
+    /// The file that contains the value. It is read at each use.
     #[schemars(with = "crate::unit::PathText")]
     file: PathBuf,
 }
 
-/// A credential could not be read; nothing was sent without it.
+/// A credential could not be read. No request is sent without it.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     #[error("cannot read the credential file {path}: {source}; check that it exists and that this user may read it")]
     Read { path: String, source: std::io::Error },
-    #[error("the credential file {path} is larger than {SECRET_FILE_BYTES_MAX} bytes; is it the right file?")]
+    #[error("the credential file {path} is larger than {SECRET_FILE_BYTES_MAX} bytes; check the path")]
     TooLarge { path: String },
-    #[error("the credential file {path} is not UTF-8 text; a credential is one line of text")]
+    #[error("the credential file {path} is not UTF-8 text; it must contain a single line of text")]
     NotText { path: String },
-    #[error("the credential file {path} has several lines or a control character; leave only the credential in it")]
+    #[error("the credential file {path} has several lines or a control character; it must contain only the credential")]
     NotOneLine { path: String },
     #[error("the credential file {path} is empty; write the credential into it")]
     Empty { path: String },
 }
 
-/// Reads one credential; bounded, so that a path to a device or a log cannot fill the memory.
+/// Reads one credential. The size is limited, so that a path to a device or a log file cannot exhaust memory.
 pub fn read_file(path: &Path) -> Result<Secret, SecretError> {
-    filled(path, text_file::read(path, SECRET_FILE_BYTES_MAX).map_err(|e| failed(path, e))?.trim())
+    non_empty(path, text_file::read(path, SECRET_FILE_BYTES_MAX).map_err(|e| read_error(path, e))?.trim())
 }
 
-/// The same for a credential that goes into a header.
+/// Reads a credential for a header, which must be a single line.
 pub(super) fn read_line(path: &Path) -> Result<Secret, SecretError> {
     let is_line = |secret: &Secret| !secret.0.contains(|c: char| c.is_control() && c != '\t');
     Some(read_file(path)?).filter(is_line).ok_or_else(|| SecretError::NotOneLine { path: path.display().to_string() })
 }
 
 impl Secret {
-    /// The key of a cluster. Only one trailing newline is removed: members of every release must read the same bytes from one file.
+    /// Reads the key of a cluster. Only one trailing newline is removed, because members of every release must read the
+    /// same bytes from a file.
     pub fn read_key(path: &Path) -> Result<Secret, SecretError> {
-        let bytes = text_file::read_bytes(path, SECRET_FILE_BYTES_MAX).map_err(|e| failed(path, e))?;
-        let text = String::from_utf8(bytes).map_err(|_| failed(path, ErrorKind::InvalidData.into()))?;
+        let bytes = text_file::read_bytes(path, SECRET_FILE_BYTES_MAX).map_err(|e| read_error(path, e))?;
+        let text = String::from_utf8(bytes).map_err(|_| read_error(path, ErrorKind::InvalidData.into()))?;
         let text = text.strip_suffix('\n').unwrap_or(&text);
-        filled(path, text.strip_suffix('\r').unwrap_or(text))
+        non_empty(path, text.strip_suffix('\r').unwrap_or(text))
     }
 }
 
-fn filled(path: &Path, text: &str) -> Result<Secret, SecretError> {
+fn non_empty(path: &Path, text: &str) -> Result<Secret, SecretError> {
     if text.is_empty() { Err(SecretError::Empty { path: path.display().to_string() }) } else { Ok(Secret::new(text)) }
 }
 
-fn failed(path: &Path, source: std::io::Error) -> SecretError {
+fn read_error(path: &Path, source: std::io::Error) -> SecretError {
     let path = path.display().to_string();
     match source.kind() {
         ErrorKind::FileTooLarge => SecretError::TooLarge { path },
@@ -189,8 +190,8 @@ mod tests {
 
     #[test]
     fn a_file_form_is_read_again_at_each_use() -> Result<(), Box<dyn std::error::Error>> {
-        let folder = tempfile::tempdir()?;
-        let path = folder.path().join("token");
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("token");
         let source = SecretSource::File(path.clone());
         assert!(source.read().is_err_and(|error| error.to_string().contains("token")));
         std::fs::write(&path, "first\n")?;

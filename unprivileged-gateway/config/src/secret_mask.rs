@@ -1,6 +1,6 @@
 //! Masks known secrets in text that another program wrote, such as a backend's response that repeats a token.
 //!
-//! A secret is found as it is and behind one layer of percent, JSON or HTML escapes. The secret parts of every URL in
+//! A secret is found verbatim and behind one layer of percent, JSON or HTML escapes. The secret parts of every URL in
 //! the text are masked too. Masking a short value wherever it occurs would garble the text and thereby reveal the
 //! value, so the length decides where a value is masked:
 //!
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_inside_headers_and_urls_are_known() {
+    fn credentials_inside_headers_and_urls_are_masked() {
         let mut mask = SecretMask::default();
         mask.add_header("Authorization", &format!("Basic {}", base64::encode(b"me:first")));
         mask.add_header("X-Custom", "Token second");

@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 /// Keys whose values become the parameters of a request.
 const PARAMETER_KEYS: [&str; 2] = ["params", "endpoint_params"];
 
-/// Marks every secret of a tree in its source, before any excerpt is shown. Where a key is known or clearly meant, its
-/// shape decides. Elsewhere everything is marked, except the values of keys that never hold a secret.
+/// Marks every secret of a tree in its source, before any excerpt is shown. If a key is known or has an obvious
+/// correction, its shape decides. Elsewhere every value is marked, except sizes, durations and the values of keys that
+/// never hold a secret.
 pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut Sources) {
     match (&node.value, shape) {
         (Value::Map(entries), Some(Schema::Struct { fields, .. })) => {
@@ -60,9 +61,14 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
             }
         }
         (Value::List(items), _) => items.iter().for_each(|item| hide_secrets(item, None, sources)),
+        (Value::Scalar(scalar), _) if is_quantity(&scalar.text) && !shape.is_some_and(Schema::is_credential) => {}
         (Value::Scalar(_), _) => sources.hide(node.place),
         (Value::Null | Value::Removed | Value::Unusable, _) => {}
     }
+}
+
+fn is_quantity(text: &str) -> bool {
+    model::quantity::parse_duration(text).is_ok() || model::quantity::parse_size(text).is_ok()
 }
 
 fn hide_in_struct(entry: &Entry, fields: &BTreeMap<String, Field>, sources: &mut Sources) {

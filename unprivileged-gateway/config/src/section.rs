@@ -1,4 +1,4 @@
-//! Reads one section of a configuration alone, with the usual validation and variables.
+//! Reads a single section of a configuration, with schema validation and variable expansion.
 //!
 //! Limitation: checks that look at several sections do not run.
 
@@ -12,7 +12,7 @@ use crate::yaml_tree::parse;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
-/// The section at the first of these paths that exists, else its default. `name`: the file's, for findings.
+/// Returns the section at the first of these paths that exists, or its default. `name` is the file name for findings.
 pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
     name: &str,
     text: &str,
@@ -24,7 +24,7 @@ pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
     let mut findings = Vec::new();
     let mut size = SizeLimit::default();
     let tree = parse(text, source, &mut size, &mut findings);
-    sources.understand(source);
+    sources.mark_parsed(source);
     let at = |path: &&&str| {
         let below = |node, key| crate::yaml_tree::Node::entry(node, key).map(|entry| &entry.node);
         path.split('.').try_fold(tree.as_ref()?, below)
@@ -38,7 +38,7 @@ pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
     findings.extend(walked.findings);
     let section = serde_json::from_value(walked.json);
     if let Err(error) = &section {
-        findings.push(Finding::error(*path, Some(node.place), format!("this cannot be read: {error}")));
+        findings.push(Finding::error(*path, Some(node.place), format!("invalid section: {error}")));
     }
     let findings = Findings::new(findings, sources);
     section.ok().filter(|_| findings.errors() == 0).ok_or(findings)

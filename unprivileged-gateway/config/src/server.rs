@@ -1,6 +1,6 @@
-//! TLS and authentication of a listener; all listeners share these settings.
+//! The TLS and authentication settings that all listeners share.
 //!
-//! Limitation: one set of credentials for each, and no roles.
+//! Limitation: each listener has one set of credentials, and there are no roles.
 
 use crate::secret::{Secret, SecretError, SecretSource};
 use crate::unit::PathText;
@@ -9,31 +9,31 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// Certificate of a listener; the folder of the files is watched, so that a renewed pair is served without a restart.
+/// The certificate of a listener. The files are watched, so a renewed certificate needs no restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServerTls {
-    /// PEM file with the certificate and its chain.
+    /// The PEM file with the server certificate and its chain.
     #[schemars(with = "PathText")]
     pub cert_file: PathBuf,
-    /// PEM file with the private key.
+    /// The PEM file with the private key.
     #[schemars(with = "PathText")]
     pub key_file: PathBuf,
-    /// PEM file with the authorities of client certificates; with it a client must show one.
+    /// The PEM file with the CAs that sign client certificates. If set, every client must present a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub client_ca_file: Option<PathBuf>,
 }
 
-/// Who may use a listener.
+/// The authentication of a listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Auth {
-    /// No `auth`: allowed on loopback (the web UI then requires the printed token), refused elsewhere.
+    /// `auth` is not set, which is allowed only on loopback. The web UI then requires the printed token.
     #[default]
     Unset,
-    /// `auth: none`: any client that reaches the port, set explicitly.
+    /// `auth: none` admits any client that reaches the port.
     Open,
-    /// `auth: mtls`: any client that presents a certificate signed by `tls.client_ca_file`.
+    /// `auth: mtls` admits any client that presents a certificate signed by `tls.client_ca_file`.
     Mtls,
     /// `Authorization: Bearer ...` must equal this.
     Bearer(SecretSource),
@@ -47,7 +47,7 @@ impl Auth {
     }
 }
 
-/// User and password, for a listener or towards a backend.
+/// A user and password, for a listener or for a backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Basic {
     pub user: String,
@@ -55,14 +55,14 @@ pub struct Basic {
 }
 
 impl Basic {
-    /// The value of an `Authorization` header, `Basic ` and base64 of `user:password`.
+    /// Returns the value of the `Authorization` header.
     pub fn header(&self) -> Result<Secret, SecretError> {
         let password = self.password.read()?;
         Ok(Secret::new(format!("Basic {}", base64::encode(format!("{}:{}", self.user, password.expose()).as_bytes()))))
     }
 }
 
-/// How `auth` is written: a word, or a map with one kind of credential.
+/// `none`, `mtls`, or a map with one kind of credential.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum AuthForm {
@@ -79,38 +79,38 @@ pub(super) enum AuthWord {
     Mtls,
 }
 
-/// Exactly one of these.
+/// The credential that clients must send. Exactly one key must be set.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AuthCredential {
-    /// Token that `Authorization: Bearer` must carry; better kept in `bearer_file`.
+    /// The token that clients must send in the `Authorization: Bearer` header. Prefer `bearer_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     bearer: Option<Secret>,
-    /// File with the token that `Authorization: Bearer` must carry; read again when it changes.
+    /// The file that contains the token that clients must send. It is read again when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     bearer_file: Option<PathBuf>,
-    /// User and password that `Authorization: Basic` must carry.
+    /// The user and password that clients must send with HTTP basic authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     basic: Option<Basic>,
 }
 
-/// How `basic` is written.
+/// A user and password for HTTP basic authentication.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BasicForm {
-    /// User name.
+    /// The user name.
     user: String,
-    /// Password; better kept in `password_file`.
+    /// The password. Prefer `password_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     password: Option<Secret>,
-    /// File with the password; read at each use.
+    /// The file that contains the password. It is read at each use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     password_file: Option<PathBuf>,
 }
 
-/// The pair `x` and `x_file` as one source. `check` has refused both-or-neither with its line before this is called.
+/// Combines the keys `x` and `x_file` into one source. Validation has already rejected a pair in which both are set.
 pub(super) fn one_of(inline: Option<Secret>, file: Option<PathBuf>) -> Option<SecretSource> {
     file.map(SecretSource::File).or(inline.map(SecretSource::Inline))
 }
@@ -150,7 +150,7 @@ impl<'de> Deserialize<'de> for Auth {
         match (one_of(credential.bearer, credential.bearer_file), credential.basic) {
             (Some(source), None) => Ok(Auth::Bearer(source)),
             (None, Some(basic)) => Ok(Auth::Basic(basic)),
-            _ => Err(serde::de::Error::custom("auth takes exactly one of bearer_file, bearer, basic")),
+            _ => Err(serde::de::Error::custom("auth needs exactly one of bearer_file, bearer, basic")),
         }
     }
 }
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_basic_header_is_the_one_of_rfc_7617() {
+    fn basic_header_matches_rfc_7617() {
         let password = SecretSource::Inline(Secret::new("open sesame"));
         let basic = Basic { user: "Aladdin".into(), password };
         let header = basic.header().map(|header| header.expose().to_owned());

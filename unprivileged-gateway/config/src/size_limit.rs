@@ -8,7 +8,7 @@ use crate::source::Place;
 
 /// The maximum size of all values. It is twice the size of the largest file.
 const BYTES_MAX: usize = 8 << 20;
-/// What each key and value is charged in addition to its text.
+/// The overhead that each key and value is charged in addition to its text.
 pub(super) const NODE_BYTES: usize = 32;
 
 /// Counts the bytes of one load.

@@ -1,7 +1,7 @@
-//! Where a value was written: the file, variable or flag, and the place in it.
+//! Tracks the origin of each value: its file, variable or flag, and the position in it.
 //!
-//! All texts that take part in one load are kept here once, and a [`Place`] is a small index into them. Limitation: the texts, inline
-//! secrets included, stay in memory for as long as the findings and the origins do.
+//! All texts of one load are stored here once, and a [`Place`] is a small index into them. Limitation: the texts,
+//! including inline secrets, stay in memory for as long as the findings and the origins do.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The maximum length of a name, which every finding and origin repeats. No path is longer.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// The origin of a value; a later layer wins over an earlier one.
+/// The origin of a value. A later layer overrides an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Layer {
     Default,
@@ -20,7 +20,7 @@ pub enum Layer {
 }
 
 impl Layer {
-    /// As in `config print --explain` and `/api/v1/config`.
+    /// Returns the name that `config print --explain` and `/api/v1/config` show.
     pub const fn name(self) -> &'static str {
         match self {
             Layer::Default => "default",
@@ -35,7 +35,7 @@ impl Layer {
 #[derive(Clone, Debug)]
 pub struct Source {
     pub layer: Layer,
-    /// File name as the operator gave it, `BULKHEAD_HTTP`, or `--http`.
+    /// The file name as the user gave it, or the name of a variable or flag.
     pub name: String,
     pub text: Arc<str>,
 }
@@ -51,7 +51,7 @@ impl Source {
 /// A range of one source. Lines count from 1, columns from 0 and in characters; the end is exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Index into [`Sources`].
+    /// The index into [`Sources`].
     pub source: usize,
     pub line: usize,
     pub column: usize,
@@ -64,8 +64,8 @@ pub struct Place {
 pub struct Sources {
     all: Vec<Source>,
     secrets: Vec<Place>,
-    /// Sources that were parsed, so that the places of their secrets are known.
-    understood: BTreeSet<usize>,
+    /// The sources that were parsed, so that the positions of their secrets are known.
+    parsed: BTreeSet<usize>,
 }
 
 impl Sources {
@@ -78,25 +78,25 @@ impl Sources {
         self.all.get(index)
     }
 
-    /// From now on this range is never shown in an excerpt.
+    /// Masks this range in all later excerpts.
     pub fn hide(&mut self, place: Place) {
         self.secrets.push(place);
     }
 
     /// Records that this source was parsed and all its secrets are hidden.
-    pub(super) fn understand(&mut self, source: usize) {
-        self.understood.insert(source);
+    pub(super) fn mark_parsed(&mut self, source: usize) {
+        self.parsed.insert(source);
     }
 
-    pub(super) fn is_understood(&self, source: usize) -> bool {
-        self.understood.contains(&source)
+    pub(super) fn is_parsed(&self, source: usize) -> bool {
+        self.parsed.contains(&source)
     }
 
     pub(super) fn hidden(&self) -> &[Place] {
         &self.secrets
     }
 
-    /// `gateway.yaml:3` or `--http`, for users.
+    /// Returns the origin for display, such as `gateway.yaml:3` or `--http`.
     pub fn name_of(&self, place: Place) -> String {
         match self.get(place.source) {
             Some(source) if source.layer == Layer::File => format!("{}:{}", source.name, place.line),
@@ -109,7 +109,7 @@ impl Sources {
         self.get(place.source).map_or(Layer::Default, |source| source.layer)
     }
 
-    /// Files that were read, in order.
+    /// Returns the files that were read, in order.
     pub fn files(&self) -> Vec<PathBuf> {
         self.all.iter().filter(|source| source.layer == Layer::File).map(|source| PathBuf::from(&source.name)).collect()
     }

@@ -1,4 +1,4 @@
-//! Reads other YAML files as strictly as a configuration, with a line for every mistake.
+//! Reads other YAML files as strictly as a configuration, and reports the line of every error.
 //!
 //! The caller adds its own findings by path ([`StrictYaml::refuse`]). Variables are not expanded.
 
@@ -21,24 +21,24 @@ pub struct StrictYaml<T> {
 /// The caller's own finding about a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SemanticError {
-    /// Such as `tests.0.expect`.
+    /// The path of the value, such as `tests.0.expect`.
     pub path: String,
     pub message: String,
     pub help: String,
 }
 
 impl<T: DeserializeOwned + JsonSchema> StrictYaml<T> {
-    /// `name`: the file's, for findings. `first`: the key with which such a file begins.
+    /// `name` is the file name for findings, and `first` is the key with which such a file begins.
     pub fn read(name: &str, text: &str, first: &str) -> Result<StrictYaml<T>, Findings> {
         let mut sources = Sources::default();
         let source = sources.add(Source::new(Layer::File, name, text));
         let mut findings = Vec::new();
         let tree = parse(text, source, &mut SizeLimit::default(), &mut findings);
-        sources.understand(source);
+        sources.mark_parsed(source);
         let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
         if !matches!(tree.value, Value::Map(_)) {
-            let finding = Finding::error("", Some(tree.place), format!("this does not begin with `{first}:`"));
-            findings.push(finding.help(format!("write `{first}:` above it, and indent what is below")));
+            let finding = Finding::error("", Some(tree.place), format!("the file does not begin with `{first}:`"));
+            findings.push(finding.help(format!("add `{first}:` at the top, and indent the rest below it")));
             return Err(Findings::new(findings, sources));
         }
         let walked = walk_part(&tree, &schema::of::<T>(), "");
@@ -47,7 +47,7 @@ impl<T: DeserializeOwned + JsonSchema> StrictYaml<T> {
         findings.extend(walked.findings.into_iter().map(no_path));
         let value = serde_json::from_value(walked.json);
         if let Err(error) = &value {
-            findings.push(Finding::error("", Some(tree.place), format!("this cannot be read: {error}")));
+            findings.push(Finding::error("", Some(tree.place), format!("invalid file: {error}")));
         }
         match value {
             Ok(value) if findings.is_empty() => Ok(StrictYaml { value, tree, sources }),
@@ -57,17 +57,17 @@ impl<T: DeserializeOwned + JsonSchema> StrictYaml<T> {
 }
 
 impl<T> StrictYaml<T> {
-    /// Counts from 1.
+    /// Returns the line of a path, counted from 1.
     pub fn line(&self, path: &str) -> usize {
         self.tree.nearest(path).map_or(1, |(place, _)| place.line)
     }
 
-    /// Each mistake with its line, as the reader itself would report it.
-    pub fn refuse(&self, mistakes: Vec<SemanticError>) -> Findings {
+    /// Converts the caller's errors to findings with their source lines.
+    pub fn refuse(&self, errors: Vec<SemanticError>) -> Findings {
         let finding = |SemanticError { path, message, help }: SemanticError| {
             let place = self.tree.nearest(&path).map_or(self.tree.place, |(place, _)| place);
             Finding::error(path, Some(place), message).help(help)
         };
-        Findings::new(mistakes.into_iter().map(finding).collect(), self.sources.clone())
+        Findings::new(errors.into_iter().map(finding).collect(), self.sources.clone())
     }
 }

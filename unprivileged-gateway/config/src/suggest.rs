@@ -1,8 +1,9 @@
-//! `did you mean`: the known word that a mistyped one was probably meant to be.
+//! Suggests the known word that a mistyped one probably means.
 //!
-//! In order: another spelling (`max-request`, `MaxRequest`), a listed synonym (`endpoint` for `url`), the smallest edit distance.
+//! It tries another spelling (`max-request`, `MaxRequest`), then a listed synonym (`endpoint` for `url`), then the
+//! smallest edit distance.
 
-/// What other programs call a key of ours; tried only where the right-hand word is a key at that place.
+/// Other programs' names for our keys. A pair applies only if its second word is a valid key at that position.
 const OTHER_NAMES: [(&str, &str); 22] = [
     ("address", "listen"),
     ("addr", "listen"),
@@ -28,10 +29,10 @@ const OTHER_NAMES: [(&str, &str); 22] = [
     ("server", "http"),
 ];
 
-/// Characters of a word that are compared; longer words are not typos.
+/// Only this many characters of a word are compared.
 const WORD_CHARS_MAX: usize = 64;
 
-/// The known word nearest to `wrong`, if any is near enough to be worth naming.
+/// Returns the known word that is closest to `wrong`, if any is close enough.
 pub fn nearest<'a>(wrong: &str, known: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
     let folded = fold(wrong);
     if let Some(same) = known.clone().find(|word| fold(word) == folded) {
@@ -46,7 +47,7 @@ pub fn nearest<'a>(wrong: &str, known: impl Iterator<Item = &'a str> + Clone) ->
     near.min().map(|(_, word)| word)
 }
 
-/// `maxRequest`, `max-request` and `MAX_REQUEST` are one word.
+/// Normalises `maxRequest`, `max-request` and `MAX_REQUEST` to the same word.
 fn fold(word: &str) -> String {
     let mut out = String::with_capacity(word.len());
     let mut before_lower = false;
@@ -60,7 +61,7 @@ fn fold(word: &str) -> String {
     out
 }
 
-/// Edits between two words (Damerau's restricted form); both are cut at [`WORD_CHARS_MAX`].
+/// Returns the restricted Damerau-Levenshtein distance. Both words are truncated to [`WORD_CHARS_MAX`].
 fn distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(WORD_CHARS_MAX).collect();
     let b: Vec<char> = b.chars().take(WORD_CHARS_MAX).collect();

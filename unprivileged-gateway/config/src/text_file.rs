@@ -5,7 +5,8 @@ use model::quantity::print_size;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-/// The text of a file without its byte order mark. Errors: `FileTooLarge` beyond `max` bytes, `InvalidData` with the cause if it is not text.
+/// Returns the text of a file without its byte order mark. Fails with `FileTooLarge` above `max` bytes, and with
+/// `InvalidData` if the file is not text.
 pub fn read(path: &Path, max: u64) -> io::Result<String> {
     let bytes = read_bytes(path, max)?;
     let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
@@ -18,18 +19,18 @@ pub fn read(path: &Path, max: u64) -> io::Result<String> {
     ))
 }
 
-/// The same for PEM, whose comments may be in any encoding.
+/// Reads a PEM file, whose comments may be in any encoding.
 pub fn read_pem(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     Ok(UTF_8.decode(&read_bytes(path, max)?).0.into_owned().into_bytes())
 }
 
-/// Bounded by what is read: a pipe or a device has no length.
+/// Limits the number of bytes that are read, because a pipe or a device has no length.
 pub(crate) fn read_bytes(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match std::fs::File::open(path)?.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
         true => Err(io::Error::new(
             ErrorKind::FileTooLarge,
-            format!("it is larger than {}; is it the right file?", print_size(max)),
+            format!("it is larger than {}; check the path", print_size(max)),
         )),
         false => Ok(bytes),
     }
@@ -39,7 +40,7 @@ pub(crate) fn read_bytes(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 mod tests {
     #[test]
     fn bom_selects_the_encoding_and_invalid_bytes_are_refused_with_their_line() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
+        let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
         let read = |bytes: &[u8]| {
             std::fs::write(&file, bytes).and_then(|()| super::read(file.path(), 8)).map_err(|e| e.to_string())
         };

@@ -7,7 +7,7 @@ use model::translate::{ALL_ATTRIBUTES, StartZeros, TranslateOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How OTLP metrics become series.
+/// How OTLP metrics are converted to series.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct OtlpTranslation {
@@ -15,10 +15,10 @@ pub struct OtlpTranslation {
     pub resource_attributes: Vec<String>,
     /// The resource attributes that `"*"` does not include.
     pub ignored_attributes: Vec<String>,
-    /// The resource attributes that are always added to `instance`, to keep resources apart that differ only in them.
+    /// The resource attributes that are always added to `instance`, to distinguish resources that differ only in them.
     pub instance_attributes: Vec<String>,
-    /// Which counters and histograms get a sample of 0 at their start time. With `restarts` these are sums of deltas
-    /// and series that have restarted; `all` adds new cumulative series that began in the last 10 minutes.
+    /// Which counters and histograms get a sample of 0 at their start time. `restarts` covers sums of deltas and series
+    /// that have restarted. `all` also covers new cumulative series that started in the last 10 minutes.
     pub start_zeros: StartZeros,
 }
 
@@ -29,7 +29,7 @@ impl OtlpTranslation {
 }
 
 impl Config {
-    /// Returns how OTLP metrics become series for a destination, or by default if there is none.
+    /// Returns the conversion options of a destination, or the defaults for `None`.
     pub fn translate_options(&self, to: Option<&RemoteWrite>) -> TranslateOptions {
         let settings = to.map(|to| to.otlp.clone()).unwrap_or_default();
         TranslateOptions {
@@ -49,8 +49,12 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         let path = |key: &str| format!("send.remote_write.{name}.otlp.{key}");
         if !otlp.ignored_attributes.is_empty() && !has_all(&otlp.resource_attributes) {
             let path = path("ignored_attributes");
-            let help = "write `resource_attributes: [\"*\"]`, or remove this list";
-            checker.warning(&path, format!("`{path}` has no effect, because it names exceptions to `\"*\"`"), help);
+            let help = "set `resource_attributes: [\"*\"]`, or remove this list";
+            checker.warning(
+                &path,
+                format!("`{path}` has no effect, because `resource_attributes` does not contain `\"*\"`"),
+                help,
+            );
         }
         let lists = [
             ("resource_attributes", &otlp.resource_attributes),
@@ -60,19 +64,19 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         for (key, names) in lists {
             let is_all = |name: &str| key == "resource_attributes" && name == ALL_ATTRIBUTES;
             if let Some(at) = names.iter().position(|name| name.contains(ALL_ATTRIBUTES) && !is_all(name)) {
-                let message = format!("`{}` has a pattern, and takes only whole names", path(key));
+                let message = format!("`{}` contains a pattern, but only exact names are supported", path(key));
                 checker.error(&format!("{}.{at}", path(key)), message, "list each attribute");
             }
         }
     }
     let has_otlp_metrics = config.send.otlp.values().any(|to| to.signals.contains(&Signal::Metrics));
     if config.receive.remote_write.is_some() && has_otlp_metrics {
-        crate::check_local_sources::taken(config, checker, "receive.remote_write", Signal::Metrics);
+        crate::check_local_sources::require_destination(config, checker, "receive.remote_write", Signal::Metrics);
     }
     for (name, to) in &config.send.otlp {
         if to.series && !to.signals.contains(&Signal::Metrics) {
             let path = format!("send.otlp.{name}.series");
-            let message = format!("`{path}` has no effect, because the destination takes no metrics");
+            let message = format!("`{path}` has no effect, because the destination does not send metrics");
             checker.error(&path, message, "add `metrics` to its `signals`");
         }
     }

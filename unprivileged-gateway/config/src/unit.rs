@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Defines a required form of text; kept in the schema as `format`, checked by `validate`.
+/// Defines a string type that appears in the schema as `format`, and that `validate` checks.
 macro_rules! text_format {
     ($(#[$doc:meta])* $name:ident, $format:literal) => {
         $(#[$doc])*
@@ -39,11 +39,11 @@ text_format!(
     AddressOrOffText, "address-or-off"
 );
 text_format!(
-    /// Schema of a file or folder name.
+    /// Schema of a file or directory name.
     PathText, "path"
 );
 text_format!(
-    /// Schema of a file or folder name, or the empty text for none.
+    /// Schema of a file or directory name that may be empty.
     PathOrEmptyText, "path-or-empty"
 );
 text_format!(
@@ -51,7 +51,7 @@ text_format!(
     FreeText, "free"
 );
 text_format!(
-    /// Schema of a secret: never shown, neither here nor anywhere else.
+    /// Schema of a secret.
     SecretText, "secret"
 );
 
@@ -63,7 +63,8 @@ pub mod size {
         s.serialize_str(&model::quantity::print_size(*bytes))
     }
     pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
-        model::quantity::parse_size(&String::deserialize(d)?).map_err(|_| D::Error::custom("not a size with a unit"))
+        model::quantity::parse_size(&String::deserialize(d)?)
+            .map_err(|_| D::Error::custom("expected a size with a unit"))
     }
 }
 
@@ -100,7 +101,7 @@ pub mod duration {
     }
     pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Duration, D::Error> {
         model::quantity::parse_duration(&String::deserialize(d)?)
-            .map_err(|_| D::Error::custom("not a duration with a unit"))
+            .map_err(|_| D::Error::custom("expected a duration with a unit"))
     }
 }
 
@@ -117,7 +118,7 @@ pub mod durations {
     pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<Signal, Duration>, D::Error> {
         let texts = BTreeMap::<Signal, String>::deserialize(d)?;
         let parse = |text: &str| {
-            model::quantity::parse_duration(text).map_err(|_| D::Error::custom("not a duration with a unit"))
+            model::quantity::parse_duration(text).map_err(|_| D::Error::custom("expected a duration with a unit"))
         };
         texts.iter().map(|(signal, text)| Ok((*signal, parse(text)?))).collect()
     }
@@ -133,7 +134,7 @@ pub mod address {
     }
     pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<SocketAddr, D::Error> {
         model::quantity::parse_address(&String::deserialize(d)?)
-            .ok_or_else(|| D::Error::custom("not an address and port"))
+            .ok_or_else(|| D::Error::custom("expected an address and port"))
     }
 }
 
@@ -154,7 +155,7 @@ pub mod address_or_off {
             "off" => Ok(None),
             text => model::quantity::parse_address(text)
                 .map(Some)
-                .ok_or_else(|| D::Error::custom("not an address and port")),
+                .ok_or_else(|| D::Error::custom("expected an address and port")),
         }
     }
 }
@@ -171,7 +172,7 @@ pub mod path_or_empty {
     }
 }
 
-/// Labels without those whose value is empty, as that of a variable that is not set.
+/// Deserialises labels and omits those with an empty value, which an unset variable may produce.
 pub(super) fn filled_labels<'de, D: serde::Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D::Error> {
     let labels: BTreeMap<String, String> = serde::Deserialize::deserialize(d)?;
     Ok(labels.into_iter().filter(|(_, value)| !value.is_empty()).collect())

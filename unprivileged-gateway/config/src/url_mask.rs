@@ -1,4 +1,5 @@
-//! Finds the parts of a URL that may hold a credential: the user information, the values of the query, and the fragment.
+//! Finds the parts of a URL that may hold a credential: the user information, the values of the query, and the
+//! fragment.
 //!
 //! A URL is treated as text and is not parsed, because a malformed URL is shown too, in the message that rejects it.
 //! Limitation: a credential in the host name or in the path is not recognised.
@@ -6,7 +7,7 @@
 use crate::secret::MASK;
 use std::ops::Range;
 
-/// A query item of this many bytes that ends with `=` is taken for a token in base64, not for a name without a value.
+/// A query item of this many bytes that ends with `=` is treated as a token in base64, not for a name without a value.
 const PADDED_TOKEN_BYTES_MIN: usize = 16;
 
 /// Returns the URL as it may be shown: `https://(secret)@host/path?token=(secret)`. The scheme may be absent.
@@ -57,7 +58,7 @@ pub(super) fn secret_parts(url: &str) -> Vec<UrlPart<'_>> {
 /// Returns the length of the user information at the start of `rest`, which is a URL without its scheme.
 fn user_info_bytes(rest: &str) -> Option<usize> {
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    // A password with an unescaped `/`, `?` or `#` ends the authority early and leaves something that is no port.
+    // A password with an unescaped `/`, `?` or `#` ends the URL's authority early and leaves an invalid port.
     let port = authority.rsplit(']').next().and_then(|end| end.split_once(':')).map(|(_, port)| port);
     let has_invalid_port = port.is_some_and(|port| port.parse::<u16>().is_err());
     if !authority.contains('@') && !has_invalid_port {

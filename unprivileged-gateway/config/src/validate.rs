@@ -1,7 +1,7 @@
-//! Validates a YAML tree against the schema and reports all mistakes.
+//! Validates a YAML tree against the schema and reports all errors.
 //!
-//! A wrong or missing value is replaced by a placeholder and its path is remembered, so later checks run and do not repeat the finding.
-//! The caller must discard the result if there was an error.
+//! A wrong or missing value is replaced by a placeholder and its path is remembered, so later checks run and do not
+//! repeat the finding. The caller must discard the result if there was an error.
 
 use crate::finding::{BoundedFindings, Finding, Severity};
 use crate::mask::{may_hold_credential, safe_key, word_of};
@@ -12,14 +12,14 @@ use model::quantity::NotAQuantity;
 use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest value that a message quotes, in characters.
+/// The maximum number of characters of a value that a message quotes.
 const QUOTED_MAX: usize = 60;
 /// The maximum number of invalid paths that are remembered. Each of them stems from an error.
 const INVALID_PATHS_MAX: usize = 2_000;
 
 /// The result of a validation.
 pub(super) struct Validated {
-    /// Always fits the types.
+    /// The validated tree, which can always be deserialised into the types.
     pub(super) json: Json,
     pub(super) invalid_paths: BTreeSet<String>,
     pub(super) findings: Vec<Finding>,
@@ -32,7 +32,7 @@ pub(super) fn walk_part(node: &Node, shape: &Schema, path: &str) -> Validated {
     Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings.all }
 }
 
-/// Walks the whole tree. `partial`: a text could not be read, so a missing key may be in that text.
+/// Walks the whole tree. `partial` means that a text could not be read, so a missing key may be in that text.
 pub(super) fn walk(node: &Node, partial: bool) -> Validated {
     let tainted = if partial { BTreeSet::from([String::new()]) } else { BTreeSet::new() };
     let mut walk = Walk { partial, invalid_paths: tainted, findings: BoundedFindings::default() };
@@ -52,7 +52,7 @@ pub(super) fn join(path: &str, key: &str) -> String {
 
 impl Walk {
     /// Returns false once more values are invalid than are reported. The rest is then skipped, and no later check runs.
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         let is_done = self.findings.is_full(Severity::Error) || self.invalid_paths.len() > INVALID_PATHS_MAX;
         if is_done {
             self.invalid_paths.insert(String::new());
@@ -70,20 +70,21 @@ impl Walk {
             }
             (Value::Map(entries), Schema::Map(inner)) => {
                 let one = |entry: &Entry| {
-                    self.goes_on().then(|| (entry.key.clone(), self.visit(&entry.node, inner, &join(path, &entry.key))))
+                    self.should_continue()
+                        .then(|| (entry.key.clone(), self.visit(&entry.node, inner, &join(path, &entry.key))))
                 };
                 return Json::Object(entries.iter().map_while(one).collect());
             }
             (Value::List(items), Schema::List(inner)) => {
                 let one = |(at, item): (usize, &Node)| {
-                    self.goes_on().then(|| self.visit(item, inner, &join(path, &at.to_string())))
+                    self.should_continue().then(|| self.visit(item, inner, &join(path, &at.to_string())))
                 };
                 return Json::Array(items.iter().enumerate().map_while(one).collect());
             }
             (
                 Value::Scalar(scalar),
                 Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool,
-            ) => match checker(scalar, shape, &safe_key(path)) {
+            ) => match validate_scalar(scalar, shape, &safe_key(path)) {
                 Ok(json) => return json,
                 Err(wrong) => self.findings.push(Finding { path: path.to_owned(), place: Some(node.place), ..*wrong }),
             },
@@ -107,7 +108,7 @@ impl Walk {
                 Some(field) => {
                     map.insert(entry.key.clone(), self.visit(&entry.node, &field.shape, &at));
                 }
-                None if !self.goes_on() => {}
+                None if !self.should_continue() => {}
                 None => {
                     let near = nearest(&entry.key, fields.keys().map(String::as_str));
                     // The key that was probably meant gets no second finding.
@@ -143,14 +144,14 @@ impl Walk {
             map.insert(keys[0].clone(), self.placeholder(&Schema::Text(Form::Path), &join(path, &keys[0])));
         }
         for extra in given.iter().skip(1) {
-            let message = format!("`{}` and `{}` exclude each other", given[0].key, extra.key);
+            let message = format!("`{}` and `{}` are mutually exclusive", given[0].key, extra.key);
             let finding = Finding::error(join(path, &extra.key), Some(extra.key_place), message);
-            self.findings.push(finding.help("keep one of them"));
+            self.findings.push(finding.help("remove one of them"));
             map.remove(&extra.key);
         }
     }
 
-    /// A value that fits the type, so that the rest can be checked; its path is tainted.
+    /// Returns a value of the right type, so that the rest can be checked, and marks its path as tainted.
     fn placeholder(&mut self, shape: &Schema, path: &str) -> Json {
         self.invalid_paths.insert(path.to_owned());
         match shape {
@@ -179,11 +180,11 @@ impl Walk {
     }
 }
 
-/// One scalar against its shape. The finding has neither path nor place yet.
-fn checker(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Finding>> {
+/// Validates one scalar against its shape. The caller adds the path and position to the finding.
+fn validate_scalar(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Finding>> {
     let wrong = |message: String| Finding::error("", None, message);
     let text = scalar.text.as_str();
-    let must = |what: &str| wrong(format!("`{path}` must be {what}, not {}", quote(scalar, shape)));
+    let mismatch = |what: &str| wrong(format!("`{path}` must be {what}, not {}", quote(scalar, shape)));
     match shape {
         Schema::Text(form) => validate_text(scalar, *form, path),
         Schema::Enum(words) if words.iter().any(|word| word == text) => Ok(Json::from(text)),
@@ -191,17 +192,17 @@ fn checker(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Find
             let near = nearest(text, words.iter().map(String::as_str));
             // A word that resembles no known one may be a token that was meant for `auth`.
             if near.is_none() && path.ends_with("auth") {
-                return refused(wrong(format!("`{path}` must be {}, or a map with a credential", shape.describe())));
+                return invalid(wrong(format!("`{path}` must be {}, or a map with a credential", shape.describe())));
             }
-            refused(must(&shape.describe()).hint(near.map(|word| format!("did you mean `{word}`?"))))
+            invalid(mismatch(&shape.describe()).hint(near.map(|word| format!("did you mean `{word}`?"))))
         }
         Schema::Integer(max) => match text.parse::<u64>() {
             Ok(number) if number <= *max && (text == "0" || !text.starts_with(['0', '+'])) => Ok(Json::from(number)),
-            _ => refused(must(&shape.describe())),
+            _ => invalid(mismatch(&shape.describe())),
         },
         Schema::Number => match text.parse() {
             Ok(number @ 0.0..=f64::MAX) => Ok(Json::from(number)),
-            _ => refused(must(&shape.describe())),
+            _ => invalid(mismatch(&shape.describe())),
         },
         Schema::Bool => match text {
             "true" => Ok(Json::Bool(true)),
@@ -212,29 +213,29 @@ fn checker(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Find
                     "no" | "off" | "false" | "0" => Some("did you mean `false`?".to_owned()),
                     _ => None,
                 };
-                refused(must(&shape.describe()).hint(near))
+                invalid(mismatch(&shape.describe()).hint(near))
             }
         },
-        _ => refused(must(&shape.describe())),
+        _ => invalid(mismatch(&shape.describe())),
     }
 }
 
 fn validate_text(scalar: &Scalar, form: Form, path: &str) -> Result<Json, Box<Finding>> {
     let text = scalar.text.as_str();
     let shape = Schema::Text(form);
-    let must =
+    let mismatch =
         || Finding::error("", None, format!("`{path}` must be {}, not {}", form.describe(), quote(scalar, &shape)));
     let quantity = |result: Result<(), NotAQuantity>, near: Option<String>| match result {
         Ok(()) => Ok(Json::from(text)),
         Err(NotAQuantity::NoUnit) => {
             let message = format!("`{path}` has no unit: {}", quote(scalar, &shape));
-            refused(Finding::error("", None, message).help(format!("write {}", form.describe())))
+            invalid(Finding::error("", None, message).help(format!("use {}", form.describe())))
         }
         Err(NotAQuantity::TooLarge) => {
-            let message = format!("`{path}` is larger than this program can count: {}", quote(scalar, &shape));
-            refused(Finding::error("", None, message).help("write a smaller number"))
+            let message = format!("`{path}` is too large: {}", quote(scalar, &shape));
+            invalid(Finding::error("", None, message).help("use a smaller number"))
         }
-        Err(NotAQuantity::Malformed) => refused(must().hint(near.map(|near| format!("did you mean `{near}`?")))),
+        Err(NotAQuantity::Malformed) => invalid(mismatch().hint(near.map(|near| format!("did you mean `{near}`?")))),
     };
     let visible = !scalar.expanded;
     match form {
@@ -251,33 +252,33 @@ fn validate_text(scalar: &Scalar, form: Form, path: &str) -> Result<Json, Box<Fi
             Some(_) => Ok(Json::from(text)),
             None => {
                 let near = model::quantity::near_address(text).filter(|_| visible);
-                refused(must().hint(near.map(|near| format!("did you mean `{near}`?"))))
+                invalid(mismatch().hint(near.map(|near| format!("did you mean `{near}`?"))))
             }
         },
         Form::PathOrEmpty | Form::Free => Ok(Json::from(text)),
         _ if text.is_empty() => {
             let message = format!("`{path}` is empty");
-            refused(Finding::error("", None, message).help(format!("write {}, or remove the key", form.describe())))
+            invalid(Finding::error("", None, message).help(format!("use {}, or remove the key", form.describe())))
         }
         Form::Any | Form::Path | Form::Secret | Form::Url | Form::Endpoint => Ok(Json::from(text)),
     }
 }
 
-/// Boxed, because a finding is large and most scalars are fine.
-fn refused(finding: Finding) -> Result<Json, Box<Finding>> {
+/// Boxes the finding, because it is large and most scalars are valid.
+fn invalid(finding: Finding) -> Result<Json, Box<Finding>> {
     Err(Box::new(finding))
 }
 
-/// The value as a message may show it: never a secret, never what a variable held, never a URL's password or query.
+/// Returns the value as a message may show it. Secrets, values of variables and URLs with credentials are not quoted.
 fn quote(scalar: &Scalar, shape: &Schema) -> String {
     if shape.is_credential() {
-        return "this text".to_owned();
+        return "this value".to_owned();
     }
     if scalar.expanded {
-        return "what the variable holds".to_owned();
+        return "the value of the variable".to_owned();
     }
     if may_hold_credential(&scalar.text) {
-        return "this text".to_owned();
+        return "this value".to_owned();
     }
     let short: String = scalar.text.chars().take(QUOTED_MAX).collect();
     let more = if short.len() < scalar.text.len() { "..." } else { "" };
@@ -292,15 +293,15 @@ fn wrong_kind(node: &Node, shape: &Schema, path: &str) -> Finding {
             Schema::Struct { .. } | Schema::Map(_) => {
                 format!("write `{key}: {{}}` for its defaults, or remove the line; check the indentation below it")
             }
-            _ => format!("write {}, or remove the line", shape.describe()),
+            _ => format!("set it to {}, or remove the line", shape.describe()),
         };
         return Finding::error(path, Some(node.place), format!("{name} has no value")).help(help);
     }
     let found = match &node.value {
         Value::Map(_) => "a map",
         Value::List(_) => "a list",
-        Value::Scalar(_) => "a text",
-        Value::Null | Value::Removed | Value::Unusable => "nothing",
+        Value::Scalar(_) => "a string",
+        Value::Null | Value::Removed | Value::Unusable => "an empty value",
     };
     Finding::error(path, Some(node.place), format!("{name} must be {}, not {found}", shape.describe()))
 }
@@ -325,7 +326,7 @@ fn unknown_key(entry: &Entry, near: Option<&str>, fields: &BTreeMap<String, Fiel
     let elsewhere = || {
         let ends = format!(".{}", entry.key);
         let mut paths: Vec<String> = schema::paths().into_iter().filter(|known| known.ends_with(&ends)).collect();
-        // Of many places for a key, those next to the top level are the likeliest.
+        // If the key is valid at many paths, those just below the top level are the most likely.
         if paths.len() > 2 && path.is_empty() {
             paths.retain(|known| known.matches('.').count() == 1);
         }
@@ -336,7 +337,7 @@ fn unknown_key(entry: &Entry, near: Option<&str>, fields: &BTreeMap<String, Fiel
     let finding =
         Finding::error(full, Some(entry.key_place), format!("unknown key `{}` {place}", safe_key(&entry.key)));
     if word_of(&entry.key).len() < entry.key.len() {
-        return finding.help("write `key: value`, with a colon and a blank between the two");
+        return finding.help("write `key: value`, with a colon and a space after the key");
     }
-    finding.hint(hint).help(format!("known here: {known}"))
+    finding.hint(hint).help(format!("valid keys here: {known}"))
 }

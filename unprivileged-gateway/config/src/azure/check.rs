@@ -1,4 +1,4 @@
-//! Checks of `azuread`. They look only at the text and contact nothing.
+//! Validates `azuread`, without contacting any server.
 
 use super::{AzureAd, AzureIdentity, WorkloadIdentity};
 use crate::check::Checker;
@@ -9,12 +9,16 @@ pub(crate) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {
     let host_at = join(path, "authority_host");
     if let Some(host) = &azure.authority_host {
         token_url(checker, &host_at, host);
-        without_query(checker, &host_at, host);
+        check_no_query(checker, &host_at, host);
     }
     if let Some(scope) = &azure.scope {
         let at = join(path, "scope");
         if scope.contains(char::is_whitespace) {
-            checker.error(&at, format!("`{at}` has more than one scope"), "write one, such as `api://ID/.default`");
+            checker.error(
+                &at,
+                format!("`{at}` has more than one scope"),
+                "use a single scope, such as `api://ID/.default`",
+            );
         } else if !scope.ends_with("/.default") && !matches!(azure.identity, AzureIdentity::Managed(_)) {
             let message = format!("`{at}` does not end in `/.default`, which Microsoft Entra requires of applications");
             checker.error(&at, message, "append `/.default` to the identifier of the resource");
@@ -27,8 +31,8 @@ pub(crate) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {
             workload.tenant_id.iter().for_each(|id| tenant_id(checker, &path, id));
             // These are only warnings, because a configuration is often checked outside of the pod that will use it.
             for (key, variable) in workload.missing() {
-                let message = format!("`{path}` has no `{key}`, and {variable} is not set, so records would wait");
-                checker.warning(&path, message, format!("write `{key}`, or {}", WorkloadIdentity::SETUP_ADVICE));
+                let message = format!("`{path}` has no `{key}`, and {variable} is not set, so no records can be sent");
+                checker.warning(&path, message, format!("set `{key}`, or {}", WorkloadIdentity::SETUP_ADVICE));
             }
         }
         AzureIdentity::Managed(managed) => {
@@ -38,7 +42,7 @@ pub(crate) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {
             }
             if let Some(endpoint) = &managed.endpoint {
                 url(checker, &join(&path, "endpoint"), endpoint);
-                without_query(checker, &join(&path, "endpoint"), endpoint);
+                check_no_query(checker, &join(&path, "endpoint"), endpoint);
             }
         }
         AzureIdentity::ClientSecret(application) => {
@@ -49,9 +53,10 @@ pub(crate) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {
     }
 }
 
-fn without_query(checker: &mut Checker<'_>, at: &str, url: &str) {
+fn check_no_query(checker: &mut Checker<'_>, at: &str, url: &str) {
     if url.contains('?') || url.contains("/oauth2/") {
-        let message = format!("`{at}` has a query or the path of the token endpoint, which is added to it");
+        let message =
+            format!("`{at}` has a query or includes the token endpoint's path, which is appended automatically");
         checker.error(at, message, "write only the scheme, the host and the port");
     }
 }
@@ -72,6 +77,6 @@ fn tenant_id(checker: &mut Checker<'_>, path: &str, id: &str) {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
     if !id.starts_with(|c: char| c.is_ascii_alphanumeric()) || !id.chars().all(is_allowed) {
         let at = join(path, "tenant_id");
-        checker.error(&at, format!("`{at}` cannot be a tenant"), "write the tenant's GUID or its domain name");
+        checker.error(&at, format!("`{at}` is not a valid tenant ID"), "write the tenant's GUID or its domain name");
     }
 }

@@ -1,7 +1,7 @@
 //! Completes each `azuread` from the variables that Azure's libraries read.
 //!
-//! The values become defaults in the tree, so `config print --explain` shows which variable each one came from. A
-//! written key always wins.
+//! The values become defaults in the tree, so `config print --explain` shows which variable each one came from. An
+//! explicit key always takes precedence.
 
 use super::{AzureAd, AzureCloud};
 use crate::yaml_tree::{Entry, Node, Value};
@@ -20,7 +20,7 @@ const APPLICATION: &str = AzureAd::IDENTITY_KEYS[2];
 /// Returns the value of a variable that is set and not empty.
 type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// A value for a key that may not have been written.
+/// A default value that comes from an environment variable.
 pub(crate) struct VariableDefault {
     pub(crate) path: Vec<String>,
     pub(crate) value: String,

@@ -1,8 +1,8 @@
-//! `azuread`: the Azure identity of a destination, with the keys that Prometheus has for it.
+//! Settings of `azuread`, the Azure identity of a destination. The keys are the same as in Prometheus.
 //!
-//! [`defaults`] fills in what the `AZURE_*` variables say while the configuration is loaded, so nothing else reads
+//! [`defaults`] fills in values from the `AZURE_*` variables while the configuration is loaded, so nothing else reads
 //! them. Limitations: an application cannot use a certificate, and a managed identity needs the metadata service of a
-//! virtual machine. App Service and Azure Arc have other protocols.
+//! virtual machine. App Service and Azure Arc use other protocols.
 
 pub(crate) mod check;
 pub(crate) mod defaults;
@@ -22,7 +22,7 @@ const METADATA_ENDPOINT: &str = "http://169.254.169.254";
 /// The path at which the workload identity webhook mounts the federated token.
 const FEDERATED_TOKEN_FILE: &str = "/var/run/secrets/azure/tokens/azure-identity-token";
 
-/// An Azure identity, and what its tokens are requested for.
+/// An Azure identity, and the cloud and scope of its tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "AzureAdKeys", into = "AzureAdKeys")]
 pub struct AzureAd {
@@ -42,7 +42,7 @@ pub enum AzureIdentity {
 }
 
 impl AzureAd {
-    /// The keys that select an identity. They exclude each other.
+    /// The keys that select an identity. They are mutually exclusive.
     pub(crate) const IDENTITY_KEYS: [&str; 3] = ["workload_identity", "managed_identity", "oauth"];
 
     fn cloud(&self) -> AzureCloud {
@@ -111,24 +111,25 @@ impl AzureCloud {
     }
 }
 
-/// The identity of a pod, which exchanges the token of its service account for one of Microsoft Entra.
+/// The identity of a pod, which exchanges its service account token for a Microsoft Entra token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WorkloadIdentity {
-    /// Client ID of the managed identity or application. Default: `AZURE_CLIENT_ID`.
+    /// The client ID of the managed identity or application. Defaults to `AZURE_CLIENT_ID`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
-    /// ID of its tenant. Default: `AZURE_TENANT_ID`.
+    /// The ID of the identity's tenant. Defaults to `AZURE_TENANT_ID`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant_id: Option<String>,
-    /// File with the federated token, read again for each token. `AZURE_FEDERATED_TOKEN_FILE` replaces the default.
+    /// The file that contains the federated token. It is read for each token request. If `AZURE_FEDERATED_TOKEN_FILE`
+    /// is set, it replaces the default.
     #[serde(default = "federated_token_file")]
     #[schemars(with = "PathText", extend("default" = FEDERATED_TOKEN_FILE))]
     pub token_file_path: PathBuf,
 }
 
 impl WorkloadIdentity {
-    /// The advice for a pod that the webhook has not given its variables and its token.
+    /// The help text for a pod into which the webhook has not injected the variables and the token.
     pub const SETUP_ADVICE: &str = "give the pod the label `azure.workload.identity/use: \"true\"` and its service \
         account the annotation `azure.workload.identity/client-id`, then restart the pod";
 
@@ -148,12 +149,12 @@ fn federated_token_file() -> PathBuf {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ManagedIdentity {
-    /// Client ID of a user-assigned identity. Absent or empty: the system-assigned identity.
+    /// The client ID of a user-assigned identity. If not set or empty, the system-assigned identity is used.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(with = "crate::unit::FreeText")]
     pub client_id: String,
-    /// URL of the metadata service, which is never reached through a proxy. Default:
-    /// `AZURE_POD_IDENTITY_AUTHORITY_HOST`, else Azure's link-local address.
+    /// The URL of the metadata service, which is never reached through a proxy. Defaults to
+    /// `AZURE_POD_IDENTITY_AUTHORITY_HOST`, or else to Azure's link-local address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "url"))]
     pub endpoint: Option<String>,
@@ -173,14 +174,14 @@ pub struct AzureApplication {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "AzureApplication")]
 struct ApplicationKeys {
-    /// Client ID of the application.
+    /// The client ID of the application.
     client_id: String,
-    /// ID or domain name of its tenant.
+    /// The ID or domain name of the application's tenant.
     tenant_id: String,
-    /// Value of the client secret; better kept in `client_secret_file`.
+    /// The value of the client secret. Prefer `client_secret_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     client_secret: Option<Secret>,
-    /// File with the value of the client secret, read again for each token.
+    /// The file that contains the value of the client secret. It is read for each token request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     client_secret_file: Option<PathBuf>,
@@ -205,32 +206,33 @@ impl From<AzureApplication> for ApplicationKeys {
     }
 }
 
-/// An Azure identity. Without `workload_identity`, `managed_identity` or `oauth`, the `AZURE_*` variables choose one.
+/// An Azure identity. Without `workload_identity`, `managed_identity` or `oauth`, the `AZURE_*` variables select one.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct AzureAdKeys {
-    /// Uses the identity of this pod. `{}` takes everything from the variables that AKS sets.
+    /// Authenticate with the identity of this pod. With `{}`, all values come from the variables that AKS sets.
     #[serde(skip_serializing_if = "Option::is_none")]
     workload_identity: Option<WorkloadIdentity>,
-    /// Uses an identity of this virtual machine. `{}` is the system-assigned one.
+    /// Authenticate with an identity of this virtual machine. `{}` selects the system-assigned identity.
     #[serde(skip_serializing_if = "Option::is_none")]
     managed_identity: Option<ManagedIdentity>,
-    /// Uses an application with a client secret.
+    /// Authenticate as an application with a client secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<ApplicationKeys>")]
     oauth: Option<AzureApplication>,
-    /// The cloud, which decides the login host and the default scope. Default: that of `authority_host`, else
-    /// `AzurePublic`.
+    /// The Azure cloud, which determines the login host and the default scope. Defaults to the cloud of
+    /// `authority_host`, or else to `AzurePublic`.
     #[serde(skip_serializing_if = "Option::is_none")]
     cloud: Option<AzureCloud>,
-    /// The scope of the tokens, such as `api://ID/.default`. Default: Azure Monitor in that cloud.
+    /// The scope of the tokens, such as `api://ID/.default`. Defaults to Azure Monitor in the selected cloud.
     #[serde(skip_serializing_if = "Option::is_none")]
     scope: Option<String>,
-    /// URL of the login host. Default: `AZURE_AUTHORITY_HOST`, else that of the cloud.
+    /// The URL of the login host. Defaults to `AZURE_AUTHORITY_HOST`, or else to the login host of the cloud.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "url"))]
     authority_host: Option<String>,
-    /// Certificates for the login host. Absent: the system's CAs are trusted, whatever the destination's `tls` says.
+    /// TLS settings for the login host. If not set, the system's CAs are trusted, regardless of the destination's
+    /// `tls`.
     #[serde(skip_serializing_if = "Option::is_none")]
     tls: Option<ClientTls>,
 }

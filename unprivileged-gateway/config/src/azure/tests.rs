@@ -56,13 +56,14 @@ fn the_variables_of_the_webhook_are_defaults() {
     let private = azure("cloud: AzurePublic, workload_identity: { tenant_id: t }", &[("AZURE_AUTHORITY_HOST", "own")]);
     assert_eq!(private.token_url(), "https://own/t/oauth2/v2.0/token");
 
-    let rows = load("azuread: { workload_identity: {} }", &WEBHOOK).expect("valid").explain();
+    let rows = load("azuread: { workload_identity: {} }", &WEBHOOK).expect("the configuration should load").explain();
     assert!(rows.iter().any(|row| row.value == ID && row.place == "AZURE_CLIENT_ID"), "{rows:?}");
 }
 
 #[test]
 fn a_pod_without_the_variables_gets_a_warning() {
-    let findings = load("azuread: { workload_identity: {} }", &[]).expect("valid").findings.to_string();
+    let findings =
+        load("azuread: { workload_identity: {} }", &[]).expect("the configuration should load").findings.to_string();
     assert!(
         findings.contains("AZURE_TENANT_ID is not set") && findings.contains("workload.identity/use"),
         "{findings}"
@@ -89,19 +90,19 @@ fn without_an_identity_the_variables_choose_one() {
 
     let with_secret = [&WEBHOOK[..], &[("AZURE_CLIENT_SECRET", "hunter2-secret")]].concat();
     assert!(matches!(azure("", &with_secret).identity, AzureIdentity::ClientSecret(_)));
-    let loaded = load("azuread: {}", &with_secret).expect("valid");
+    let loaded = load("azuread: {}", &with_secret).expect("the configuration should load");
     let shown = format!("{}{}{}", loaded.yaml(), loaded.explained_text(), loaded.findings);
     assert!(!shown.contains("hunter2"), "{shown}");
     assert_eq!(loaded.config.secret_mask().apply("a hunter2-secret"), "a (secret)");
 }
 
 #[test]
-fn mistakes_are_named_without_showing_a_secret() {
+fn errors_are_reported_without_showing_a_secret() {
     let application = |keys: &str| format!("azuread: {{ oauth: {{ client_secret: hunter2, {keys} }} }}");
     for (keys, expected) in [
-        ("bearer: hunter2, azuread: {}".to_owned(), "`bearer` and `azuread` exclude each other"),
-        ("azuread: {}, headers: { Authorization: hunter2 }".to_owned(), "own credentials exclude each other"),
-        ("azuread: { managed_identity: {}, workload_identity: {} }".to_owned(), "exclude each other"),
+        ("bearer: hunter2, azuread: {}".to_owned(), "`bearer` and `azuread` are mutually exclusive"),
+        ("azuread: {}, headers: { Authorization: hunter2 }".to_owned(), "own credentials are mutually exclusive"),
+        ("azuread: { managed_identity: {}, workload_identity: {} }".to_owned(), "are mutually exclusive"),
         ("azuread: { managed_identity: { client_id: my-identity } }".to_owned(), "client_id` is not a GUID"),
         ("azuread: { managed_identity: { endpoint: 'http://a/?k=hunter2' } }".to_owned(), "has a query"),
         ("azuread: { cloud: Azure }".to_owned(), "AzurePublic"),
@@ -109,7 +110,7 @@ fn mistakes_are_named_without_showing_a_secret() {
         ("azuread: { tls: { cert_file: /a } }".to_owned(), "one of `cert_file` and `key_file`"),
         ("azuread: { client_secret: hunter2 }".to_owned(), "client_secret"),
         ("azuread: hunter2".to_owned(), "a map"),
-        (application(&format!("client_id: {ID}, tenant_id: ../x")), "tenant_id` cannot be a tenant"),
+        (application(&format!("client_id: {ID}, tenant_id: ../x")), "tenant_id` is not a valid tenant ID"),
         (application(&format!("client_id: {ID}")), "tenant_id"),
         (format!("azuread: {{ oauth: {{ client_id: {ID}, tenant_id: t }} }}"), "needs one of client_secret_file"),
     ] {

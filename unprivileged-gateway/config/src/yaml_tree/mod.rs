@@ -21,22 +21,22 @@ pub(super) struct Node {
 pub(super) enum Value {
     /// `~`, or no text at all, which is usually a mistake of indentation.
     Null,
-    /// `null`, unquoted: removes its key.
+    /// An unquoted `null`, which removes its key.
     Removed,
-    /// Already has a finding; report no more.
+    /// A value that already has a finding, and gets no further ones.
     Unusable,
     Scalar(Scalar),
     Map(Vec<Entry>),
     List(Vec<Node>),
 }
 
-/// A text and how it was written.
+/// The text of a scalar, and its YAML style.
 #[derive(Clone, Debug)]
 pub(super) struct Scalar {
     pub(super) text: String,
-    /// Written without quotes: `${NAME}` is expanded here and only here.
+    /// Whether it is unquoted. `${NAME}` is expanded only in unquoted scalars.
     pub(super) plain: bool,
-    /// Holds text from the environment, which messages must not repeat.
+    /// Whether it contains text from the environment, which messages must not quote.
     pub(super) expanded: bool,
 }
 
@@ -60,7 +60,8 @@ impl Node {
         }
     }
 
-    /// One step down a path: the child, the place of its key, and what remains. Keys may hold dots themselves, so the longest wins.
+    /// Takes one step down a path, and returns the child, the position of its key and the remaining path. Keys may
+    /// contain dots, so the longest matching key is used.
     fn step<'a>(&self, path: &'a str) -> Option<(&Node, Place, &'a str)> {
         let rest_after = |key: &str| match path.strip_prefix(key)? {
             "" => Some(""),
@@ -81,7 +82,8 @@ impl Node {
         }
     }
 
-    /// The place of a path's value, or of the deepest key on the way to it (`false`); None if not even its first key is there.
+    /// Returns the position of a path's value with `true`, or else that of the deepest existing key with `false`.
+    /// Returns `None` if even the first key is missing.
     pub(super) fn nearest(&self, path: &str) -> Option<(Place, bool)> {
         let (mut node, mut place, mut rest) = (self, None, path);
         while !rest.is_empty() {
@@ -106,7 +108,7 @@ impl Node {
         }
     }
 
-    /// True if a variable went into the text at a path.
+    /// Returns whether the text at a path contains the value of a variable.
     pub(super) fn is_expanded(&self, path: &str) -> bool {
         let (mut node, mut rest) = (self, path);
         while !rest.is_empty() {
@@ -118,7 +120,7 @@ impl Node {
         matches!(&node.value, Value::Scalar(scalar) if scalar.expanded)
     }
 
-    /// Puts a value at a path unless something is there already, making maps on the way.
+    /// Inserts a value at a path unless one exists, and creates the missing maps.
     pub(super) fn put_if_absent(&mut self, path: &[&str], value: Node) {
         let (Value::Map(entries), Some((key, rest))) = (&mut self.value, path.split_first()) else { return };
         let at = match entries.iter().position(|entry| entry.key == *key) {
@@ -135,7 +137,7 @@ impl Node {
     }
 }
 
-/// Merges the layers, of which later ones win: maps merge key by key, and everything else replaces what came before.
+/// Merges the layers in order. Maps are merged key by key, and any other value replaces the earlier one.
 pub(super) fn merge(mut layers: Vec<Node>) -> Option<Node> {
     let maps = layers.iter().rev().take_while(|node| matches!(node.value, Value::Map(_))).count();
     if maps <= 1 {
@@ -227,7 +229,9 @@ mod tests {
 
     #[test]
     fn merge_keys_fill_in_what_a_map_lacks() {
-        let node = tree("a: &a { x: 1, y: 1 }\nb: &b { y: 2, z: 2 }\nc: { <<: [*a, *b], x: 3 }\n").0.expect("YAML");
+        let node = tree("a: &a { x: 1, y: 1 }\nb: &b { y: 2, z: 2 }\nc: { <<: [*a, *b], x: 3 }\n")
+            .0
+            .expect("the text should be valid YAML");
         let lines = ["c.x", "c.y", "c.z"].map(|path| node.nearest(path).map(|(place, _)| place.line));
         assert_eq!(lines, [Some(3), Some(1), Some(2)]);
     }

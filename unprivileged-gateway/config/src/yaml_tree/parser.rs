@@ -10,10 +10,11 @@ use crate::source::Place;
 use granit_parser::{Event, Options, Parser, ScalarStyle, Span};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most nodes of one document, each use of an alias counted; far above any real file, far below a YAML bomb.
+/// The maximum number of nodes in a document, counting each use of an alias. It is far above any real file, and far
+/// below a YAML bomb.
 const NODES_MAX: usize = 100_000;
 
-/// Deepest nesting; the configuration needs 6.
+/// The maximum nesting depth, which is several times what the configuration needs.
 const DEPTH_MAX: usize = 32;
 
 /// The maximum length of a key, which is repeated in the path of every value below it. YAML itself allows no more
@@ -35,9 +36,9 @@ pub(crate) fn parse(text: &str, source: usize, size: &mut SizeLimit, findings: &
     Some(Node { place: node.place, value })
 }
 
-/// Parses one value; an empty text is no value.
+/// Parses one value. An empty text gives [`Value::Null`].
 ///
-/// Findings: a syntax error, a repeated key, a second document, an invalid key.
+/// It reports syntax errors, duplicate keys, invalid keys and a second document.
 pub(crate) fn parse_value(
     text: &str,
     source: usize,
@@ -62,7 +63,7 @@ pub(crate) fn parse_value(
     for event in parser {
         match event {
             Ok((event, span)) => {
-                if !builder.take(event, &span) {
+                if !builder.handle(event, &span) {
                     return None;
                 }
             }
@@ -83,15 +84,15 @@ fn syntax_error(text: &str, place: Place, info: &str) -> Finding {
     let help = if line.contains('\t') {
         "indent with spaces; YAML forbids tabs"
     } else if line.contains("${") && line.contains('{') {
-        "inside { } and [ ] a ${NAME} is not allowed; write this part in block style, one key a line"
+        "${NAME} is not allowed inside { } and [ ]; write this part in block style, with one key per line"
     } else {
-        "check quotes, brackets and indentation here and on the line above; nothing after it was read"
+        "check quotes, brackets and indentation here and on the line above; the rest of the file was not checked"
     };
     Finding::error("", Some(place), format!("this is not valid YAML: {info}")).help(help)
 }
 
 /// A collection that is still open.
-enum Open {
+enum OpenCollection {
     /// `lines` holds the line of the first occurrence of each key.
     Map {
         place: Place,
@@ -111,7 +112,7 @@ struct Builder<'a> {
     source: usize,
     size: &'a mut SizeLimit,
     findings: &'a mut Vec<Finding>,
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     anchors: BTreeMap<usize, Node>,
     root: Option<Node>,
     nodes: usize,
@@ -136,8 +137,8 @@ impl Builder<'_> {
         Place { source: self.source, line, column, end_line: line, end_column: column + 1 }
     }
 
-    /// False: stop reading, a finding gives the reason.
-    fn take(&mut self, event: Event<'_>, span: &Span) -> bool {
+    /// Handles one event. Returns false if parsing must stop, in which case a finding gives the reason.
+    fn handle(&mut self, event: Event<'_>, span: &Span) -> bool {
         let place = self.place(span);
         match event {
             Event::DocumentStart(..) => return self.document(place),
@@ -161,13 +162,19 @@ impl Builder<'_> {
                 if tag.is_some() {
                     self.refuse_tag(place);
                 }
-                self.open.push(Open::Map { place, entries: Vec::new(), lines: BTreeMap::new(), key: None, anchor });
+                self.open.push(OpenCollection::Map {
+                    place,
+                    entries: Vec::new(),
+                    lines: BTreeMap::new(),
+                    key: None,
+                    anchor,
+                });
             }
             Event::SequenceStart(_, anchor, tag) => {
                 if tag.is_some() {
                     self.refuse_tag(place);
                 }
-                self.open.push(Open::List { place, items: Vec::new(), anchor });
+                self.open.push(OpenCollection::List { place, items: Vec::new(), anchor });
             }
             Event::MappingEnd | Event::SequenceEnd => return self.close(place),
             Event::Alias(anchor) => return self.alias(anchor, place),
@@ -180,20 +187,20 @@ impl Builder<'_> {
         self.documents += 1;
         if self.documents > 1 {
             let finding = Finding::error("", Some(place), "a second YAML document begins here");
-            self.findings.push(finding.help("keep one document a file; give several files with -c"));
+            self.findings.push(finding.help("use one document per file, and pass several files with -c"));
         }
         self.documents <= 1
     }
 
     fn refuse_tag(&mut self, place: Place) {
-        let finding = Finding::error("", Some(place), "YAML tags have no meaning here");
+        let finding = Finding::error("", Some(place), "YAML tags are not supported");
         self.findings.push(finding.help("remove the `!...` before the value"));
     }
 
     fn alias(&mut self, anchor: usize, place: Place) -> bool {
         let Some(node) = self.anchors.get(&anchor) else {
             let finding = Finding::error("", Some(place), "this alias is inside the value it refers to");
-            self.findings.push(finding.help("write the value out"));
+            self.findings.push(finding.help("replace the alias with an explicit value"));
             return false;
         };
         self.nodes += count(node);
@@ -206,10 +213,10 @@ impl Builder<'_> {
     fn close(&mut self, end: Place) -> bool {
         let finish = |place: Place| Place { end_line: end.end_line, end_column: end.end_column, ..place };
         match self.open.pop() {
-            Some(Open::Map { place, entries, anchor, .. }) => {
+            Some(OpenCollection::Map { place, entries, anchor, .. }) => {
                 self.finish(Node { place: finish(place), value: Value::Map(with_merged(entries)) }, anchor)
             }
-            Some(Open::List { place, items, anchor }) => {
+            Some(OpenCollection::List { place, items, anchor }) => {
                 self.finish(Node { place: finish(place), value: Value::List(items) }, anchor)
             }
             None => true,
@@ -220,7 +227,7 @@ impl Builder<'_> {
         self.nodes += 1;
         if self.nodes > NODES_MAX {
             let finding = Finding::error("", Some(node.place), format!("more than {NODES_MAX} values in one file"));
-            self.findings.push(finding.help("write fewer aliases; a configuration is a page, not a data set"));
+            self.findings.push(finding.help("use fewer aliases, or split the file"));
             return false;
         }
         // An anchor keeps a copy of its value.
@@ -233,17 +240,17 @@ impl Builder<'_> {
         }
         match self.open.last_mut() {
             None => self.root = Some(node),
-            Some(Open::List { items, .. }) => items.push(node),
-            Some(Open::Map { entries, lines, key, .. }) => match key.take() {
+            Some(OpenCollection::List { items, .. }) => items.push(node),
+            Some(OpenCollection::Map { entries, lines, key, .. }) => match key.take() {
                 Some((key, key_place)) => {
                     if let Some(first) = lines.get(&key) {
-                        let message = format!("the key `{}` occurs here for the second time", safe_key(&key));
-                        let help = format!("it is first on line {first}; keep one of the two");
+                        let message = format!("duplicate key `{}`", safe_key(&key));
+                        let help = format!("it is first set on line {first}; remove one of the two");
                         self.findings.push(Finding::error("", Some(key_place), message).help(help));
                     } else {
                         lines.insert(key.clone(), key_place.line);
                     }
-                    // Kept even so: its secrets must be found and hidden.
+                    // A duplicate is kept, because its secrets must be found and hidden.
                     entries.push(Entry { key, key_place, node });
                 }
                 None => match node.value {
@@ -255,7 +262,7 @@ impl Builder<'_> {
                     Value::Scalar(scalar) => *key = Some((scalar.text, node.place)),
                     Value::Null | Value::Removed => *key = Some(("null".to_owned(), node.place)),
                     _ => {
-                        let finding = Finding::error("", Some(node.place), "a key must be a plain word");
+                        let finding = Finding::error("", Some(node.place), "a key must be a string");
                         self.findings.push(finding.help("write `key: value`"));
                         return false;
                     }
@@ -266,8 +273,7 @@ impl Builder<'_> {
     }
 }
 
-/// Resolves `<<: *other` and `<<: [*a, *b]`: their keys count where the map, or an earlier one of them, has none of
-/// that name.
+/// Resolves `<<: *other` and `<<: [*a, *b]`. A merged key applies unless the map or an earlier merged map has it.
 fn with_merged(mut entries: Vec<Entry>) -> Vec<Entry> {
     let Some(at) = entries.iter().position(|entry| entry.key == "<<") else { return entries };
     let map = |node: &Node| if let Value::Map(entries) = &node.value { Some(entries.clone()) } else { None };
@@ -290,7 +296,7 @@ fn count(node: &Node) -> usize {
     }
 }
 
-/// What a copy of the node is charged.
+/// Returns the number of bytes that a copy of the node is charged.
 fn bytes(node: &Node) -> usize {
     NODE_BYTES
         + match &node.value {

@@ -1,19 +1,19 @@
-//! Broken configuration files and what is reported about each.
+//! Checks the errors that are reported for invalid configuration files.
 //!
-//! `NN-name.yaml` is a file with a common mistake, `NN-name.txt` the whole answer. After a deliberate change of wording run with
-//! `BULKHEAD_REGENERATE=1` and read the difference before committing it.
+//! `NN-name.yaml` is a file with a common mistake, and `NN-name.txt` is the expected output. After changing a message,
+//! run with `BULKHEAD_REGENERATE=1` and review the diff.
 
 use config::{FakeEnvironment, Request, load};
 use gateway::cli::{Format, check};
 use std::error::Error;
 use std::path::PathBuf;
 
-/// The value of every secret in the files; no output may hold it.
+/// The value of every secret in the files. No output may contain it.
 const MARKER: &str = "hunter2";
-/// At least so many broken files are kept.
+/// The minimum number of files, so that the test cannot pass without finding any.
 const FILES_MIN: usize = 40;
 
-fn answer(file: PathBuf) -> String {
+fn error_output(file: PathBuf) -> String {
     let variable = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
     let environment = FakeEnvironment {
         variables: [("HOME", "/home/someone"), ("SIZE_WITHOUT_UNIT", "42")].map(variable).into(),
@@ -27,35 +27,40 @@ fn answer(file: PathBuf) -> String {
 }
 
 #[test]
-fn every_broken_file_is_answered_as_stored() -> Result<(), Box<dyn Error>> {
-    // Relative, because the answer names the file as it was given.
-    let folder = PathBuf::from("tests/broken_config");
+fn every_invalid_file_gives_the_expected_errors() -> Result<(), Box<dyn Error>> {
+    // The path is relative, because the output contains it.
+    let dir = PathBuf::from("tests/broken_config");
     let mut files: Vec<PathBuf> =
-        std::fs::read_dir(&folder)?.map(|entry| Ok(entry?.path())).collect::<Result<_, std::io::Error>>()?;
+        std::fs::read_dir(&dir)?.map(|entry| Ok(entry?.path())).collect::<Result<_, std::io::Error>>()?;
     files.retain(|path| path.extension().is_some_and(|end| end == "yaml"));
     files.sort();
-    assert!(files.len() >= FILES_MIN, "only {} broken files", files.len());
-    let mut wrong = Vec::new();
+    assert!(files.len() >= FILES_MIN, "found only {} invalid files", files.len());
+    let mut mismatches = Vec::new();
     for file in files {
-        let answer = answer(file.clone());
-        // Where, with the line and a mark below it.
-        let placed =
-            answer.contains(&format!("  --> {}:", file.display())) && answer.contains("| ") && answer.contains('^');
-        // What to do: a word to write instead, what it should be, or a sentence.
-        let fix = ["= help: ", "did you mean", " must be "].iter().any(|word| answer.contains(word));
-        assert!(placed && fix, "{} is answered without a place or a fix:\n{answer}", file.display());
+        let output = error_output(file.clone());
+        // The output must show the position, the line and a caret.
+        let has_position =
+            output.contains(&format!("  --> {}:", file.display())) && output.contains("| ") && output.contains('^');
+        // It must also suggest a fix: a help text, a correction, or the expected type.
+        let fix = ["= help: ", "did you mean", " must be "].iter().any(|word| output.contains(word));
+        assert!(has_position && fix, "the error for {} has no position or no fix:\n{output}", file.display());
         let request = Request { files: vec![file.clone()], ..Request::default() };
         let exit = check(&request, true, Format::Text, &mut Vec::new(), &mut Vec::new())?;
         assert_eq!(exit as u8, 78, "{}", file.display());
-        assert!(!answer.contains(MARKER), "{} shows a secret:\n{answer}", file.display());
+        assert!(!output.contains(MARKER), "{} shows a secret:\n{output}", file.display());
         let stored = file.with_extension("txt");
         if std::env::var_os("BULKHEAD_REGENERATE").is_some() {
-            std::fs::write(&stored, &answer)?;
+            std::fs::write(&stored, &output)?;
         }
-        if std::fs::read_to_string(&stored).unwrap_or_default() != answer || answer.starts_with("NOT REFUSED") {
-            wrong.push(format!("{}:\n{answer}", file.display()));
+        if std::fs::read_to_string(&stored).unwrap_or_default() != output || output.starts_with("NOT REFUSED") {
+            mismatches.push(format!("{}:\n{output}", file.display()));
         }
     }
-    assert!(wrong.is_empty(), "{} answers differ from what is stored:\n\n{}", wrong.len(), wrong.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "the output for {} files differs from the expected one:\n\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
     Ok(())
 }

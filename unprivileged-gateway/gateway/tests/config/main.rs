@@ -1,7 +1,7 @@
-//! What the configuration promises: layers, variables, merging, secrets, and documents that are current.
+//! Tests of the configuration: layers, variables, merging, secrets, and the generated documentation.
 //!
-//! Files that are derived (`docs/config.schema.json`, the tables of `docs/configuration.md`) are compared with what the types generate; run with
-//! `BULKHEAD_REGENERATE=1` after a change and read the difference.
+//! `docs/config.schema.json` and the tables of `docs/configuration*.md` are generated from the types. After a change,
+//! run with `BULKHEAD_REGENERATE=1` and review the diff.
 
 mod messages;
 mod reference;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 type Test = Result<(), Box<dyn Error>>;
 
-/// The value of every secret below; no output may hold it.
+/// The value of every secret below. No output may contain it.
 const MARKER: &str = "hunter2";
 
 fn environment() -> FakeEnvironment {
@@ -37,10 +37,10 @@ fn set(text: &str) -> Override {
 
 /// Loads files with these contents, in this order.
 fn load_texts(texts: &[&str], overrides: Vec<Override>) -> Result<Loaded, Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let mut files = Vec::new();
     for (at, text) in texts.iter().enumerate() {
-        files.push(folder.path().join(format!("{at}.yaml")));
+        files.push(dir.path().join(format!("{at}.yaml")));
         std::fs::write(&files[at], text)?;
     }
     Ok(load(&Request { files, overrides, ..Request::default() }, &environment())?)
@@ -75,20 +75,20 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
     assert_eq!((storage.max, storage.commit_window), (8 << 30, Duration::from_millis(20)));
     assert_eq!(memory.budget, 64 << 20);
     assert_eq!(http.listen.to_string(), "127.0.0.1:12345");
-    let otlp = receive.otlp.ok_or("no OTLP")?;
+    let otlp = receive.otlp.ok_or("`receive.otlp` is missing")?;
     let listeners = [otlp.grpc, otlp.http].map(|listener| listener.map(|listener| listener.to_string()));
     assert_eq!(listeners, [Some("127.0.0.1:4317".to_owned()), Some("127.0.0.1:4318".to_owned())]);
     assert!(send.loki.is_empty() && send.otlp.is_empty() && send.pyroscope.is_empty());
     let every = scrape.map(|scrape| [scrape.own, scrape.host].map(|every| every.map(|every| every.interval.as_secs())));
     assert_eq!(every, Some([Some(15), Some(15)]));
-    assert_eq!((probe, logs, profiles), (None, None, None), "nothing here that a probe or a journal could give");
+    assert_eq!((probe, logs, profiles), (None, None, None), "this machine has no probe and no journal");
     assert_eq!((kubernetes, cluster), (None, None), "an API or a cluster that is not configured is not contacted");
     assert_eq!(local_view.map(|view| (view.max, view.window)), Some((64 << 20, Duration::from_secs(900))));
     Ok(())
 }
 
 #[test]
-fn without_a_file_the_probe_and_the_journal_are_used_where_they_are() -> Test {
+fn without_a_file_the_probe_and_the_journal_are_used_if_they_exist() -> Test {
     let mut environment = environment();
     environment.paths.insert("/usr/bin/journalctl".into());
     let of = |environment: &FakeEnvironment| -> Result<Config, Box<dyn Error>> {
@@ -102,11 +102,11 @@ fn without_a_file_the_probe_and_the_journal_are_used_where_they_are() -> Test {
     environment.paths.insert(config::PROBE_SOCKET.into());
     let there = of(&environment)?;
     assert_eq!(there.probe.map(|probe| probe.socket), Some(config::PROBE_SOCKET.into()));
-    let logs = there.logs.ok_or("no logs")?;
+    let logs = there.logs.ok_or("`logs` is missing")?;
     let labels = logs.pods.map(|pods| pods.labels.join(" "));
     assert_eq!(labels.as_deref(), Some("namespace pod container app job stream container_runtime"));
     assert!(logs.journal.is_some_and(|journal| journal.units.is_empty() && journal.directory.is_none()));
-    let cpu = there.profiles.and_then(|profiles| profiles.cpu).ok_or("no profiles")?;
+    let cpu = there.profiles.and_then(|profiles| profiles.cpu).ok_or("`profiles.cpu` is missing")?;
     assert_eq!(cpu.window, Duration::from_secs(15));
     environment.paths.clear();
     environment.variables.insert("BULKHEAD_PROBE_SOCKET".into(), "/run/elsewhere.sock".into());
@@ -117,12 +117,12 @@ fn without_a_file_the_probe_and_the_journal_are_used_where_they_are() -> Test {
 }
 
 #[test]
-fn with_a_file_the_probe_is_expected_only_where_it_is_written() -> Test {
+fn with_a_file_the_probe_is_expected_only_if_it_is_configured() -> Test {
     let mut environment = environment();
     environment.paths.insert(config::PROBE_SOCKET.into());
     environment.variables.insert("BULKHEAD_PROBE_SOCKET".into(), "/run/elsewhere.sock".into());
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("a.yaml");
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("a.yaml");
     let socket = |text: &str| -> Result<Option<PathBuf>, Box<dyn Error>> {
         std::fs::write(&file, format!("{SMALL}{text}"))?;
         let request = Request { files: vec![file.clone()], ..Request::default() };
@@ -138,12 +138,12 @@ fn with_a_file_the_probe_is_expected_only_where_it_is_written() -> Test {
 fn a_collected_signal_without_a_destination_is_reported() -> Test {
     let reported = |text: &str| load_texts(&[text], Vec::new()).map(|loaded| loaded.findings.render());
     let alone = reported("scrape: { self: {}, host: {} }\nlogs: { journal: {} }\n")?;
-    for path in ["`scrape.self` gives series", "`scrape.host` gives series", "`logs.journal` gives logs"] {
+    for path in ["`scrape.self` produces series", "`scrape.host` produces series", "`logs.journal` produces logs"] {
         assert!(alone.contains(path), "{path} is missing from:\n{alone}");
     }
     assert_eq!(reported("scrape: { self: {}, host: {} }\nlogs: { journal: {} }\nlocal_view: {}\n")?, "");
     let probeless = reported("profiles: { cpu: {} }\nlogs: { pods: {}, files: { a: {} } }\nlocal_view: {}\n")?;
-    for path in ["`profiles.cpu` comes from the probe", "`logs.pods` comes", "`logs.files` comes"] {
+    for path in ["`profiles.cpu` requires the probe", "`logs.pods` requires", "`logs.files` requires"] {
         assert!(probeless.contains(path), "{path} is missing from:\n{probeless}");
     }
     let sent = "probe: {}\nprofiles: { cpu: {} }\nsend: { pyroscope: { p: { url: 'http://127.0.0.1:4040' } } }\n";
@@ -152,14 +152,14 @@ fn a_collected_signal_without_a_destination_is_reported() -> Test {
 }
 
 #[test]
-fn with_a_file_the_local_view_is_off_until_it_is_named() -> Test {
+fn with_a_file_the_local_view_is_off_unless_it_is_configured() -> Test {
     assert_eq!(load_texts(&[SMALL], Vec::new())?.config.local_view, None);
     assert!(load_texts(&[SMALL, "local_view: {}"], Vec::new())?.config.local_view.is_some());
     Ok(())
 }
 
 #[test]
-fn the_state_folder_is_systemds_then_xdgs_then_the_homes() -> Test {
+fn storage_path_defaults_to_state_directory_then_xdg_then_home() -> Test {
     let mut environment = environment();
     let path =
         |environment: &FakeEnvironment| load(&Request::default(), environment).map(|loaded| loaded.config.storage.path);
@@ -168,7 +168,7 @@ fn the_state_folder_is_systemds_then_xdgs_then_the_homes() -> Test {
     environment.variables.insert("STATE_DIRECTORY".into(), "/var/lib/bulkhead:/var/lib/other".into());
     assert_eq!(path(&environment)?, Path::new("/var/lib/bulkhead"));
     environment.variables.clear();
-    let refused = path(&environment).err().ok_or("a start without any folder")?;
+    let refused = path(&environment).err().ok_or("loading should fail without a storage directory")?;
     assert!(refused.to_string().contains("--storage"), "{refused}");
     Ok(())
 }
@@ -184,7 +184,11 @@ fn the_name_and_the_budget_come_from_the_machine_by_default() -> Test {
     assert!(loaded.findings.is_empty(), "{}", loaded.findings);
     environment.memory_limit = Some(64 << 20);
     let loaded = load(&Request::default(), &environment)?;
-    assert_eq!(loaded.config.receive.otlp.map(|otlp| otlp.max_request), Some(8 << 20), "half of a small budget");
+    assert_eq!(
+        loaded.config.receive.otlp.map(|otlp| otlp.max_request),
+        Some(8 << 20),
+        "the limit should be half of a small budget"
+    );
     assert_eq!(loaded.findings.warnings(), 1, "{}", loaded.findings);
     environment.memory_limit = Some(1 << 40);
     assert_eq!(load(&Request::default(), &environment)?.config.memory.budget, 64 << 20);
@@ -192,7 +196,7 @@ fn the_name_and_the_budget_come_from_the_machine_by_default() -> Test {
 }
 
 #[test]
-fn a_later_layer_wins_and_every_value_knows_its_layer() -> Test {
+fn a_later_layer_wins_and_every_value_has_its_origin() -> Test {
     let overrides = vec![
         given(Layer::Env, "BULKHEAD_HTTP", OverrideValue::At("http.listen", "127.0.0.1:2".into())),
         given(Layer::Env, "BULKHEAD_STORAGE", OverrideValue::At("storage.path", "/env".into())),
@@ -217,14 +221,15 @@ fn a_later_layer_wins_and_every_value_knows_its_layer() -> Test {
     assert_eq!(row("storage.retain.logs"), Some(("2h", "flag", "--set")));
     assert_eq!(row("storage.commit_window"), Some(("20ms", "default", "")));
     assert_eq!(row("node.name"), Some(("n1", "default", "host name")));
-    let (value, layer, place) = row("storage.max").ok_or("no storage.max")?;
+    let (value, layer, place) = row("storage.max").ok_or("`storage.max` has no row")?;
     assert_eq!((value, layer, place.ends_with("0.yaml:6")), ("1GiB", "file", true), "{place}");
     Ok(())
 }
 
 #[test]
 fn files_merge_by_key_and_their_lists_replace() -> Test {
-    let first = "receive: { otlp: {} }\nhttp: { hosts: [a, b] }\nsend:\n  otlp:\n    x: { endpoint: 'http://x:1', signals: [logs, traces], timeout: 3s }\n";
+    let first = "receive: { otlp: {} }\nhttp: { hosts: [a, b] }\n\
+        send:\n  otlp:\n    x: { endpoint: 'http://x:1', signals: [logs, traces], timeout: 3s }\n";
     let second =
         "http: { hosts: [c] }\nsend:\n  otlp:\n    x: { signals: [traces] }\n    y: { endpoint: 'http://y:1' }\n";
     let config = load_texts(&[first, second], Vec::new())?.config;
@@ -236,35 +241,36 @@ fn files_merge_by_key_and_their_lists_replace() -> Test {
 }
 
 #[test]
-fn a_folder_is_read_in_name_order_and_only_its_yaml_files() -> Test {
-    let folder = tempfile::tempdir()?;
-    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text);
+fn the_yaml_files_of_a_directory_are_read_in_name_order() -> Test {
+    let dir = tempfile::tempdir()?;
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text);
     write("20-late.yaml", "storage: { max: 2GiB }")?;
     write("10-early.yaml", &format!("{SMALL}storage: {{ max: 1GiB }}"))?;
     write("notes.txt", "not: [yaml")?;
     write(".hidden.yaml", "not: [yaml")?;
     write("30-other.yml", "not: [yaml")?;
-    let request = Request { files: vec![folder.path().to_owned()], ..Request::default() };
+    let request = Request { files: vec![dir.path().to_owned()], ..Request::default() };
     let loaded = load(&request, &environment())?;
     assert_eq!(loaded.config.storage.max, 2 << 30);
     assert_eq!(loaded.files.len(), 2);
-    assert!(loaded.findings.render().contains("30-other.yml is not read"), "{}", loaded.findings);
+    assert!(loaded.findings.render().contains("30-other.yml is ignored"), "{}", loaded.findings);
     let empty = tempfile::tempdir()?;
     let request =
         Request { files: vec![empty.path().to_owned(), PathBuf::from("/no/such.yaml")], ..Request::default() };
-    let findings = load(&request, &environment()).err().ok_or("an empty folder was taken")?;
+    let findings = load(&request, &environment()).err().ok_or("an empty directory was accepted")?;
     assert_eq!(findings.errors(), 2, "{findings}");
     Ok(())
 }
 
 #[test]
-fn variables_are_expanded_in_plain_scalars_alone() -> Test {
-    let text = "receive: { otlp: {} }\nlocal_view: {}\nstorage:\n  max: ${SIZE}\n  path: ${NONE:-/d}/${EMPTY:-e}\nnode:\n  name: \"${SIZE}\"\n";
+fn variables_are_expanded_only_in_plain_scalars() -> Test {
+    let text = "receive: { otlp: {} }\nlocal_view: {}\nstorage:\n  max: ${SIZE}\n  path: ${NONE:-/d}/${EMPTY:-e}\n\
+        node:\n  name: \"${SIZE}\"\n";
     let loaded = load_texts(&[text], Vec::new())?;
     assert_eq!(loaded.config.storage.max, 2 << 30);
     assert_eq!(loaded.config.storage.path, Path::new("/d/e"));
     assert_eq!(loaded.config.node.name, "${SIZE}");
-    assert!(loaded.findings.render().contains("between quotes"), "{}", loaded.findings);
+    assert!(loaded.findings.render().contains("inside quotes"), "{}", loaded.findings);
     Ok(())
 }
 
@@ -272,8 +278,8 @@ fn variables_are_expanded_in_plain_scalars_alone() -> Test {
 fn a_variable_cannot_add_structure() -> Test {
     let mut environment = environment();
     environment.variables.insert("EVIL".into(), "x\nhttp: { listen: 0.0.0.0:1, auth: none }".into());
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("a.yaml");
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("a.yaml");
     std::fs::write(&file, "receive: { otlp: {} }\nlocal_view: {}\nnode:\n  name: ${EVIL}\n")?;
     let loaded = load(&Request { files: vec![file], ..Request::default() }, &environment)?;
     assert_eq!(loaded.config.http.listen.to_string(), "127.0.0.1:12345");
@@ -283,7 +289,8 @@ fn a_variable_cannot_add_structure() -> Test {
 #[test]
 fn one_named_otlp_listener_leaves_the_other_closed() -> Test {
     let listeners = |text: &str, overrides| -> Result<(bool, bool), Box<dyn Error>> {
-        let otlp = load_texts(&[text, "local_view: {}"], overrides)?.config.receive.otlp.ok_or("no OTLP")?;
+        let otlp =
+            load_texts(&[text, "local_view: {}"], overrides)?.config.receive.otlp.ok_or("`receive.otlp` is missing")?;
         Ok((otlp.grpc.is_some(), otlp.http.is_some()))
     };
     assert_eq!(listeners("receive: { otlp: {} }", Vec::new())?, (true, true));
@@ -295,14 +302,14 @@ fn one_named_otlp_listener_leaves_the_other_closed() -> Test {
 }
 
 #[test]
-fn a_set_that_is_wrong_is_shown_as_it_was_typed() -> Test {
+fn an_invalid_set_flag_is_shown_as_it_was_typed() -> Test {
     let mistakes =
         vec![set("storage.max=8"), set("storage"), set("send.loki.x={ url: 1"), set("htp.listen=127.0.0.1:1")];
     let request = Request { overrides: mistakes, ..Request::default() };
-    let text = load(&request, &environment()).err().ok_or("taken")?.to_string();
+    let text = load(&request, &environment()).err().ok_or("invalid flags were accepted")?.to_string();
     for part in [
         "  --> --set:1:13\n1 | storage.max=8\n  |             ^\n",
-        "--set takes PATH=VALUE",
+        "--set expects PATH=VALUE",
         "not valid YAML",
         "unknown key `htp` at the top level",
         "did you mean `http`?",
@@ -312,7 +319,7 @@ fn a_set_that_is_wrong_is_shown_as_it_was_typed() -> Test {
     Ok(())
 }
 
-/// A configuration with a secret in every place that takes one.
+/// Returns a configuration with a secret in every key that accepts one.
 fn with_secrets() -> String {
     format!(
         "http: {{ listen: 127.0.0.1:1, auth: {{ bearer: {MARKER}-a }} }}
@@ -354,7 +361,7 @@ fn no_secret_appears_in_anything_that_is_shown() -> Test {
         assert!(!text.contains(MARKER), "{text}");
     }
     assert!(shown[1].contains("(secret)") && shown[5].contains("(secret)"));
-    // Set in the file: warned about. Set by a variable: not in the file.
+    // Inline secrets get a warning, but the one from a variable does not.
     assert_eq!(loaded.findings.warnings(), 6, "{}", loaded.findings);
     Ok(())
 }
@@ -375,7 +382,19 @@ fn no_secret_of_a_url_or_parameter_appears_in_an_excerpt() {
         format!("nothing: {{}} # was http://a/?t={MARKER}"),
     ] {
         let shown = load_texts(&[&text], Vec::new()).err().map(|error| error.to_string()).unwrap_or_default();
-        assert!(shown.contains("(secret)") && !shown.contains(MARKER), "from:\n{text}\ncame:\n{shown}");
+        assert!(shown.contains("(secret)") && !shown.contains(MARKER), "input:\n{text}\noutput:\n{shown}");
+    }
+}
+
+#[test]
+fn a_misplaced_duration_or_size_is_not_masked() {
+    for (text, line) in [
+        ("storage: { retain: 1h }", "storage: { retain: 1h }"),
+        ("local_view: { retain: 8GiB }", "local_view: { retain: 8GiB }"),
+        ("http: { auth: { bearer: 1h }, x: y }", "http: { auth: { bearer: (secret) }, x: (secret) }"),
+    ] {
+        let shown = load_texts(&[text], Vec::new()).err().map(|error| error.to_string()).unwrap_or_default();
+        assert!(shown.contains(line), "{shown}");
     }
 }
 
@@ -384,17 +403,17 @@ fn no_secret_appears_whatever_key_is_mistyped() -> Test {
     let good = with_secrets();
     let whole = good.replace("${TOKEN}", MARKER);
     let mut tried = 0;
-    for (at, decoded) in whole.char_indices() {
-        // Every frame, quote, brace and blank is dropped, doubled and changed in turn.
+    for (at, character) in whole.char_indices() {
+        // Each character is removed, doubled and replaced in turn.
         for replacement in [
             "".to_owned(),
-            format!("{decoded}{decoded}"),
+            format!("{character}{character}"),
             "'".to_owned(),
             "{".to_owned(),
             "\n".to_owned(),
             ":".to_owned(),
         ] {
-            let broken = format!("{}{replacement}{}", &whole[..at], &whole[at + decoded.len_utf8()..]);
+            let broken = format!("{}{replacement}{}", &whole[..at], &whole[at + character.len_utf8()..]);
             // A marker that was itself broken cannot be searched for.
             if broken.matches(MARKER).count() < whole.matches(MARKER).count() {
                 continue;
@@ -404,7 +423,7 @@ fn no_secret_appears_whatever_key_is_mistyped() -> Test {
                 Ok(loaded) => format!("{}{}{:?}", loaded.findings, loaded.yaml(), loaded.config),
                 Err(error) => error.to_string(),
             };
-            assert!(!shown.contains(MARKER), "from:\n{broken}\ncame:\n{shown}");
+            assert!(!shown.contains(MARKER), "input:\n{broken}\noutput:\n{shown}");
         }
     }
     assert!(tried > 1000, "{tried}");
@@ -412,14 +431,14 @@ fn no_secret_appears_whatever_key_is_mistyped() -> Test {
 }
 
 #[test]
-fn a_config_compares_equal_slice_by_slice() -> Test {
+fn a_config_compares_equal_section_by_section() -> Test {
     let (a, b) =
         (load_texts(&[&with_secrets()], Vec::new())?.config, load_texts(&[&with_secrets()], Vec::new())?.config);
     assert_eq!(a, b);
     let changed = load_texts(&[&with_secrets().replace("-c", "-changed")], Vec::new())?.config;
     assert_eq!((&a.http, &a.receive, &a.storage), (&changed.http, &changed.receive, &changed.storage));
     assert_eq!(a.send.loki["more"], changed.send.loki["more"]);
-    assert_ne!(a.send.loki["logs"], changed.send.loki["logs"], "a changed secret is a change");
+    assert_ne!(a.send.loki["logs"], changed.send.loki["logs"], "a changed secret should change the configuration");
     Ok(())
 }
 
@@ -430,25 +449,29 @@ http: { auth: { bearer_file: /run/t }, hosts: [ 'a', 'yes', '012' ] }
 local_view: { window: 90s }
 storage: { retain: { logs: 1h30m, metrics: 2h, profiles: 3h } }
 probe: { socket: /run/p.sock }
-logs: { pods: { labels: [ pod, container_runtime ] }, files: { a: { labels: { job: 'b: c' } } }, journal: { units: [ 'a@*.service' ], directory: /j } }
+logs: { pods: { labels: [ pod, container_runtime ] }, files: { a: { labels: { job: 'b: c' } } }, journal: { units: [ \
+        'a@*.service' ], directory: /j } }
 scrape: { self: { interval: 1s }, host: {} }
 profiles: { cpu: { window: 90s } }
 send:
-  pyroscope: { p: { url: 'http://p:4040', tenant: t, external_labels: { c: d }, limits: { profile: 1MB, label_names: 9 } } }
-  otlp: { x: { endpoint: 'x:1', tls: { ca_file: /ca }, was: w, intake: false, from: oldest, on_remove: discard, protocol: http } }
-  loki: { l: { url: 'http://l/loki/api/v1/push', tls: off, external_labels: { a: 'b: #c', n: '~' }, line: alloy_json, limits: { line: 1MB } } }
+  pyroscope: { p: { url: 'http://p:4040', tenant: t, external_labels: { c: d }, limits: { profile: 1MB, label_names: \
+        9 } } }
+  otlp: { x: { endpoint: 'x:1', tls: { ca_file: /ca }, was: w, intake: false, from: oldest, on_remove: discard, \
+        protocol: http } }
+  loki: { l: { url: 'http://l/loki/api/v1/push', tls: off, external_labels: { a: 'b: #c', n: '~' }, line: alloy_json, \
+        limits: { line: 1MB } } }
 ";
     let once = load_texts(&[text], Vec::new())?;
     let twice = load_texts(&[&once.yaml()], Vec::new())?;
     assert_eq!(once.config, twice.config, "{}", once.yaml());
-    // A second reader of YAML sees the same in it.
+    // Another YAML parser must read the same values.
     let other: Json = serde_saphyr::from_str(&once.yaml())?;
     assert_eq!(other, once.json());
     Ok(())
 }
 
 #[test]
-fn a_second_reader_of_yaml_sees_the_same_configuration() -> Test {
+fn another_yaml_parser_reads_the_same_configuration() -> Test {
     let texts = [SMALL.to_owned(), with_secrets().replace("${TOKEN}", "x"), reference::examples()?.join("\n---\n")];
     for text in texts
         .iter()
@@ -466,14 +489,14 @@ fn a_second_reader_of_yaml_sees_the_same_configuration() -> Test {
 
 #[test]
 fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let write = |name: &str, text: &str| -> Result<Request, Box<dyn Error>> {
-        let file = folder.path().join(name);
+        let file = dir.path().join(name);
         std::fs::write(&file, text)?;
         Ok(Request { files: vec![file], ..Request::default() })
     };
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let storage = format!("storage: {{ path: '{}' }}\n", folder.path().join("wal").display());
+    let storage = format!("storage: {{ path: '{}' }}\n", dir.path().join("wal").display());
     let good = write("good.yaml", &format!("{storage}receive: {{ otlp: {{}} }}\nlocal_view: {{}}\n"))?;
     assert_eq!(cli::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
     assert!(String::from_utf8(out.clone())?.ends_with("good.yaml: fine\n") && err.is_empty());
@@ -493,7 +516,7 @@ fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
         "below-a-file.yaml",
         &format!(
             "storage: {{ path: '{}/x' }}\nreceive: {{ otlp: {{}} }}\nlocal_view: {{}}\n",
-            folder.path().join("good.yaml").display()
+            dir.path().join("good.yaml").display()
         ),
     )?;
     assert_eq!(cli::check(&file, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Storage);
@@ -511,11 +534,11 @@ fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
 }
 
 #[test]
-fn members_of_a_cluster_are_called_after_their_host_and_those_with_a_probe_after_their_node() -> Test {
+fn cluster_members_are_named_after_their_host_unless_they_have_a_probe() -> Test {
     let mut environment = environment();
     environment.variables.insert("K8S_NODE_NAME".to_owned(), "k1".to_owned());
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("gateway.yaml");
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("gateway.yaml");
     for (more, name) in [
         ("", "k1"),
         ("cluster: { listen: '127.0.0.1:7946' }\n", "n1"),
@@ -529,14 +552,15 @@ fn members_of_a_cluster_are_called_after_their_host_and_those_with_a_probe_after
 }
 
 #[test]
-fn credentials_in_the_clear_are_a_warning_unless_they_are_allowed() -> Test {
+fn unencrypted_credentials_are_a_warning_unless_they_are_allowed() -> Test {
     let warnings = |http: bool, otlp: bool| -> Result<usize, Box<dyn Error>> {
         let text = format!(
             "http: {{ listen: '0.0.0.0:12345', auth: {{ bearer_file: /token }}, allow_cleartext: {http} }}\n\
-             receive: {{ otlp: {{ grpc: '0.0.0.0:4317', auth: {{ bearer_file: /token }}, allow_cleartext: {otlp} }} }}\n\
+             receive: {{ otlp: {{ grpc: '0.0.0.0:4317', auth: {{ bearer_file: /token }}, allow_cleartext: {otlp} }} \
+             }}\n\
              local_view: {{}}\n"
         );
-        Ok(load_texts(&[&text], Vec::new())?.findings.to_string().matches("in the clear").count())
+        Ok(load_texts(&[&text], Vec::new())?.findings.to_string().matches("unencrypted").count())
     };
     assert_eq!([warnings(false, false)?, warnings(true, false)?, warnings(true, true)?], [2, 1, 0]);
     Ok(())
@@ -547,6 +571,6 @@ fn pods_cannot_be_joined_without_the_api() -> Test {
     let cluster = "cluster: { listen: '127.0.0.1:7946', join: [ 'kubernetes+telemetry/app=gateway' ] }\n";
     load_texts(&[SMALL, cluster], Vec::new())?;
     let refused = load_texts(&[SMALL, cluster, "kubernetes: { api: 'off' }\n"], Vec::new()).err();
-    assert!(refused.is_some_and(|why| why.to_string().contains("`cluster.join.0` names pods")));
+    assert!(refused.is_some_and(|why| why.to_string().contains("`cluster.join.0` selects pods")));
     Ok(())
 }

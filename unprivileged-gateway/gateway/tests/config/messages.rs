@@ -31,7 +31,7 @@ fn messages(source: &str) -> Vec<String> {
     code.split('"').skip(1).step_by(2).filter(|literal| literal.contains(' ')).map(str::to_owned).collect()
 }
 
-/// Whether `node` has this path. A placeholder of `format!` stands for anything from there on.
+/// Returns whether `node` has this path. A placeholder of `format!` matches any rest of the path.
 fn has_key(schema: &Json, node: &Json, path: &[&str]) -> bool {
     let Some((key, rest)) = path.split_first().filter(|(key, _)| !key.contains('{')) else { return true };
     if let Some(pointer) = node["$ref"].as_str().and_then(|reference| reference.strip_prefix('#')) {
