@@ -1,11 +1,11 @@
-//! Addresses, credentials and certificates, which Alloy, Prometheus and Promtail all write alike.
+//! Converts addresses, credentials and certificates, which have the same keys in Alloy, Prometheus and Promtail.
 
 use crate::conversion::{Conversion, SecretLocation, SourceSection};
 use crate::source::Position;
 use crate::value::{Piece, Setting, Text, Value, looks_secret};
 use crate::yaml_output::{Map, Yaml};
 
-/// The address of a destination. `user:password@` becomes the sibling key `basic`; see [`put_url`].
+/// Writes the address of a destination. `user:password@` becomes the sibling key `basic`; see [`put_url`].
 pub(crate) fn put_address(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some((user, at)) = put_url(conversion, part, name, out, ours) else { return };
     let password = Setting::new("password".to_owned(), String::new(), at, Value::Null);
@@ -33,8 +33,8 @@ fn put_url(
     let is_secret = |pair: &&str| looks_secret(pair.split('=').next().unwrap_or_default());
     let (secret, open): (Vec<&str>, Vec<&str>) = query.split('&').partition(is_secret);
     if !secret.is_empty() {
-        let fix = "put it into a header that is read from a file, if the backend takes that";
-        conversion.lost(part, at, "its URL holds a secret as a parameter, which was not copied", fix);
+        let fix = "send it in a header that is read from a file, if the backend supports that";
+        conversion.lost(part, at, "a secret query parameter of its URL was not copied", fix);
     }
     let scheme = if scheme.is_empty() { String::new() } else { format!("{scheme}://") };
     let query = if open.concat().is_empty() { String::new() } else { format!("?{}", open.join("&")) };
@@ -44,7 +44,7 @@ fn put_url(
     credentials.split_once(':').map(|(user, _)| (unfold(user, &variables), at))
 }
 
-/// An address that cannot have credentials.
+/// Writes an address that cannot have credentials.
 pub(crate) fn put_bare_url(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -57,12 +57,12 @@ pub(crate) fn put_bare_url(
             part,
             at,
             format!("credentials in `{name}` were not copied"),
-            "there is no place for them here",
+            "this setting does not support credentials",
         );
     }
 }
 
-/// First of the private-use characters that represent variables while a text is parsed.
+/// The first of the private-use characters that represent variables while a text is parsed.
 const PLACEHOLDER_FIRST: u32 = 0xf_0000;
 
 fn fold(text: &Text) -> (String, Vec<Piece>) {
@@ -86,7 +86,7 @@ fn unfold(text: &str, variables: &[Piece]) -> Text {
     })
 }
 
-/// `basic`, `bearer` and `oauth2` as all sections of ours write them.
+/// Converts credentials to the keys `basic`, `bearer` and `oauth2`.
 pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) -> Map {
     let mut out = Map::default();
     if let Some(basic) = part.below("basic_auth") {
@@ -101,8 +101,8 @@ pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) 
             conversion.put_secret(authorization, "credentials", &mut out, "bearer");
         } else {
             authorization.body.mark_all_read();
-            let fix = "put the whole value of `Authorization` into a file and name it below `headers`";
-            conversion.lost(part, authorization.at, "its `authorization` is not of the type Bearer", fix);
+            let fix = "store the full `Authorization` value in a file, and refer to it below `headers`";
+            conversion.lost(part, authorization.at, "only the `authorization` type Bearer is converted", fix);
         }
     }
     if let Some(oauth2) = part.below("oauth2") {
@@ -111,7 +111,7 @@ pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) 
     out
 }
 
-/// Client credentials.
+/// Converts OAuth 2.0 client credentials.
 pub(crate) fn oauth2(conversion: &mut Conversion, oauth2: SourceSection<'_>) -> Map {
     let mut inner = Map::default();
     conversion.put_text(oauth2, "client_id", &mut inner, "client_id");
@@ -129,7 +129,7 @@ pub(crate) fn oauth2(conversion: &mut Conversion, oauth2: SourceSection<'_>) -> 
     inner
 }
 
-/// The token of the collector's `bearertokenauth`.
+/// Writes the token of the Collector's `bearertokenauth`.
 pub(crate) fn put_bearer(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     conversion.put_text(part, "filename", out, "bearer_file");
     match out.has("bearer_file") {
@@ -140,8 +140,8 @@ pub(crate) fn put_bearer(conversion: &mut Conversion, part: SourceSection<'_>, o
         conversion.lost(
             part,
             entry.at,
-            "`scheme` is not Bearer",
-            "put the whole header into a file and name it below `headers`",
+            "only the `scheme` Bearer is converted",
+            "store the full header value in a file, and refer to it below `headers`",
         );
     }
 }
@@ -164,8 +164,8 @@ pub(crate) fn tls(conversion: &mut Conversion, part: SourceSection<'_>) -> Map {
                     conversion.lost(
                         part,
                         entry.at,
-                        format!("`{name}` is a variable"),
-                        format!("write it to a file and name that as `{file}`"),
+                        format!("`{name}` comes from a variable, but must be in a file"),
+                        format!("write it to a file, and set `{file}` to its path"),
                     );
                 }
             }
@@ -179,10 +179,10 @@ pub(crate) fn tls(conversion: &mut Conversion, part: SourceSection<'_>) -> Map {
         // Prometheus writes `TLS12`, and the collector `1.2`.
         match version.trim_start_matches("TLS").replace('.', "").as_str() {
             number @ ("10" | "11" | "12" | "13") => out.put(name, Yaml::text(format!("TLS{number}"))),
-            _ => conversion.lost(part, part.at, format!("`{name}` is no version of TLS"), "write TLS12 or TLS13"),
+            _ => conversion.lost(part, part.at, format!("`{name}` is not a valid TLS version"), "use TLS12 or TLS13"),
         }
     }
-    conversion.finish(part, &[("cipher_suites", "are those that are sound today")]);
+    conversion.finish(part, &[("cipher_suites", "is not configurable; secure defaults are used")]);
     out
 }
 
@@ -221,7 +221,9 @@ pub(crate) fn put_proxy(conversion: &mut Conversion, part: SourceSection<'_>, ou
             let password = Setting::new("proxy_password".to_owned(), String::new(), at, Value::Null);
             match user.map(|_| conversion.hidden(part, &password)) {
                 Some(SecretLocation::File(path)) => out.put("proxy_password_file", Yaml::Text(path)),
-                _ => conversion.lost(part, at, "the token in `proxy_url` was not copied", "write it into `proxy`"),
+                _ => {
+                    conversion.lost(part, at, "the token in `proxy_url` was not copied", "add it to the URL in `proxy`")
+                }
             }
         }
     }
@@ -229,7 +231,8 @@ pub(crate) fn put_proxy(conversion: &mut Conversion, part: SourceSection<'_>, ou
     out.put_if_set("no_proxy", no_proxy.map(Yaml::Text));
 }
 
-/// Headers of a destination. `X-Scope-OrgID` is the tenant; every other value may be a secret, and is treated as one.
+/// Writes the headers of a destination. `X-Scope-OrgID` becomes the tenant, and every other value is treated as a
+/// secret.
 pub(crate) fn put_headers(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map) {
     let Some(headers) = part.below(name) else { return };
     for header in &headers.body.0 {
@@ -249,7 +252,7 @@ pub(crate) fn put_headers(conversion: &mut Conversion, part: SourceSection<'_>, 
     }
 }
 
-/// The settings of a destination other than its address, which `out` already holds.
+/// Writes the settings of a destination other than its address, which `out` already holds.
 pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let found = credentials(conversion, part);
     for key in ["basic", "bearer", "bearer_file", "oauth2"] {
@@ -261,13 +264,13 @@ pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'
         put_tls(conversion, certificates, out);
     }
     put_proxy(conversion, part, out);
-    // There a token request does not use the proxy of its destination, whereas here it does by default.
+    // In the old programs a token request does not use the proxy of its destination. In the gateway it does by default.
     let has_own_proxy = part.body.peek("proxy_url").is_some() && out.has("proxy");
     if has_own_proxy && matches!(out.get("oauth2"), Some(Yaml::Map(oauth2)) if !oauth2.has("proxy")) {
         out.at(&["oauth2"]).put("proxy", Yaml::text("off"));
     }
     conversion.put_duration(part, "remote_timeout", out, "timeout");
-    let alike = "is what destinations do anyway";
+    let reason = "is not configurable for destinations";
     for name in ["follow_redirects", "enable_http2"] {
         if let Some(entry) = part.body.peek(name).filter(|entry| entry.value == Value::Bool(true)) {
             entry.mark_used();
@@ -275,14 +278,14 @@ pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'
                 crate::report::ItemStatus::NotNeeded,
                 part.at,
                 part.id,
-                format!("`{name}` {alike}"),
+                format!("`{name}` {reason}"),
                 "",
             );
         }
     }
 }
 
-/// Credentials and certificates for scraped targets.
+/// Writes the credentials and certificates for scrape targets.
 pub(crate) fn put_targets(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let found = credentials(conversion, part);
     for key in ["basic", "bearer", "bearer_file"] {
@@ -301,7 +304,7 @@ pub(crate) fn put_targets(conversion: &mut Conversion, part: SourceSection<'_>, 
     conversion.put_flag(part, "follow_redirects", out, "follow_redirects");
 }
 
-/// Certificates of a listener, as its `tls`. Inline ones have to be written to files: the listener does not open without them.
+/// Writes the `tls` of a listener. Inline certificates have to be moved to files, or the listener does not open.
 pub(crate) fn put_server_tls(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let mut inner = Map::default();
     for name in ["cert", "key", "client_ca"] {
@@ -313,15 +316,15 @@ pub(crate) fn put_server_tls(conversion: &mut Conversion, part: SourceSection<'_
             conversion.lost(
                 part,
                 part.at,
-                format!("its `{name}` is not in a file"),
-                format!("write it to the file that `tls.{key}` names"),
+                format!("its `{name}` is not stored in a file"),
+                format!("write it to the file that `tls.{key}` refers to"),
             );
         }
     }
     let irrelevant = [
-        ("min_version", "is 1.2"),
+        ("min_version", "is always TLS 1.2"),
         ("max_version", "is not limited"),
-        ("cipher_suites", "are those that are sound today"),
+        ("cipher_suites", "is not configurable; secure defaults are used"),
     ];
     conversion.finish(part, &irrelevant);
     out.put("tls", inner);

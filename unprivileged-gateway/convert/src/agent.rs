@@ -8,7 +8,7 @@ use crate::value::Body;
 use crate::yaml_output::Map;
 use crate::{prometheus, promtail, yaml_input};
 
-/// Returns whether a file is one of the static mode.
+/// Returns whether a file is for the static mode.
 pub(crate) fn is_static(file: &Body) -> bool {
     ["metrics", "logs", "traces"]
         .iter()
@@ -18,18 +18,19 @@ pub(crate) fn is_static(file: &Body) -> bool {
 pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     let mut conversion = Conversion::default();
     for (at, input) in files.iter().enumerate() {
-        let body = yaml_input::parse(&input.text, at, yaml_input::of_promtail).map_err(|mistake| vec![mistake])?;
+        let body = yaml_input::parse(&input.text, at, yaml_input::of_promtail).map_err(|error| vec![error])?;
         let part = SourceSection { id: "agent", at: Position { file: at, byte: 0 }, body: &body };
         part.below("metrics").into_iter().for_each(|section| metrics(&mut conversion, section));
         part.below("logs").into_iter().for_each(|section| logs(&mut conversion, section));
         for name in ["traces", "integrations"] {
             if let Some(section) = part.below(name) {
                 section.body.mark_all_read();
-                let fix = "turn the file into Alloy's with `alloy convert --source-format=static`, and convert that";
+                let fix =
+                    "convert the file with `alloy convert --source-format=static` first, and then convert the result";
                 conversion.lost(part, section.at, format!("`{name}` is not converted"), fix);
             }
         }
-        conversion.finish(part, &[("server", "is `http`: port 12345")]);
+        conversion.finish(part, &[("server", "is replaced by `http`, on port 12345")]);
     }
     crate::derived_sections::sections(&mut conversion);
     Ok(conversion)
@@ -56,13 +57,18 @@ fn metrics(conversion: &mut Conversion, part: SourceSection<'_>) {
         prometheus::jobs(conversion, instance, &common);
         if conversion.flag(instance, "host_filter") == Some(true) {
             let fix = "run one clustered gateway, or select pods by `spec.nodeName=${K8S_NODE_NAME}`";
-            conversion.lost(instance, instance.at, "`host_filter`: targets on other nodes are scraped too", fix);
+            conversion.lost(
+                instance,
+                instance.at,
+                "`host_filter` is not supported, so targets on other nodes are also scraped",
+                fix,
+            );
         }
     }
     for (at, destination) in destinations.into_iter().enumerate() {
         prometheus::remote_write(conversion, destination, at, &external);
     }
-    let storage = "is `storage`";
+    let storage = "is replaced by `storage`";
     let irrelevant = ["wal_directory", "wal_cleanup_age", "wal_cleanup_period"].map(|key| (key, storage));
     let of_instances = ["configs.wal_truncate_frequency", "configs.min_wal_time", "configs.max_wal_time"];
     conversion.finish(part, &[irrelevant, of_instances.map(|key| (key, storage))].concat());
@@ -82,10 +88,11 @@ fn logs(conversion: &mut Conversion, part: SourceSection<'_>) {
     }
     instances.iter().for_each(|instance| _ = instance.body.take("name"));
     promtail::instances(conversion, &instances);
-    conversion.finish(part, &[("positions_directory", "is not read: files are read again")]);
+    conversion
+        .finish(part, &[("positions_directory", "is not imported, so log files are read again from the beginning")]);
 }
 
 fn shared_destinations(conversion: &mut Conversion, part: SourceSection<'_>, records: &str) {
-    let what = format!("its instances had destinations of their own, and now every destination gets all {records}");
-    conversion.lost(part, part.at, what, "remove those that are listed twice, or run a gateway for each instance");
+    let what = format!("its instances had separate destinations, but now every destination gets all {records}");
+    conversion.lost(part, part.at, what, "remove duplicate destinations, or run one gateway per instance");
 }

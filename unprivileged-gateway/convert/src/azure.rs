@@ -14,7 +14,11 @@ pub(crate) fn put_azuread(conversion: &mut Conversion, destination: SourceSectio
     if let Some(sdk) = part.below("sdk") {
         from_variables(conversion, sdk);
         if conversion.text(sdk, "tenant_id").is_some_and(|tenant| !tenant.is_empty()) {
-            conversion.changed(sdk, "the tenant is that of AZURE_TENANT_ID, not `sdk.tenant_id`", "set that variable");
+            conversion.changed(
+                sdk,
+                "the tenant comes from AZURE_TENANT_ID instead of `sdk.tenant_id`",
+                "set that variable",
+            );
         }
     } else if !put_identity(conversion, part, "oauth", "token_file_path", &mut azure) {
         return without_identity(conversion, part);
@@ -22,12 +26,8 @@ pub(crate) fn put_azuread(conversion: &mut Conversion, destination: SourceSectio
     conversion.put_text(part, "cloud", &mut azure, "cloud");
     conversion.put_text(part, "scope", &mut azure, "scope");
     if !azure.has("scope") {
-        let what = "Azure Monitor drops samples that are older than 20 minutes, and here a backlog can be older";
-        conversion.changed(
-            part,
-            what,
-            "write `max_age: 19m`, so that fresh samples do not wait behind it (docs/aks.md)",
-        );
+        let what = "Azure Monitor drops samples that are older than 20 minutes, and a backlog can be older than that";
+        conversion.changed(part, what, "set `max_age: 19m`, so that old samples do not delay new ones (docs/aks.md)");
     }
     out.put("azuread", azure);
 }
@@ -48,17 +48,23 @@ pub(crate) fn put_extension(conversion: &mut Conversion, part: SourceSection<'_>
     }
     let scopes = conversion.texts(part, "scopes");
     if scopes.len() > 1 {
-        conversion.lost(part, part.at, "only the first of its `scopes` is requested", "a token is for one resource");
+        conversion.lost(
+            part,
+            part.at,
+            "only the first of its `scopes` is requested",
+            "use one destination for each scope",
+        );
     }
     match scopes.into_iter().next().or_else(|| scope_of_host(out)) {
         Some(scope) => azure.put("scope", Yaml::Text(scope)),
         None => {
-            let what = "its scope was made of the exporter's host, which is a variable; the default is Azure Monitor";
-            conversion.lost(part, part.at, what, "write `azuread.scope`");
+            let what = "its scope was derived from the exporter's host, which is a variable, so it now defaults to \
+                Azure Monitor";
+            conversion.lost(part, part.at, what, "set `azuread.scope`");
         }
     }
     out.put("azuread", azure);
-    conversion.finish(part, &[("server", "is for receivers")]);
+    conversion.finish(part, &[("server", "applies only to receivers")]);
 }
 
 /// The extension requests `https://HOST/.default` if it has no scopes.
@@ -104,19 +110,28 @@ fn put_identity(
 }
 
 fn from_variables(conversion: &mut Conversion, part: SourceSection<'_>) {
-    let what = "the AZURE_* variables choose a client secret, a workload identity or a managed identity, as before; \
-                certificates and the login of the Azure CLI are not tried";
-    conversion.changed(part, what, "give the gateway the same variables, or name the identity (docs/azure.md)");
+    let what = "the AZURE_* variables select a client secret, a workload identity or a managed identity, as before; \
+                certificates and Azure CLI logins are not supported";
+    conversion.changed(
+        part,
+        what,
+        "give the gateway the same variables, or configure the identity explicitly (docs/azure.md)",
+    );
 }
 
 fn certificate(conversion: &mut Conversion, part: SourceSection<'_>) {
     part.body.mark_all_read();
-    let what = "an Azure application cannot sign in with a certificate here, so requests have no token";
-    conversion.lost(part, part.at, what, "write `azuread` with a workload identity or a client secret (docs/azure.md)");
+    let what = "Azure authentication with a certificate is not supported, so requests have no token";
+    conversion.lost(
+        part,
+        part.at,
+        what,
+        "configure `azuread` with a workload identity or a client secret (docs/azure.md)",
+    );
 }
 
 fn without_identity(conversion: &mut Conversion, part: SourceSection<'_>) {
     part.body.mark_all_read();
-    let what = "it names no Azure identity that is known here, so requests have no token";
-    conversion.lost(part, part.at, what, "write `azuread` by hand (docs/azure.md)");
+    let what = "it has no supported Azure identity, so requests have no token";
+    conversion.lost(part, part.at, what, "configure `azuread` manually (docs/azure.md)");
 }

@@ -1,7 +1,7 @@
-//! The values of Grafana's chart `alloy`, rewritten as values of ours (`helm/bulkhead`).
+//! Converts values of Grafana's `alloy` chart to values of our chart (`helm/bulkhead`).
 //!
-//! Alloy's configuration is one text in the values and becomes a structure in ours. Most pod settings keep their names; storage,
-//! cluster, probe and node are left to our chart. Templates in the text must be rendered first.
+//! Alloy's configuration is a single string in the values, and becomes a structure in ours. Most pod settings keep
+//! their names. Storage, cluster, probe and node are left to our chart. Templates in the string must be rendered first.
 
 use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::report::ItemStatus;
@@ -13,14 +13,14 @@ use crate::{alloy, yaml_input};
 /// The Secret whose keys are the files that the report requests.
 const SECRET: &str = "from-alloy";
 
-/// Whether these are values with Alloy's configuration in them.
+/// Returns whether the input is a values file that contains Alloy's configuration.
 pub(crate) fn is_values(inputs: &[Input]) -> bool {
     let [only] = inputs else { return false };
     let is_yaml = only.name.ends_with(".yaml") || only.name.ends_with(".yml");
     is_yaml && yaml_input::parse(&only.text, 0, yaml_input::typed).is_ok_and(|body| content(&body).is_some())
 }
 
-/// The Secret with the keys of our own pods.
+/// The Secret with the cluster key and the token of the web UI.
 const KEYS: &str = "bulkhead-keys";
 
 /// Adds Alloy's configuration as a separate input, padded so that its line numbers are those of the values.
@@ -38,7 +38,7 @@ pub(crate) fn extract_config(inputs: &mut Vec<Input>) {
     inputs.push(Input { name, text });
 }
 
-/// `alloy.configMap.content`, and where it begins.
+/// Returns `alloy.configMap.content` and its position.
 fn content(values: &Body) -> Option<(String, Position)> {
     let entry = values.peek("alloy")?.body()?.peek("configMap")?.body()?.peek("content")?;
     let text = as_text(&entry.value)?.plain()?.to_owned();
@@ -47,50 +47,54 @@ fn content(values: &Body) -> Option<(String, Position)> {
 
 pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     let first = files.iter().next().map_or("", |input| &input.text);
-    let values = yaml_input::parse(first, 0, yaml_input::typed).map_err(|mistake| vec![mistake])?;
+    let values = yaml_input::parse(first, 0, yaml_input::typed).map_err(|error| vec![error])?;
     let start = Position::default();
     let whole = SourceSection { id: "values", at: start, body: &values };
     if files.iter().count() != 2 {
-        let help = "give one file with `alloy.configMap.content`; a ConfigMap that is kept elsewhere is converted with `--from alloy`";
+        let help =
+            "pass one values file with `alloy.configMap.content`, or convert a separate ConfigMap with `--from alloy`";
         return Err(vec![SyntaxError::new(start, "there is no Alloy configuration in these values", help)]);
     }
     let mut conversion = alloy::convert(files, 1, Conversion::in_chart(SECRET))
-        .map_err(|mistakes| mistakes.into_iter().map(hinted).collect::<Vec<_>>())?;
+        .map_err(|errors| errors.into_iter().map(with_template_hint).collect::<Vec<_>>())?;
     let empty = Body::default();
     let section = |name: &str| whole.below(name).unwrap_or(SourceSection { body: &empty, ..whole });
     let (alloy, controller) = (section("alloy"), section("controller"));
     let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
-    let collects = kind == "daemonset";
-    let (ours, other) = if collects { ("collector", "gateway") } else { ("gateway", "collector") };
+    let is_collector = kind == "daemonset";
+    let (ours, other) = if is_collector { ("collector", "gateway") } else { ("gateway", "collector") };
     let mut out = Map::default();
     let config = std::mem::take(&mut conversion.out);
-    if collects {
+    if is_collector {
         out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
     } else {
         size(&mut conversion, controller, &kind, &mut out);
         service(&mut conversion, whole, alloy, &mut out);
         out.put("config", own_config(config, "receive", "otlp", &[]));
     }
-    pods(&mut conversion, whole, alloy, controller, collects, &mut out);
+    pods(&mut conversion, whole, alloy, controller, is_collector, &mut out);
     if conversion.has_secrets() {
         out.put("secrets", Yaml::List(vec![Yaml::text(SECRET)]));
-        let fix =
-            format!("make it of the files below: `kubectl create secret generic {SECRET} --from-file=NAME=PATH ...`");
-        conversion.changed(whole, format!("secrets are keys of the Secret `{SECRET}`"), fix);
+        let fix = format!(
+            "create it from the files below with `kubectl create secret generic {SECRET} --from-file=NAME=PATH ...`"
+        );
+        conversion.changed(whole, format!("secrets are read from the keys of the Secret `{SECRET}`"), fix);
     }
     conversion.out.put(ours, out);
     conversion.out.at(&[other]).put("enabled", Yaml::word(false));
-    conversion.out.note(other, "the other half of the chart; convert the values of the other release for it");
+    conversion
+        .out
+        .note(other, "the chart's other workload; convert the values of your other Alloy release to configure it");
     rest(&mut conversion, whole, alloy, controller);
     Ok(conversion)
 }
 
-fn hinted(mistake: SyntaxError) -> SyntaxError {
-    let help = format!("{}; if this is a template of Helm, render it first", mistake.help);
-    SyntaxError { help, ..mistake }
+fn with_template_hint(error: SyntaxError) -> SyntaxError {
+    let help = format!("{}; if this is a Helm template, render it first", error.help);
+    SyntaxError { help, ..error }
 }
 
-/// The chart's defaults apply to unset keys, so what the old file did not do is explicitly set to `null`.
+/// The chart's defaults apply to unset keys, so features that the old file did not use are explicitly set to `null`.
 fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
     for (section, key) in
         [(section, key)].into_iter().chain(more.first().zip(more.get(1)).map(|(section, key)| (*section, *key)))
@@ -106,10 +110,10 @@ fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
     config
 }
 
-/// How many pods, of which kind.
+/// Converts the kind of controller, the number of replicas, and autoscaling.
 fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, out: &mut Map) {
     if kind == "deployment" {
-        let fix = "for a Deployment write `kind: Deployment` and `storage: { type: ephemeral }`";
+        let fix = "to use a Deployment, set `kind: Deployment` and `storage: { type: ephemeral }`";
         conversion.changed(controller, "the gateway is a StatefulSet with a volume for each replica", fix);
     }
     conversion.put_number(controller, "replicas", out, "replicas");
@@ -144,9 +148,13 @@ fn service(conversion: &mut Conversion, whole: SourceSection<'_>, alloy: SourceS
     let name = conversion.plain(whole, "fullnameOverride").filter(|name| !name.is_empty());
     let name = name.unwrap_or_else(|| "NAME".to_owned());
     let fix = format!(
-        "once the Service of Alloy's release is gone, write `gateway.service.name: {name}`, the name that producers know"
+        "after Alloy's Service is deleted, set `gateway.service.name: {name}` so that senders can keep their address"
     );
-    conversion.changed(whole, "the Service has the name of the new release, since two releases cannot own one", fix);
+    conversion.changed(
+        whole,
+        "the Service is named after the new release, because two releases cannot own the same Service",
+        fix,
+    );
     if let Some(service) = whole.below("service") {
         conversion.put_text(service, "type", out.at(&["service"]), "type");
         copy(service, "annotations", out.at(&["service"]), "annotations");
@@ -157,13 +165,14 @@ fn service(conversion: &mut Conversion, whole: SourceSection<'_>, alloy: SourceS
             Some(true) => {
                 conversion.out.put("existingSecret", Yaml::text(KEYS));
                 let fix = format!(
-                    "kubectl create secret generic {KEYS} --from-literal=cluster-key=$(openssl rand -hex 32) --from-literal=page-token=$(openssl rand -hex 32)"
+                    "kubectl create secret generic {KEYS} --from-literal=cluster-key=$(openssl rand -hex 32) \
+                     --from-literal=page-token=$(openssl rand -hex 32)"
                 );
                 conversion.report.add(
                     ItemStatus::Secret,
                     clustering.at,
                     alloy.id,
-                    format!("the Secret `{KEYS}`, by which replicas know each other"),
+                    format!("the Secret `{KEYS}`, with which the replicas authenticate each other"),
                     fix,
                 );
             }
@@ -179,20 +188,20 @@ fn service(conversion: &mut Conversion, whole: SourceSection<'_>, alloy: SourceS
             conversion.lost(
                 alloy,
                 port.at,
-                "the Service has the ports 4317, 4318 and 12345 only",
-                "add a Service of your own as `extraObjects` if this port is used",
+                "the Service exposes only the ports 4317, 4318 and 12345",
+                "add another Service in `extraObjects` if this port is used",
             );
         }
     }
 }
 
-/// Pod settings; the keys are the same in both charts.
+/// Copies the pod settings, whose keys are the same in both charts.
 fn pods(
     conversion: &mut Conversion,
     whole: SourceSection<'_>,
     alloy: SourceSection<'_>,
     controller: SourceSection<'_>,
-    collects: bool,
+    is_collector: bool,
     out: &mut Map,
 ) {
     copy(alloy, "resources", out, "resources");
@@ -217,12 +226,12 @@ fn pods(
     for (part, key, ours) in extra.into_iter().flatten() {
         let wanted =
             part.body.peek(key).is_some_and(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()));
-        if collects && wanted {
+        if is_collector && wanted {
             conversion.lost(
                 part,
                 part.at,
-                "the collector mounts what it needs and nothing else",
-                "look whether these volumes are still needed",
+                "the collector does not support extra volumes",
+                "check whether these volumes are still needed",
             );
         } else {
             copy(part, key, out, ours);
@@ -235,19 +244,19 @@ fn pods(
         conversion.lost(
             alloy,
             flags.at,
-            "flags of the command line are not carried over",
-            "write what they set into `config`",
+            "command-line flags are not converted",
+            "add the equivalent settings to `config`",
         );
     }
     if let Some(from) =
         alloy.body.take("envFrom").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
     {
         alloy.each("envFrom").for_each(|inner| inner.body.mark_all_read());
-        conversion.lost(alloy, from.at, "variables are not taken from whole objects", "name each one below `extraEnv`");
+        conversion.lost(alloy, from.at, "`envFrom` is not supported", "list each variable below `extraEnv`");
     }
 }
 
-/// The remaining values.
+/// Converts or reports the remaining values.
 fn rest(
     conversion: &mut Conversion,
     whole: SourceSection<'_>,
@@ -265,13 +274,13 @@ fn rest(
     for (name, what, fix) in [
         (
             "ingress",
-            "the old Ingress was for the Faro receiver",
+            "the Ingress for the Faro receiver is not converted",
             "send from browsers to the backend directly, or as OTLP",
         ),
         (
             "networkPolicy",
-            "there is a NetworkPolicy of another form",
-            "list who may send as `gateway.networkPolicy.producers`",
+            "the NetworkPolicy is not converted, because this chart has its own",
+            "list the allowed senders in `gateway.networkPolicy.producers`",
         ),
     ] {
         let Some(part) = whole.below(name) else { continue };
@@ -280,7 +289,7 @@ fn rest(
         }
         part.body.mark_all_read();
     }
-    // They configure how Alloy itself is run.
+    // These keys only configure how Alloy itself is run.
     let inner = [
         (alloy, ["configMap", "clustering", "mounts", "securityContext", "livenessProbe", "lifecycle"]),
         (
@@ -308,14 +317,14 @@ fn rest(
 fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some(value) = part.body.take(name).map(|entry| entry.value.clone()) else { return };
     part.each(name).for_each(|inner| inner.body.mark_all_read());
-    let nothing = match &value {
+    let is_empty = match &value {
         Value::Null => true,
         Value::Text(text) => text.is_empty(),
         Value::List(items) => items.is_empty(),
         Value::Map(body) => body.0.is_empty(),
         _ => false,
     };
-    if !nothing {
+    if !is_empty {
         out.put(ours, as_yaml(&value));
     }
 }

@@ -1,7 +1,7 @@
 //! The state of one conversion: reads settings, and collects the output and the report.
 //!
-//! Settings that were never read are reported as lost. A secret is never copied: its place is taken by a file that the report names, or by the
-//! variable it came from.
+//! Settings that were never read are reported as lost. A secret is never copied. It is replaced by a file that the
+//! report names, or by the variable that it came from.
 
 use crate::kubernetes::log_namespaces::LogNamespaces;
 use crate::kubernetes::metadata::PodMetadata;
@@ -12,26 +12,26 @@ use crate::value::{Body, Piece, Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml, can_be_unquoted};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where files with secrets are expected.
+/// The directory in which files with secrets are expected.
 const SECRETS: &str = "/etc/bulkhead/secrets";
 
-/// A part of the old configuration while it is read.
+/// A component or section of the old configuration.
 #[derive(Clone, Copy)]
 pub(crate) struct SourceSection<'a> {
-    /// `loki.write.default`, or a path in a YAML file.
+    /// The name in the report, such as `loki.write.default` or a path in a YAML file.
     pub(crate) id: &'a str,
     pub(crate) at: Position,
     pub(crate) body: &'a Body,
 }
 
 impl<'a> SourceSection<'a> {
-    /// The settings below a name, reported under the same part.
+    /// Returns the settings below a name, which are reported under the same ID.
     pub(crate) fn below(self, name: &str) -> Option<SourceSection<'a>> {
         let entry = self.body.take(name)?;
         entry.body().map(|body| SourceSection { at: entry.at, body, ..self })
     }
 
-    /// Each block of this name, or each map of the list that is there.
+    /// Returns each block of this name, or each map in the list of this name.
     pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = SourceSection<'a>> {
         self.body.all(name).flat_map(move |entry| {
             let items: Vec<(Position, &Body)> = match &entry.value {
@@ -50,10 +50,10 @@ impl Setting {
     }
 }
 
-/// What a part exports that may hold a secret.
+/// The export of a component that may contain a secret.
 #[derive(Clone, Debug)]
 pub(crate) enum ExportedSecret {
-    /// `local.file`: its path.
+    /// The path of a `local.file`.
     File(Text),
     /// Any other source, described for the report.
     Elsewhere(String),
@@ -64,17 +64,17 @@ pub(crate) enum ExportedSecret {
 pub(crate) struct Conversion {
     pub(crate) report: Report,
     pub(crate) out: Map,
-    /// By the part that exports them.
+    /// The exported secrets, by the ID of their component.
     pub(crate) kept: BTreeMap<String, ExportedSecret>,
-    /// Secret files that were assigned, and for which position in the old file.
+    /// The secret files that have been assigned, each with its position in the old file.
     files: BTreeMap<String, Position>,
-    /// Names of stages that are taken.
+    /// The stage names that are in use.
     stages: BTreeSet<String>,
-    /// Signals of which a stage keeps a share.
+    /// The signals that already have a `sample` stage.
     pub(crate) sampled: BTreeSet<String>,
     pub(crate) pod_metadata: PodMetadata,
     pub(crate) log_namespaces: LogNamespaces,
-    /// For our chart, which adds the settings around the gateway: the Secret whose keys are those files.
+    /// The Secret that holds the secret files, if the output is for our Helm chart.
     chart: Option<&'static str>,
 }
 
@@ -91,12 +91,12 @@ impl Conversion {
         !self.files.is_empty()
     }
 
-    /// How many stages of `process` there are.
+    /// Returns the number of stages in `process`.
     pub(crate) fn stage_count(&self) -> usize {
         self.stages.len()
     }
 
-    /// A name for a stage that no other has.
+    /// Reserves and returns a unique stage name.
     pub(crate) fn stage_name(&mut self, stem: &str) -> String {
         let short: String = stem.chars().take(56).collect();
         let others = (2..10).chain(self.stages.len() + 1..).map(|n| format!("{short}-{n}"));
@@ -120,12 +120,12 @@ impl Conversion {
         self.report.add(ItemStatus::Changed, part.at, part.id, what, fix);
     }
 
-    /// `became`: a path of our configuration.
+    /// Reports that a section was converted to the path `became` of our configuration.
     pub(crate) fn kept(&mut self, part: SourceSection<'_>, became: &str) {
-        self.report.add(ItemStatus::Kept, part.at, part.id, format!("is `{became}`"), "");
+        self.report.add(ItemStatus::Kept, part.at, part.id, format!("became `{became}`"), "");
     }
 
-    /// A part whose work is done automatically.
+    /// Reports a component whose work the gateway does automatically.
     pub(crate) fn not_needed(&mut self, part: SourceSection<'_>, why: &str) {
         self.report.add(ItemStatus::Kept, part.at, part.id, why, "");
     }
@@ -134,17 +134,17 @@ impl Conversion {
     fn unreadable(&mut self, part: SourceSection<'_>, entry: &Setting) {
         let why = match &entry.value {
             Value::Opaque(why) => format!("comes from {why}, which is computed when Alloy runs"),
-            Value::Reference(path) => format!("is taken from `{}`", path.join(".")),
-            _ => "has a form that is not expected there".to_owned(),
+            Value::Reference(path) => format!("refers to `{}`", path.join(".")),
+            _ => "has an unexpected type".to_owned(),
         };
-        self.lost(part, entry.at, format!("`{}` {why}", entry.name), "write the value into gateway.yaml by hand");
+        self.lost(part, entry.at, format!("`{}` {why}", entry.name), "add the value to gateway.yaml manually");
     }
 
     pub(crate) fn text(&mut self, part: SourceSection<'_>, name: &str) -> Option<Text> {
         part.body.take(name).and_then(|entry| self.read(part, entry))
     }
 
-    /// The text of this entry.
+    /// Returns the text of an entry, or reports why it has none.
     pub(crate) fn read(&mut self, part: SourceSection<'_>, entry: &Setting) -> Option<Text> {
         entry.mark_used();
         let text = as_text(&entry.value);
@@ -157,12 +157,17 @@ impl Conversion {
         text
     }
 
-    /// A text without variables.
+    /// Returns a setting's text, and reports it if it contains variables.
     pub(crate) fn plain(&mut self, part: SourceSection<'_>, name: &str) -> Option<String> {
         let text = self.text(part, name)?;
         if text.plain().is_none() {
             let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
-            self.lost(part, at, format!("`{name}` holds a variable where none is allowed"), "write the value itself");
+            self.lost(
+                part,
+                at,
+                format!("`{name}` contains a variable, which is not supported there"),
+                "use a literal value",
+            );
         }
         text.plain().map(str::to_owned)
     }
@@ -208,12 +213,17 @@ impl Conversion {
             Some(Some(value)) => out.put(ours, Yaml::Word(value)),
             Some(None) => {
                 let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
-                self.lost(part, at, format!("`{name}` cannot be read"), format!("write `{ours}` with its unit"));
+                self.lost(
+                    part,
+                    at,
+                    format!("`{name}` could not be parsed"),
+                    format!("set `{ours}` manually, with a unit"),
+                );
             }
         }
     }
 
-    /// A whole number; 0 stands for "no limit" on both sides.
+    /// Writes an integer. 0 means "no limit" in both configurations.
     pub(crate) fn put_number(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         let Some(text) = self.text(part, name) else { return };
         match text.plain().map(str::parse::<u64>) {
@@ -221,7 +231,7 @@ impl Conversion {
             None => out.put(ours, Yaml::Text(text)),
             Some(Err(_)) => {
                 let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
-                self.lost(part, at, format!("`{name}` is no whole number"), format!("write `{ours}` by hand"));
+                self.lost(part, at, format!("`{name}` is not an integer"), format!("set `{ours}` manually"));
             }
         }
     }
@@ -238,7 +248,7 @@ impl Conversion {
         })
     }
 
-    /// A map of names to texts. A value that may be a secret is left out.
+    /// Writes a map of names to strings, and omits values that may be secrets.
     pub(crate) fn put_labels(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         let Some(entry) = part.body.take(name) else { return };
         let Some(body) = entry.body() else { return self.unreadable(part, entry) };
@@ -249,7 +259,7 @@ impl Conversion {
                     part,
                     label.at,
                     format!("`{}` may be a secret and was not copied", label.name),
-                    "write it by hand",
+                    "add it manually",
                 );
             } else if let Some(text) = self.read(part, label) {
                 let text = if ours == "external_labels" { text.optional() } else { text };
@@ -258,7 +268,8 @@ impl Conversion {
         }
     }
 
-    /// A secret `name`, or the path in `NAME_file`, becomes `ours` from a variable, or `OURS_file`.
+    /// Converts the secret `name`, or the path in `NAME_file`, to `ours` if it is a variable, and otherwise to
+    /// `OURS_file`.
     pub(crate) fn put_secret(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         let file = format!("{ours}_file");
         if let Some(path) = self.text(part, &format!("{name}_file")).filter(|path| !path.is_empty()) {
@@ -278,22 +289,22 @@ impl Conversion {
         }
     }
 
-    /// The file with the key by which values are hashed; one for all stages.
+    /// Returns the file with the hash key, which all stages share.
     pub(crate) fn hash_key(&mut self, part: SourceSection<'_>) -> String {
         let path = self.secret_path("process-key");
         if self.files.insert("process-key".to_owned(), part.at).is_none() {
-            let fix = "write one secret there, the same on every gateway: `openssl rand -hex 32`";
+            let fix = "store the same secret there on every gateway, for example from `openssl rand -hex 32`";
             self.report.add(ItemStatus::Secret, part.at, part.id, format!("`{path}`"), fix);
         }
         path
     }
 
-    /// The new location of a secret.
+    /// Returns the new location of a secret, and reports it if it is a new file.
     pub(crate) fn hidden(&mut self, part: SourceSection<'_>, entry: &Setting) -> SecretLocation {
         let from_environment = |text: &Text| {
             !text.0.is_empty() && text.0.iter().all(|piece| matches!(piece, Piece::Variable { default: None, .. }))
         };
-        let mut source = format!("write the value of `{}` there", entry.name);
+        let mut source = format!("write the value of `{}` to this file", entry.name);
         match &entry.value {
             Value::Text(text) if from_environment(text) => return SecretLocation::Variable(text.clone()),
             Value::Reference(path) => {
@@ -301,9 +312,9 @@ impl Conversion {
                 match owner {
                     Some(ExportedSecret::File(path)) => return SecretLocation::File(path.clone()),
                     Some(ExportedSecret::Elsewhere(where_from)) => {
-                        source = format!("write there what is in {where_from}, or mount it")
+                        source = format!("copy the value from {where_from} to this file, or mount it there")
                     }
-                    None => source = format!("write there what `{}` held", path.join(".")),
+                    None => source = format!("write the value of `{}` to this file", path.join(".")),
                 }
             }
             _ => {}
@@ -317,14 +328,15 @@ impl Conversion {
         SecretLocation::File(Text::from(path))
     }
 
-    /// A file that the operator has to write, for a secret that cannot be carried over.
+    /// Returns a file that the operator has to create, for a secret that cannot be converted.
     pub(crate) fn new_secret(&mut self, part: SourceSection<'_>, name: &str) -> Yaml {
         let entry = Setting::new(name.to_owned(), String::new(), part.at, Value::Null);
         let (SecretLocation::File(path) | SecretLocation::Variable(path)) = self.hidden(part, &entry);
         Yaml::Text(path)
     }
 
-    /// Reports every unread setting as lost, except those in `irrelevant` (name, why it needs no counterpart).
+    /// Reports every unread setting as lost, except those that `irrelevant` lists with the reason why they are not
+    /// needed.
     pub(crate) fn finish(&mut self, part: SourceSection<'_>, irrelevant: &[(&str, &str)]) {
         let is_below =
             |path: &str, name: &str| path == name || path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
@@ -333,7 +345,7 @@ impl Conversion {
                 Some((_, why)) => {
                     self.report.add(ItemStatus::NotNeeded, part.at, part.id, format!("`{path}` {why}"), "")
                 }
-                None => self.lost(part, at, format!("`{path}` has no counterpart"), ""),
+                None => self.lost(part, at, format!("`{path}` is not supported"), ""),
             }
         }
         part.body.mark_all_read();
@@ -355,7 +367,7 @@ pub(crate) fn as_text(value: &Value) -> Option<Text> {
     }
 }
 
-/// Letters, digits and dashes, as our names and files have them; never empty, at most 63 characters.
+/// Returns a valid name for a job, destination or file: 1 to 63 letters, digits, `_` and `-`.
 pub(crate) fn slug(name: &str) -> String {
     let kept: String =
         name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).take(63).collect();

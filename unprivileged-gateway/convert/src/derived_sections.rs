@@ -6,32 +6,32 @@ use crate::yaml_output::{Map, Yaml};
 
 /// Settings of destinations that sending from the WAL makes unnecessary.
 pub(crate) const SENDING: [(&str, &str); 23] = [
-    ("batch_wait", "needs no setting: what waits is sent as one"),
-    ("batch_size", "needs no setting: what waits is sent as one"),
-    ("min_backoff_period", "needs no setting: a backend that is down is tried again for ever"),
-    ("max_backoff_period", "needs no setting: a backend that is down is tried again for ever"),
-    ("max_backoff_retries", "is for ever: what waits is on the disk"),
-    ("retry_on_http_429", "is always so"),
-    ("retry_on_failure", "is for ever: what waits is on the disk"),
-    ("queue_config", "needs no setting: what waits is on the disk (`storage.max`)"),
-    ("sending_queue", "needs no setting: what waits is on the disk (`storage.max`)"),
-    ("wal", "is `storage`: everything is on the disk before it is accepted"),
-    ("metadata_config", "needs no setting"),
-    ("send_exemplars", "is always so"),
-    ("max_streams", "needs no setting"),
-    ("debug_metrics", "needs no setting"),
-    ("encoding", "is protobuf"),
-    ("write_buffer_size", "needs no setting"),
-    ("read_buffer_size", "needs no setting"),
-    ("balancer_name", "needs no setting"),
-    ("keepalive", "needs no setting"),
-    ("wait_for_ready", "needs no setting"),
-    ("http2_ping_timeout", "needs no setting"),
-    ("http2_read_idle_timeout", "needs no setting"),
-    ("disable_keep_alives", "needs no setting"),
+    ("batch_wait", "is not needed, because records are batched automatically"),
+    ("batch_size", "is not needed, because records are batched automatically"),
+    ("min_backoff_period", "is not needed, because the gateway retries indefinitely with its own backoff"),
+    ("max_backoff_period", "is not needed, because the gateway retries indefinitely with its own backoff"),
+    ("max_backoff_retries", "is not needed, because the backlog is on disk and is retried indefinitely"),
+    ("retry_on_http_429", "is always enabled"),
+    ("retry_on_failure", "is not needed, because the backlog is on disk and is retried indefinitely"),
+    ("queue_config", "is not needed, because the backlog is on disk (`storage.max`)"),
+    ("sending_queue", "is not needed, because the backlog is on disk (`storage.max`)"),
+    ("wal", "is replaced by `storage`, which stores every record before it is acknowledged"),
+    ("metadata_config", "is not needed"),
+    ("send_exemplars", "is always enabled"),
+    ("max_streams", "is not needed"),
+    ("debug_metrics", "is not needed"),
+    ("encoding", "is always protobuf"),
+    ("write_buffer_size", "is not needed"),
+    ("read_buffer_size", "is not needed"),
+    ("balancer_name", "is not needed"),
+    ("keepalive", "is not needed"),
+    ("wait_for_ready", "is not needed"),
+    ("http2_ping_timeout", "is not needed"),
+    ("http2_read_idle_timeout", "is not needed"),
+    ("disable_keep_alives", "is not needed"),
 ];
 
-/// Adds the sections that the converted ones depend on, and puts all in the usual order.
+/// Adds the sections that the converted ones depend on, and puts all in the standard order.
 pub(crate) fn sections(conversion: &mut Conversion) {
     let has = |conversion: &Conversion, section: &str, keys: &[&str]| match conversion.out.get(section) {
         Some(Yaml::Map(map)) => keys.iter().any(|key| map.has(key)),
@@ -44,7 +44,7 @@ pub(crate) fn sections(conversion: &mut Conversion) {
         conversion.out.put("probe", Map::default());
         conversion
             .out
-            .note("probe", "the privileged process beside the gateway: it reads the logs and stacks of this node");
+            .note("probe", "the privileged process that reads the log files and samples the stacks of this node");
     }
     if has(conversion, "logs", &["pods"]) || has(conversion, "profiles", &["cpu"]) || of_cluster {
         let is_in_chart = conversion.is_in_chart();
@@ -59,7 +59,8 @@ pub(crate) fn sections(conversion: &mut Conversion) {
         conversion.out.at(&["http"]).put("auth", Yaml::word("none"));
         conversion.out.note(
             "http",
-            "as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token",
+            "as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to \
+             require a token",
         );
     }
     const ORDER: [&str; 14] = [

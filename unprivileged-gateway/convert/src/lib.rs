@@ -1,7 +1,8 @@
 //! Converts configuration files of other collectors to ours, with a report.
 //!
-//! [`convert`] takes [`Input`]s and returns [`Converted`]; it does no I/O. What is understood becomes `gateway.yaml`; what is not
-//! becomes a line of the report with its place and what to do. Secrets are never copied. Flags of the old command line are not seen.
+//! [`convert`] turns [`Input`]s into a [`Converted`] without any I/O. Supported settings become `gateway.yaml`. Every
+//! other setting becomes a line of the report, with its position and a fix. Secrets are never copied, and the flags of
+//! the old command line are not considered.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -38,41 +39,41 @@ pub use yaml_input::{NO_BREAK_SPACE, no_break_space};
 /// The program that the files are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceFormat {
-    /// Grafana Alloy; several files are one configuration, as in its folder. Values of its chart and the other kinds are recognised.
+    /// Grafana Alloy. Several files form one configuration. Values of its chart and the other formats are detected.
     Alloy,
-    /// Values of Grafana's chart `alloy`; they become values of our chart.
+    /// Values of Grafana's `alloy` chart, which become values of our chart.
     AlloyChart,
     Prometheus,
     Promtail,
-    /// OpenTelemetry's collector.
+    /// The OpenTelemetry Collector.
     Otelcol,
 }
 
 /// The result of a conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Converted {
-    /// `gateway.yaml`.
+    /// The content of `gateway.yaml`.
     pub yaml: String,
-    /// What became of each part, in Markdown.
+    /// The report on each component, in Markdown.
     pub report: String,
-    /// Features without a counterpart, one line each; empty: everything was converted.
+    /// The features that were not converted, one per line.
     pub losses: Vec<String>,
 }
 
-/// Largest input, in bytes, all files together.
+/// The maximum size of all input files together.
 pub const INPUT_BYTES_MAX: usize = 4 << 20;
 
-/// Errors: texts that are not what `from` specifies, each with its line.
+/// Converts the inputs. Fails with the lines of the syntax errors if they are not in the format `from`.
 pub fn convert(from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unreadable> {
     convert_in(Path::new(""), from, inputs)
 }
 
-/// The same, with paths relative to `folder`.
-pub fn convert_in(folder: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
+/// Works like [`convert`], with paths relative to `dir`.
+pub fn convert_in(dir: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
     if inputs.iter().map(|input| input.text.len()).sum::<usize>() > INPUT_BYTES_MAX {
         let mib = INPUT_BYTES_MAX >> 20;
         return Err(Unreadable(format!(
-            "error: the files are larger than {mib} MiB together; are they the right ones?\n"
+            "error: the files are larger than {mib} MiB in total; check that these are the right files\n"
         )));
     }
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -82,7 +83,7 @@ pub fn convert_in(folder: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> 
     }
     let first = match first_as_yaml(&inputs, from) {
         Ok(first) => first,
-        Err(mistake) => return Err(Unreadable(Files::new(inputs).show(&mistake))),
+        Err(error) => return Err(Unreadable(Files::new(inputs).show(&error))),
     };
     let from = if from == SourceFormat::Alloy { kind_of(&inputs, &first) } else { from };
     if from == SourceFormat::AlloyChart {
@@ -93,26 +94,26 @@ pub fn convert_in(folder: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> 
         _ if agent::is_static(&first) => agent::convert(&files),
         SourceFormat::Alloy => alloy::convert(&files, 0, conversion::Conversion::default()),
         SourceFormat::AlloyChart => chart::convert(&files),
-        SourceFormat::Prometheus => prometheus::convert(&files, folder),
+        SourceFormat::Prometheus => prometheus::convert(&files, dir),
         SourceFormat::Promtail => promtail::convert(&files),
         SourceFormat::Otelcol => otelcol::convert(&files),
     };
-    let conversion =
-        result.map_err(|mistakes| Unreadable(mistakes.iter().map(|mistake| files.show(mistake)).collect()))?;
+    let conversion = result.map_err(|errors| Unreadable(errors.iter().map(|error| files.show(error)).collect()))?;
     let mut yaml = format!("# Converted from {}\n", names.replace(char::is_control, " "));
     conversion.out.write(0, &mut yaml);
-    let title = format!("What became of {names}");
+    let title = format!("Conversion report for {names}");
     Ok(Converted { yaml, report: conversion.report.markdown(&files, &title), losses: conversion.report.losses(&files) })
 }
 
-/// Empty if it is not YAML. Errors: it only wraps a configuration, or it is broken YAML that would be read as Alloy's syntax.
+/// Parses the first file as YAML, or returns an empty body if it is not YAML. Fails if the file only wraps a
+/// configuration, or if it is invalid YAML that would otherwise be parsed as Alloy's syntax.
 fn first_as_yaml(inputs: &[Input], from: SourceFormat) -> Result<value::Body, source::SyntaxError> {
     let Some(Input { name, text }) = inputs.first() else { return Ok(Default::default()) };
     let seems_yaml =
         (name.ends_with(".yaml") || name.ends_with(".yml")) && text.lines().any(|line| line.ends_with(':'));
     match yaml_input::parse(text, 0, yaml_input::bare) {
-        Ok(body) => wrapped::mistake(&body).map_or(Ok(body), Err),
-        Err(mistake) if from == SourceFormat::Alloy && seems_yaml => Err(mistake),
+        Ok(body) => wrapped::detect(&body).map_or(Ok(body), Err),
+        Err(error) if from == SourceFormat::Alloy && seems_yaml => Err(error),
         Err(_) => Ok(Default::default()),
     }
 }

@@ -6,10 +6,10 @@ use crate::relabel::Rule;
 use crate::value::{Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
-/// Where containers write their logs, in the folder's old name and its new one.
+/// The directories that contain container logs.
 const POD_LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
 
-/// What a target with `__path__` turned out to be.
+/// The kind of source that a target with `__path__` becomes.
 pub(crate) enum Found {
     Pods,
     /// A set below `logs.files`.
@@ -17,7 +17,7 @@ pub(crate) enum Found {
     Nothing,
 }
 
-/// Files that a target names: `__path__`, and their labels. `stem` names the set where nothing better does.
+/// Converts a target with `__path__` and its labels. `stem` names the set of files if it has no `job` label.
 pub(crate) fn files(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -34,19 +34,19 @@ pub(crate) fn files(
     }
     if let Some(exclude) = target.body.peek("__path_exclude__") {
         let fix = "narrow the probe's pattern, or drop by `filename` in `process`";
-        conversion.lost(part, exclude.at, "the files of `__path_exclude__` are read too", fix);
+        conversion.lost(part, exclude.at, "the files in `__path_exclude__` are not excluded", fix);
     }
     if let Some(tenant) = target.body.peek("__tenant_id__") {
         conversion.lost(
             part,
             tenant.at,
-            "its lines go to the tenant of the destination",
+            "`__tenant_id__` is not supported, so its lines go to the destination's tenant",
             "run one gateway for each tenant",
         );
     }
     target.body.mark_all_read();
     let Some(pattern) = pattern else {
-        conversion.lost(part, target.at, "a target has no `__path__`", "name its files below `logs.files`");
+        conversion.lost(part, target.at, "a target has no `__path__`", "list its files below `logs.files`");
         return Found::Nothing;
     };
     for rule in rules {
@@ -54,21 +54,21 @@ pub(crate) fn files(
         conversion.lost(
             *rule,
             rule.at,
-            "labels of files are not changed by rules",
-            "write the labels below `logs.files`",
+            "relabelling rules are not applied to log files",
+            "set the labels below `logs.files`",
         );
     }
-    if let Some(below) = POD_LOGS.iter().find_map(|folder| pattern.strip_prefix(folder)) {
+    if let Some(below) = POD_LOGS.iter().find_map(|dir| pattern.strip_prefix(dir)) {
         if below.replace("log", "").contains(|c| !"*/._".contains(c)) {
-            let what = format!("`{pattern}` names some containers, and the logs of all are read");
+            let what = format!("`{pattern}` selects some containers, but the logs of all are read");
             conversion.lost(part, target.at, what, "drop the others by `namespace`, `pod` or `container` in `process`");
         }
         for (name, _) in labels.entries() {
             conversion.lost(
                 part,
                 target.at,
-                format!("the label `{name}` is not set on logs of pods"),
-                "`set` it in `process`",
+                format!("the label `{name}` is not set on pod logs"),
+                "add it with a `set` stage in `process`",
             );
         }
         conversion.log_namespaces.add(part, None);
@@ -80,8 +80,8 @@ pub(crate) fn files(
     };
     let set = conversion.out.at(&["logs", "files"]).free(&job.unwrap_or_else(|| stem.to_owned()));
     if pattern.contains("**") || pattern.contains('{') {
-        let fix = "give the probe one pattern a folder; it knows `*`, `?` and `[a-z]`";
-        conversion.lost(part, target.at, format!("the pattern `{pattern}` is not understood by the probe"), fix);
+        let fix = "give the probe one pattern per directory; it supports `*`, `?` and `[a-z]`";
+        conversion.lost(part, target.at, format!("the probe does not support the pattern `{pattern}`"), fix);
     } else {
         let fix = format!("start the probe with `--files '{set}={pattern}'`");
         conversion.report.add(
@@ -104,14 +104,14 @@ pub(crate) fn files(
     Found::Files(set)
 }
 
-/// Logs of pods, which the probe finds automatically.
+/// Enables the collection of pod logs, which the probe finds automatically.
 pub(crate) fn pods(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.out.at(&["logs", "pods"]);
     conversion.out.at(&["logs"]).note("pods", part.id);
     conversion.kept(part, "logs.pods");
 }
 
-/// The same, where rules select which pods and labels.
+/// Enables the collection of pod logs, and converts the rules that select and label the pods.
 pub(crate) fn picked_pods(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -122,7 +122,7 @@ pub(crate) fn picked_pods(
     pods(conversion, part);
 }
 
-/// Labels of journal entries that are set anyway, and the fields they come from.
+/// The built-in labels of journal entries, and the fields that they come from.
 const JOURNAL: [(&str, &str); 3] =
     [("unit", "__journal__systemd_unit"), ("hostname", "__journal__hostname"), ("level", "__journal_priority_keyword")];
 
@@ -137,17 +137,17 @@ pub(crate) fn journal(conversion: &mut Conversion, part: SourceSection<'_>, rule
             None => conversion.lost(
                 part,
                 part.at,
-                "`matches` selects by more than the unit",
-                "name the units below `logs.journal.units`",
+                "`matches` filters on fields other than the unit, which is not supported",
+                "list the units below `logs.journal.units`",
             ),
         }
     }
-    let fix = "its lines have `job=\"systemd-journal\"`, `unit`, `hostname` and `level`";
+    let fix = "use the built-in labels `job=\"systemd-journal\"`, `unit`, `hostname` and `level`";
     for rule in rules {
         rule.body.mark_all_read();
         let known = |rule: Rule| JOURNAL.iter().any(|(to, from)| rule.target == *to && rule.copies(&[from]));
         if !Rule::read(rule.body).is_some_and(known) {
-            conversion.lost(*rule, rule.at, "a label of the journal is not set", fix);
+            conversion.lost(*rule, rule.at, "a relabelling rule for the journal is not applied", fix);
         }
     }
     if let Some(labels) = part.below("labels") {
@@ -158,13 +158,13 @@ pub(crate) fn journal(conversion: &mut Conversion, part: SourceSection<'_>, rule
             }
         }
     }
-    let irrelevant = [("max_age", "is not needed: the first start begins with the newest 1,000 entries")];
+    let irrelevant = [("max_age", "is not needed, because the first start begins with the newest 1,000 entries")];
     for name in ["format_as_json", "json"] {
         if conversion.flag(part, name) == Some(true) {
             conversion.lost(
                 part,
                 part.at,
-                format!("`{name}`: the line is the message alone"),
+                format!("`{name}` is not supported, so the line contains only the message"),
                 "query its other fields as labels and structured metadata",
             );
         }
@@ -173,7 +173,7 @@ pub(crate) fn journal(conversion: &mut Conversion, part: SourceSection<'_>, rule
     put_journal(conversion, part, out);
 }
 
-/// `logs.journal` exists once: a second source adds its units. True: this is the first.
+/// Writes `logs.journal`, or adds the units of a second source to it. Returns whether this is the first source.
 pub(crate) fn put_journal(conversion: &mut Conversion, part: SourceSection<'_>, mut out: Map) -> bool {
     let before = conversion.out.at(&["logs"]).get("journal").cloned();
     if let Some(Yaml::Map(before)) = &before {
@@ -181,7 +181,7 @@ pub(crate) fn put_journal(conversion: &mut Conversion, part: SourceSection<'_>, 
             conversion.lost(
                 part,
                 part.at,
-                "one journal is read, and an earlier source names another",
+                "a gateway reads one journal, and an earlier source uses a different one",
                 "run a second gateway for it",
             );
             return false;
@@ -201,7 +201,7 @@ pub(crate) fn put_journal(conversion: &mut Conversion, part: SourceSection<'_>, 
     before.is_none()
 }
 
-/// Reports the stages among these that unwrap a container's records, which is done for logs of pods only.
+/// Reports the stages that parse a container log format, which the gateway does only for pod logs.
 pub(crate) fn not_unwrapped<'a>(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -209,34 +209,36 @@ pub(crate) fn not_unwrapped<'a>(
 ) {
     for entry in stages {
         let kind @ ("cri" | "docker") = entry.name.trim_start_matches("stage.") else { continue };
-        let what =
-            format!("the stage `{kind}`: lines of plain files arrive as they are written, with the time of reading");
+        let what = format!(
+            "the stage `{kind}` is not applied to plain files, whose lines are sent unchanged with the time at which \
+             they were read"
+        );
         conversion.lost(
             part,
             entry.at,
             what,
-            "let the containers log to the journal, or unwrap when you query: `| json`",
+            "configure the containers to log to the journal, or parse the lines at query time with `| json`",
         );
     }
 }
 
-/// What to do in place of a stage that changes lines.
+/// Returns the advice for a log stage that is not converted.
 pub(crate) fn instead_of(stage: &str) -> &'static str {
     match stage {
-        "drop" | "match" | "sampling" | "limit" => "leave out such lines where they are made",
+        "drop" | "match" | "sampling" | "limit" => "filter these lines in the application that writes them",
         "regex" | "json" | "logfmt" | "labels" | "template" | "pattern" => {
-            "take such fields out of the line when you query: `| json`, `| logfmt`, `| pattern`"
+            "extract the fields at query time with `| json`, `| logfmt` or `| pattern`"
         }
-        "metrics" => "count lines by a recording rule of Loki",
+        "metrics" => "count the lines with a Loki recording rule",
         "multiline" => "log a stack trace as one line, or send logs as OTLP",
         "replace" | "luhn" => crate::process::UNHIDDEN,
-        "tenant" => "its lines go to the tenant of the destination: run one gateway for each tenant",
-        _ => "look whether it is still needed",
+        "tenant" => "run one gateway for each tenant, because all lines go to the destination's tenant",
+        _ => "check whether it is still needed",
     }
 }
 
-/// Labels that streams get automatically. Here an external label overrides them; in the old programs it was the other way round.
-const OWN: [&str; 14] = [
+/// The labels that streams get automatically.
+const BUILT_IN_LABELS: [&str; 14] = [
     "job",
     "namespace",
     "pod",
@@ -253,21 +255,25 @@ const OWN: [&str; 14] = [
     "container_runtime",
 ];
 
-/// `external_labels` of a Loki destination, except those that would hide the streams' own labels.
+/// Writes the `external_labels` of a Loki destination, except those that have the name of a built-in label.
 pub(crate) fn external_labels(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let Some(labels) = part.below("external_labels") else {
         return conversion.put_labels(part, "external_labels", out, "external_labels");
     };
-    for label in labels.body.0.iter().filter(|label| OWN.contains(&label.name.as_str())) {
-        let fix = "give it another name; here an external label replaces one that a stream has";
+    for label in labels.body.0.iter().filter(|label| BUILT_IN_LABELS.contains(&label.name.as_str())) {
+        let fix = "rename it, or add it to `external_labels` manually";
         conversion.lost(
             part,
             label.at,
-            format!("the external label `{}` was for streams without one", label.name),
+            format!(
+                "the external label `{}` was not copied, because the gateway sets a label of that name",
+                label.name
+            ),
             fix,
         );
     }
-    let others = labels.body.0.iter().filter(|label| !OWN.contains(&label.name.as_str())).cloned().collect();
+    let others =
+        labels.body.0.iter().filter(|label| !BUILT_IN_LABELS.contains(&label.name.as_str())).cloned().collect();
     let others = crate::value::Setting::new(
         "external_labels".into(),
         String::new(),

@@ -1,7 +1,7 @@
-//! The configuration of OpenTelemetry's collector.
+//! Converts the configuration of the OpenTelemetry Collector.
 //!
-//! A receiver or exporter that no pipeline names does nothing, and is left out. Pipelines of one signal that end at different exporters become one,
-//! which is reported.
+//! A receiver or exporter that no pipeline uses is skipped. Pipelines of one signal that end at different exporters are
+//! merged, which is reported.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SIGNALS: [&str; 3] = ["logs", "traces", "metrics"];
 
-/// The receivers whose metrics are series here.
+/// The receivers whose metrics are series in the gateway.
 const SERIES_RECEIVERS: [&str; 4] = ["prometheus", "hostmetrics", "prometheusremotewrite", "prometheus_remote_write"];
 
 /// Exporters that send nothing.
@@ -25,17 +25,17 @@ const LOCAL: [&str; 3] = ["debug", "logging", "nop"];
 pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     let mut conversion = Conversion::default();
     for (at, input) in files.iter().enumerate() {
-        let body = yaml_input::parse(&input.text, at, yaml_input::of_otelcol).map_err(|mistake| vec![mistake])?;
+        let body = yaml_input::parse(&input.text, at, yaml_input::of_otelcol).map_err(|error| vec![error])?;
         whole(&mut conversion, SourceSection { id: "collector", at: Position { file: at, byte: 0 }, body: &body });
     }
     crate::derived_sections::sections(&mut conversion);
     Ok(conversion)
 }
 
-/// For each signal its pipelines: name, place, exporters.
+/// The name, position and exporters of each pipeline, by signal.
 type Ends = BTreeMap<String, Vec<(String, Position, BTreeSet<String>)>>;
 
-/// For each signal the processors that become stages, in the order of each pipeline.
+/// The processors that become stages, in the order of each pipeline, by signal.
 type Orders = BTreeMap<String, BTreeSet<Vec<String>>>;
 
 /// The components that pipelines use, and for which signals.
@@ -86,7 +86,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
             let one = SourceSection { id: &id, at: entry.at, body: entry.body().unwrap_or(&empty) };
             let Some(signals) = used.get(&entry.name) else {
                 one.body.mark_all_read();
-                conversion.report.add(ItemStatus::Unconnected, entry.at, &id, "no pipeline names it", "");
+                conversion.report.add(ItemStatus::Unconnected, entry.at, &id, "no pipeline uses it", "");
                 continue;
             };
             match list {
@@ -99,7 +99,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     if let Some(all) = part.below("processors") {
         stages(conversion, all, &orders);
     }
-    strays(conversion, part, &ends);
+    report_merged_pipelines(conversion, part, &ends);
     for (name, signals) in used[0].iter().filter(|(name, _)| kind(name) == "otlp") {
         let sent = ends.iter().filter(|(_, pipelines)| pipelines.iter().any(|(.., exporters)| !exporters.is_empty()));
         for (signal, pipelines) in sent.filter(|(signal, _)| !signals.contains(*signal)) {
@@ -115,8 +115,8 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         conversion.lost(
             part,
             connectors.at,
-            "connectors have no counterpart",
-            "let Tempo's metrics generator make metrics of spans",
+            "connectors are not supported",
+            "generate span metrics with Tempo's metrics generator",
         );
     }
     part.below("extensions").iter().for_each(|extensions| extensions.body.mark_all_read());
@@ -124,15 +124,15 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         conversion.finish(
             service,
             &[
-                ("extensions", "is `http` for health, and the credentials of destinations"),
-                ("telemetry", "is at `/metrics`, and in the log"),
+                ("extensions", "is replaced by `http` for health checks, and by the credentials of destinations"),
+                ("telemetry", "is replaced by `/metrics` and the process log"),
             ],
         );
     }
     conversion.finish(part, &[]);
 }
 
-/// Processors whose work is done by `process`, where all records of a signal pass the same ones.
+/// Converts processors to stages of `process`, provided that all pipelines of a signal use the same ones.
 fn stages(conversion: &mut Conversion, all: SourceSection<'_>, orders: &Orders) {
     for (signal, orders) in orders {
         let is_same = orders.len() == 1;
@@ -145,20 +145,26 @@ fn stages(conversion: &mut Conversion, all: SourceSection<'_>, orders: &Orders) 
                 otel::processor(conversion, one, kind(name), &stem, signal, &Vec::new());
             } else {
                 one.body.mark_all_read();
-                let what =
-                    format!("only some pipelines of {signal} name it, and here all {signal} pass the same stages");
-                conversion.lost(one, one.at, what, "write a stage of `process` with a `where` that distinguishes them");
+                let what = format!(
+                    "only some {signal} pipelines use it, but in the gateway all {signal} pass the same stages"
+                );
+                conversion.lost(
+                    one,
+                    one.at,
+                    what,
+                    "add a stage to `process` with a `where` that selects these records",
+                );
             }
         }
     }
 }
 
-/// `otlp` of `otlp/2`.
+/// Returns the type of a component, such as `otlp` for `otlp/2`.
 fn kind(name: &str) -> &str {
     name.split('/').next().unwrap_or_default()
 }
 
-/// Returns what `kubernetes.metadata` calls the records of a receiver.
+/// Returns the value of `to` in `kubernetes.metadata` for the records of a receiver.
 fn metadata_target(receiver: &str, signal: &str) -> Option<&'static str> {
     match receiver {
         "otlp" => Some(metadata::otlp_target(signal)),
@@ -168,20 +174,22 @@ fn metadata_target(receiver: &str, signal: &str) -> Option<&'static str> {
     }
 }
 
-fn strays(conversion: &mut Conversion, part: SourceSection<'_>, ends: &Ends) {
+fn report_merged_pipelines(conversion: &mut Conversion, part: SourceSection<'_>, ends: &Ends) {
     for (signal, pipelines) in ends {
         let all: BTreeSet<&String> = pipelines.iter().flat_map(|(.., names)| names).collect();
         for (name, at, names) in pipelines.iter().filter(|(.., names)| names.len() < all.len()) {
             let id = format!("pipelines.{name}");
-            let strays: Vec<String> =
+            let additional: Vec<String> =
                 all.iter().filter(|end| !names.contains(**end)).take(5).map(|end| format!("`{end}`")).collect();
-            let what =
-                format!("its {signal} will also go to {}: every destination gets all {signal}", strays.join(", "));
+            let what = format!(
+                "its {signal} will also go to {}, because every destination gets all {signal}",
+                additional.join(", ")
+            );
             conversion.lost(
                 SourceSection { id: &id, ..part },
                 *at,
                 what,
-                "where that must not be, run a second gateway for one of the two",
+                "to keep them separate, run a second gateway with its own sources and destinations",
             );
         }
     }
@@ -196,7 +204,7 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
     match kind(name) {
         "otlp" => match part.below("protocols") {
             Some(listeners) => otlp::receiver(conversion, part, listeners, "127.0.0.1", &find),
-            None => conversion.lost(part, part.at, "it opens no listener", "add `grpc` or `http` below `receive.otlp`"),
+            None => conversion.lost(part, part.at, "it has no listener", "add `grpc` or `http` below `receive.otlp`"),
         },
         "prometheus" => {
             if let Some(config) = part.below("config") {
@@ -207,10 +215,13 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
             }
             if let Some(allocator) = part.below("target_allocator") {
                 allocator.body.mark_all_read();
-                let fix = "write its jobs below `scrape.kubernetes`, and add `scrape.servicemonitors`";
+                let fix = "add its jobs below `scrape.kubernetes`, and add `scrape.servicemonitors`";
                 conversion.lost(part, allocator.at, "the jobs of the target allocator are not scraped", fix);
             }
-            conversion.finish(part, &[("config.global.evaluation_interval", "is for rules")]);
+            conversion.finish(
+                part,
+                &[("config.global.evaluation_interval", "applies only to rules, which the gateway does not evaluate")],
+            );
         }
         "hostmetrics" => {
             let mut out = Map::default();
@@ -219,7 +230,7 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
             crate::scrape_job::section(conversion, part, "host", out);
             conversion.changed(
                 part,
-                "metrics of the host have node-exporter's names",
+                "host metrics use node-exporter's names",
                 "change queries for `system_...` accordingly",
             );
         }
@@ -241,15 +252,15 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
                 conversion.lost(
                     part,
                     operators.at,
-                    "its operators: lines are not changed on their way",
-                    "records of containers are taken apart by themselves",
+                    "its operators are not converted, so lines are sent unchanged",
+                    "check whether they are still needed; container log formats are parsed automatically",
                 );
             }
             let irrelevant = [
-                ("start_at", "is the beginning"),
-                ("include_file_path", "is `filename`"),
-                ("include_file_name", "is `filename`"),
-                ("storage", "needs no setting"),
+                ("start_at", "is not needed, because files are always read from the beginning"),
+                ("include_file_path", "is replaced by the label `filename`"),
+                ("include_file_name", "is replaced by the label `filename`"),
+                ("storage", "is not needed"),
             ];
             conversion.finish(part, &irrelevant);
         }
@@ -262,8 +273,8 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
             conversion.lost(
                 part,
                 part.at,
-                format!("the receiver `{other}` has no counterpart"),
-                "let its source send OTLP, or offer metrics to be scraped",
+                format!("the receiver `{other}` is not supported"),
+                "configure its source to send OTLP, or to expose metrics for scraping",
             );
         }
     }
@@ -299,11 +310,14 @@ fn journal(conversion: &mut Conversion, part: SourceSection<'_>) {
             part,
             part.at,
             "its `priority` is not applied",
-            "write a stage of `process` that drops by `level`",
+            "add a stage to `process` that drops by `level`",
         ),
     }
-    let irrelevant =
-        [("start_at", "is the newest 1,000 entries"), ("storage", "needs no setting"), ("all", "is always so")];
+    let irrelevant = [
+        ("start_at", "is not needed, because the first start begins with the newest 1,000 entries"),
+        ("storage", "is not needed"),
+        ("all", "is always enabled"),
+    ];
     conversion.finish(part, &irrelevant);
 }
 
@@ -316,18 +330,18 @@ fn processor(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, r
     }
     part.body.mark_all_read();
     match kind(name) {
-        "batch" => conversion.not_needed(part, "needs no counterpart: what waits is sent as one"),
+        "batch" => conversion.not_needed(part, "is not needed, because records are batched automatically"),
         "memory_limiter" => {
             conversion.changed(
                 part,
-                "memory does not grow with what waits, which is on the disk",
-                "`memory.budget` limits what is held at a time",
+                "the backlog is stored on disk and uses no memory",
+                "use `memory.budget` to limit the memory for requests in flight",
             );
         }
         other => conversion.lost(
             part,
             part.at,
-            format!("the processor `{other}` has no counterpart"),
+            format!("the processor `{other}` is not supported"),
             crate::alloy::advice(&format!("otelcol.processor.{other}")),
         ),
     }
@@ -383,15 +397,15 @@ fn exporter(
             return conversion.lost(
                 part,
                 part.at,
-                format!("the exporter `{other}` has no counterpart"),
-                "send OTLP to something that knows it",
+                format!("the exporter `{other}` is not supported"),
+                "send OTLP to a collector that has this exporter",
             );
         }
     };
     if let Some(auth) = part.below("auth") {
         credentials(conversion, auth, root, &mut out);
     }
-    let more = [("remote_write_queue", "needs no setting"), ("target_info", "is always sent")];
+    let more = [("remote_write_queue", "is not needed"), ("target_info", "is always sent")];
     conversion.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
     let all = conversion.out.at(&["send", to]);
     let name = all.free(&slug(name.split_once('/').map_or(name, |(_, name)| name)));
@@ -400,15 +414,15 @@ fn exporter(
     conversion.kept(part, &format!("send.{to}.{name}"));
 }
 
-/// The extension that `auth.authenticator` names.
+/// Converts the extension that `auth.authenticator` refers to.
 fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: SourceSection<'_>, out: &mut Map) {
     let Some(name) = conversion.plain(auth, "authenticator") else { return };
     let Some(extension) = root.below("extensions").and_then(|all| all.below(&name)) else {
         return conversion.lost(
             auth,
             auth.at,
-            format!("the extension `{name}` is not there"),
-            "write the credentials by hand",
+            format!("the extension `{name}` does not exist"),
+            "add the credentials manually",
         );
     };
     let id = format!("extensions.{name}");
@@ -427,13 +441,13 @@ fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: Sourc
         "azureauth" | "azure_auth" => crate::azure::put_extension(conversion, extension, out),
         "oauth2client" => {
             out.put("oauth2", access::oauth2(conversion, extension));
-            conversion.finish(extension, &[("timeout", "needs no setting"), ("expiry_buffer", "needs no setting")]);
+            conversion.finish(extension, &[("timeout", "is not needed"), ("expiry_buffer", "is not needed")]);
         }
         other => conversion.lost(
             auth,
             auth.at,
-            format!("credentials of the kind `{other}` are not carried over"),
-            "write `oauth2`, `bearer_file` or `headers` by hand",
+            format!("the authenticator `{other}` is not supported"),
+            "configure `oauth2`, `bearer_file` or `headers` manually",
         ),
     }
 }

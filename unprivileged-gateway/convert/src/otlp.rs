@@ -1,4 +1,4 @@
-//! OTLP listeners and clients, which Alloy and OpenTelemetry's collector configure alike.
+//! Converts OTLP listeners and clients, which have the same keys in Alloy and the OpenTelemetry Collector.
 
 use crate::access;
 use crate::conversion::{Conversion, SourceSection};
@@ -6,26 +6,26 @@ use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
 const IRRELEVANT: [(&str, &str); 14] = [
-    ("keepalive", "is looked after; connections close after `max_connection_age`"),
-    ("max_recv_msg_size", "is 16 MiB for both listeners (`max_request`)"),
-    ("max_recv_msg_size_mib", "is 16 MiB for both listeners (`max_request`)"),
-    ("max_request_body_size", "is 16 MiB for both listeners (`max_request`)"),
+    ("keepalive", "is handled automatically, and connections are closed after `max_connection_age`"),
+    ("max_recv_msg_size", "is replaced by `max_request`, which defaults to 16 MiB for both listeners"),
+    ("max_recv_msg_size_mib", "is replaced by `max_request`, which defaults to 16 MiB for both listeners"),
+    ("max_request_body_size", "is replaced by `max_request`, which defaults to 16 MiB for both listeners"),
     ("include_metadata", "is not needed"),
-    ("read_buffer_size", "needs no setting"),
-    ("write_buffer_size", "needs no setting"),
-    ("max_concurrent_streams", "needs no setting"),
-    ("compression_algorithms", "are identity, gzip and zstd"),
-    ("transport", "is TCP"),
-    ("read_header_timeout", "needs no setting"),
-    ("idle_timeout", "needs no setting"),
-    ("write_timeout", "needs no setting"),
-    ("read_timeout", "needs no setting"),
+    ("read_buffer_size", "is not needed"),
+    ("write_buffer_size", "is not needed"),
+    ("max_concurrent_streams", "is not needed"),
+    ("compression_algorithms", "is not configurable; identity, gzip and zstd are accepted"),
+    ("transport", "is always TCP"),
+    ("read_header_timeout", "is not needed"),
+    ("idle_timeout", "is not needed"),
+    ("write_timeout", "is not needed"),
+    ("read_timeout", "is not needed"),
 ];
 
 /// Resolves the `auth` of a listener to the kind and the settings of the component that it names.
 pub(crate) type FindAuth<'a> = &'a dyn Fn(&Value) -> Option<(&'a str, SourceSection<'a>)>;
 
-/// `receive.otlp`. `listeners` holds `grpc` and `http`; `host` is their default host.
+/// Writes `receive.otlp`. `listeners` holds `grpc` and `http`, and `host` is their default host.
 pub(crate) fn receiver(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -33,7 +33,7 @@ pub(crate) fn receiver(
     host: &str,
     find: FindAuth<'_>,
 ) {
-    let mut guards = Vec::new();
+    let mut security_settings = Vec::new();
     let mut out = Map::default();
     for (name, port) in [("grpc", 4317), ("http", 4318)] {
         // A key without a value opens the listener too.
@@ -43,18 +43,18 @@ pub(crate) fn receiver(
             None => None,
         };
         out.put(name, Yaml::Text(address(listen.unwrap_or_else(|| Text::from(format!("{host}:{port}"))))));
-        let mut guard = Map::default();
+        let mut security = Map::default();
         if let Some(tls) = listeners.below(name).and_then(|listener| listener.below("tls")) {
-            access::put_server_tls(conversion, tls, &mut guard);
+            access::put_server_tls(conversion, tls, &mut security);
         }
         if let Some(auth) = entry.body().and_then(|listener| listener.take("auth")) {
             auth.body().iter().for_each(|body| body.mark_all_read());
-            guard.put(
+            security.put(
                 "auth",
                 server_auth(conversion, SourceSection { at: auth.at, ..part }, "receive.otlp", find(&auth.value)),
             );
         }
-        guards.push(guard);
+        security_settings.push(security);
         let Some(listener) = listeners.below(name) else { continue };
         if let Some(age) = listener.below("keepalive").and_then(|keepalive| keepalive.below("server_parameters")) {
             conversion.put_duration(age, "max_connection_age", &mut out, "max_connection_age");
@@ -62,25 +62,30 @@ pub(crate) fn receiver(
         conversion.finish(listener, &IRRELEVANT);
     }
     if out.is_empty() {
-        return conversion.lost(part, part.at, "it opens no listener", "add `grpc` or `http` below `receive.otlp`");
+        return conversion.lost(part, part.at, "it has no listener", "add `grpc` or `http` below `receive.otlp`");
     }
     if matches!(conversion.out.get("receive"), Some(Yaml::Map(before)) if before.has("otlp")) {
-        let fix = "let its senders use the ports of the other";
-        return conversion.lost(part, part.at, "there is one `receive.otlp`, and another part has it", fix);
+        let fix = "point its senders at the ports of the first receiver";
+        return conversion.lost(
+            part,
+            part.at,
+            "there is only one `receive.otlp`, and an earlier component uses it",
+            fix,
+        );
     }
-    if guards.first() != guards.last() {
-        let what = "its two ports differ in `tls` or `auth`, and here both demand what either did";
-        conversion.lost(part, part.at, what, "give the senders of both the same settings");
+    if security_settings.first() != security_settings.last() {
+        let what = "its two ports differ in `tls` or `auth`, but in the gateway both require the settings of either";
+        conversion.lost(part, part.at, what, "configure the senders of both ports with the same settings");
     }
-    for guard in &mut guards {
-        out.put_if_set("auth", guard.remove("auth"));
-        out.add(guard);
+    for security in &mut security_settings {
+        out.put_if_set("auth", security.remove("auth"));
+        out.add(security);
     }
     if !out.has("auth") && out.find(&["tls".into(), "client_ca_file".into()]).is_some() {
         out.put("auth", Yaml::word("mtls"));
     } else if !out.has("auth") {
         out.put("auth", Yaml::word("none"));
-        out.note("auth", "as before: every client that reaches these ports may send");
+        out.note("auth", "as before, any client that reaches these ports may send");
     }
     let receive = conversion.out.at(&["receive"]);
     receive.put("otlp", out);
@@ -90,16 +95,17 @@ pub(crate) fn receiver(
 
 /// Reports a signal that the old receiver refused and that now has a destination.
 pub(crate) fn newly_taken(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) {
-    let what = format!("it refused {signal}; now they are taken and go to every destination of {signal}");
+    let what = format!("it refused {signal}, but now they are accepted and go to every destination of {signal}");
     conversion.lost(
         part,
         part.at,
         what,
-        format!("where that must not be, give the senders OTEL_{}_EXPORTER=none", signal.to_uppercase()),
+        format!("to prevent this, set OTEL_{}_EXPORTER=none in the senders", signal.to_uppercase()),
     );
 }
 
-/// A listener's authentication. What cannot be converted becomes a secret that the operator has to write, so the port is never open.
+/// Converts a listener's authentication. An unsupported method becomes a token that the operator has to create, so the
+/// port is never left open.
 pub(crate) fn server_auth(
     conversion: &mut Conversion,
     listener: SourceSection<'_>,
@@ -117,7 +123,7 @@ pub(crate) fn server_auth(
             basic.put("password_file", conversion.new_secret(part, "password"));
         }
         if part.body.peek("htpasswd").is_some() {
-            let fix = format!("write one user and password into `{section}.auth.basic`; until then no client may send");
+            let fix = format!("set one user and password in `{section}.auth.basic`; until then no client may send");
             conversion.lost(listener, listener.at, "the users of `htpasswd` are not read", fix);
         }
     } else if kind.contains("bearer") {
@@ -128,12 +134,12 @@ pub(crate) fn server_auth(
         let fix = format!(
             "write a token to `{section}.auth.bearer_file` and give it to the senders; until then no client may send"
         );
-        conversion.lost(listener, listener.at, "its way of authentication has no counterpart", fix);
+        conversion.lost(listener, listener.at, "its authentication method is not supported", fix);
     }
     out
 }
 
-/// `endpoint` from the URLs of single signals, where each is `ENDPOINT/v1/SIGNAL`.
+/// Writes `endpoint`, also from per-signal URLs if each has the form `ENDPOINT/v1/SIGNAL`.
 fn put_endpoint(conversion: &mut Conversion, part: SourceSection<'_>, client: SourceSection<'_>, out: &mut Map) {
     access::put_address(conversion, client, "endpoint", out, "endpoint");
     for signal in ["traces", "logs", "metrics"] {
@@ -151,8 +157,8 @@ fn put_endpoint(conversion: &mut Conversion, part: SourceSection<'_>, client: So
                 conversion.lost(
                     part,
                     at,
-                    format!("`{name}` is a URL of its own"),
-                    "add a destination for that signal alone",
+                    format!("`{name}` differs from the common endpoint, which is not supported"),
+                    "add a separate destination for that signal",
                 );
             }
         }
@@ -197,12 +203,13 @@ pub(crate) fn prometheus_receiver(conversion: &mut Conversion, root: SourceSecti
         conversion.kept(part, &format!("send.remote_write.{name}.otlp"));
     }
     conversion.out.at(&["receive", "otlp"]);
-    let fix = "let the senders use that port; `receive.otlp.http` and `receive.otlp.auth` open it to other hosts";
+    let fix =
+        "point the senders at that port; set `receive.otlp.http` and `receive.otlp.auth` to open it to other hosts";
     conversion.changed(part, "OTLP is received on 127.0.0.1:4318, without the path `/api/v1/otlp`", fix);
-    conversion.finish(part, &[("promote_scope_metadata", "is always so for the scope's name and version")]);
+    conversion.finish(part, &[("promote_scope_metadata", "is always enabled for the scope's name and version")]);
 }
 
-/// `:4317` listens everywhere.
+/// Expands an address such as `:4317` to all interfaces.
 pub(crate) fn address(text: Text) -> Text {
     match text.plain() {
         Some(plain) if plain.starts_with(':') => Text::from(format!("0.0.0.0{plain}")),
@@ -210,7 +217,7 @@ pub(crate) fn address(text: Text) -> Text {
     }
 }
 
-/// `send.otlp` without its signals and credentials. `client` holds `endpoint` and how to reach it.
+/// Writes a `send.otlp` destination without its signals and credentials. `client` holds the connection settings.
 pub(crate) fn client(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -223,7 +230,7 @@ pub(crate) fn client(
     }
     put_endpoint(conversion, part, client, out);
     let is_http = matches!(out.get("endpoint"), Some(Yaml::Text(text)) if text.opening().starts_with("http://"));
-    // Over HTTP the address is a URL, also where it is a variable.
+    // With HTTP the address is always a URL, even if it is a variable.
     let is_url = http && matches!(out.get("endpoint"), Some(Yaml::Text(text)) if text.plain().is_none());
     let has_scheme = is_url || matches!(out.get("endpoint"), Some(Yaml::Text(text)) if text.opening().contains("://"));
     let tls = client.below("tls");
@@ -231,14 +238,18 @@ pub(crate) fn client(
     let files = tls.map(|tls| access::tls(conversion, tls)).unwrap_or_default();
     match has_scheme {
         true if files.is_empty() || is_http => {}
-        // With an authority to trust, the collector uses TLS in spite of `insecure`.
+        // If a CA is set, the Collector uses TLS despite `insecure`.
         false if clear && !files.has("ca_file") => out.put("tls", Yaml::text("off")),
         _ => out.put("tls", files),
     }
     if let Some(compression) = conversion.plain(client, "compression") {
         match compression.as_str() {
             "gzip" | "zstd" | "none" => out.put("compression", Yaml::text(compression)),
-            _ => conversion.changed(part, format!("bodies are compressed by gzip, not {compression}"), ""),
+            _ => conversion.changed(
+                part,
+                format!("request bodies are compressed with gzip instead of {compression}"),
+                "",
+            ),
         }
     }
     conversion.put_duration(client, "timeout", out, "timeout");

@@ -1,7 +1,7 @@
 //! Converts `prometheus.yml`.
 //!
-//! Jobs and remote writes map key by key. Storage and rules do not: this gateway only forwards samples, and rules must be evaluated by a program that
-//! stores them.
+//! Jobs and remote writes map key by key. Storage and rules do not: this gateway only forwards samples, and rules must
+//! be evaluated by a program that stores them.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::kubernetes::discovery::role_job;
@@ -11,22 +11,22 @@ use crate::yaml_output::{Map, Yaml};
 use crate::{access, scrape_job, yaml_input};
 use std::path::Path;
 
-/// Prometheus' interval where none is given.
+/// Prometheus' default interval.
 const INTERVAL: &str = "1m";
 
-pub(crate) fn convert(files: &Files, folder: &Path) -> Result<Conversion, Vec<SyntaxError>> {
+pub(crate) fn convert(files: &Files, dir: &Path) -> Result<Conversion, Vec<SyntaxError>> {
     let mut conversion = Conversion::default();
     for (at, input) in files.iter().enumerate() {
-        let mut body = yaml_input::parse(&input.text, at, yaml_input::bare).map_err(|mistake| vec![mistake])?;
-        resolve(&mut body, folder.join(&input.name).parent().unwrap_or(folder));
+        let mut body = yaml_input::parse(&input.text, at, yaml_input::bare).map_err(|error| vec![error])?;
+        resolve(&mut body, dir.join(&input.name).parent().unwrap_or(dir));
         whole(&mut conversion, SourceSection { id: "prometheus.yml", at: Position { file: at, byte: 0 }, body: &body });
     }
     crate::derived_sections::sections(&mut conversion);
     Ok(conversion)
 }
 
-/// As Prometheus does on loading: paths are relative to the file's `folder`, and external labels may hold variables.
-fn resolve(body: &mut Body, folder: &Path) {
+/// Resolves paths relative to the file's directory, and parses variables in external labels, as Prometheus does.
+fn resolve(body: &mut Body, dir: &Path) {
     for entry in &mut body.0 {
         let name = entry.name.as_str();
         let values = match &mut entry.value {
@@ -38,12 +38,12 @@ fn resolve(body: &mut Body, folder: &Path) {
         };
         for value in values {
             match value {
-                Value::Map(inner) if !name.ends_with("labels") && !name.ends_with("params") => resolve(inner, folder),
+                Value::Map(inner) if !name.ends_with("labels") && !name.ends_with("params") => resolve(inner, dir),
                 Value::Text(text) if name == "external_labels" => {
                     *value = yaml_input::of_external_label(text.opening())
                 }
                 Value::Text(text) if (name == "files" || name.ends_with("_file")) && !text.is_empty() => {
-                    *text = Text::from(folder.join(text.opening()).display().to_string());
+                    *text = Text::from(dir.join(text.opening()).display().to_string());
                 }
                 _ => {}
             }
@@ -72,17 +72,21 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     crate::otlp::prometheus_receiver(conversion, part);
     if part.body.peek("remote_write").is_none() {
         let fix =
-            "add the Prometheus that keeps them as `send.remote_write`; it needs `--web.enable-remote-write-receiver`";
-        conversion.lost(part, part.at, "samples were kept by Prometheus itself; here they are passed on", fix);
+            "add a Prometheus that stores them as `send.remote_write`; it needs `--web.enable-remote-write-receiver`";
+        conversion.lost(part, part.at, "Prometheus stored the samples itself, but the gateway only forwards them", fix);
     }
     for (name, what, fix) in [
         (
             "rule_files",
-            "rules are not evaluated here",
-            "leave them with the Prometheus or Mimir that keeps the samples",
+            "the gateway does not evaluate rules",
+            "keep them in the Prometheus or Mimir that stores the samples",
         ),
-        ("alerting", "alerts are not sent from here", "leave it with the Prometheus or Mimir that keeps the samples"),
-        ("remote_read", "nothing is read from elsewhere", "query that backend itself"),
+        (
+            "alerting",
+            "the gateway does not send alerts",
+            "keep this section in the Prometheus or Mimir that stores the samples",
+        ),
+        ("remote_read", "remote read is not supported", "query that backend directly"),
     ] {
         if let Some(entry) = part.body.take(name) {
             part.each(name).for_each(|inner| inner.body.mark_all_read());
@@ -92,16 +96,21 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.finish(
         global,
         &[
-            ("evaluation_interval", "is for rules"),
-            ("rule_query_offset", "is for rules"),
-            ("query_log_file", "is for queries"),
+            ("evaluation_interval", "applies only to rules, which the gateway does not evaluate"),
+            ("rule_query_offset", "applies only to rules, which the gateway does not evaluate"),
+            ("query_log_file", "applies only to queries, which the gateway does not serve"),
         ],
     );
-    conversion
-        .finish(part, &[("storage", "is not needed: nothing is kept for queries"), ("tracing", "is on the page")]);
+    conversion.finish(
+        part,
+        &[
+            ("storage", "is not needed, because the gateway does not store samples for queries"),
+            ("tracing", "is not needed, because the gateway's own spans are shown in the web UI"),
+        ],
+    );
 }
 
-/// Returns what `global` sets for every job.
+/// Returns the job defaults that `global` sets.
 pub(crate) fn job_defaults(conversion: &mut Conversion, global: SourceSection<'_>) -> Map {
     let mut common = Map::default();
     common.put("interval", Yaml::word(INTERVAL));
@@ -112,10 +121,10 @@ pub(crate) fn job_defaults(conversion: &mut Conversion, global: SourceSection<'_
 }
 
 /// The supported kinds of service discovery.
-const FOUND: [&str; 5] =
+const SUPPORTED_DISCOVERY: [&str; 5] =
     ["static_configs", "file_sd_configs", "dns_sd_configs", "http_sd_configs", "kubernetes_sd_configs"];
 
-/// Jobs below `scrape_configs`, wherever that is.
+/// Converts the jobs below `scrape_configs`.
 pub(crate) fn jobs(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) {
     for config in part.each("scrape_configs") {
         let name = conversion.plain(config, "job_name").unwrap_or_else(|| "default".to_owned());
@@ -131,7 +140,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
     let settings = scrape_job::settings(conversion, part, common);
     let relabel: Vec<SourceSection<'_>> = part.each("relabel_configs").collect();
     let metric: Vec<SourceSection<'_>> = part.each("metric_relabel_configs").collect();
-    // `found` holds the keys that say where the targets come from.
+    // `found` holds the keys that define the source of the targets.
     let write = |conversion: &mut Conversion, kind: &str, found: Option<Map>, settings: &Map, labels: &Map| {
         let Some(mut out) = found else { return };
         out.add(settings);
@@ -163,7 +172,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
     }
     for found in part.each("file_sd_configs") {
         let paths = conversion.texts(found, "files");
-        conversion.finish(found, &[("refresh_interval", "is 5 s")]);
+        conversion.finish(found, &[("refresh_interval", "is always 5s")]);
         write(conversion, "files", listed("paths", paths), &settings, &no_labels);
     }
     for found in part.each("dns_sd_configs") {
@@ -182,13 +191,13 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
         .body
         .0
         .iter()
-        .filter(|entry| entry.name.ends_with("_sd_configs") && !FOUND.contains(&entry.name.as_str()))
+        .filter(|entry| entry.name.ends_with("_sd_configs") && !SUPPORTED_DISCOVERY.contains(&entry.name.as_str()))
         .collect();
     for entry in others {
         entry.mark_used();
         part.each(&entry.name).for_each(|inner| inner.body.mark_all_read());
-        let fix = "let a program write the targets to a file, and name that below `scrape.files`";
-        conversion.lost(part, entry.at, format!("targets of `{}` are not found here", entry.name), fix);
+        let fix = "write the targets to a file with another program, and list that file below `scrape.files`";
+        conversion.lost(part, entry.at, format!("discovery with `{}` is not supported", entry.name), fix);
     }
     conversion.finish(part, &scrape_job::IRRELEVANT);
 }
@@ -200,7 +209,7 @@ fn listed(key: &str, items: Vec<Text>) -> Option<Map> {
     (!out.is_empty()).then_some(out)
 }
 
-/// DNS names, as our targets.
+/// Converts DNS discovery to `dns4+`, `dns6+` and `dnssrv+` targets.
 pub(crate) fn by_name(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<Text> {
     let kind = conversion.plain(part, "type").unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
     let port = conversion.text(part, "port");
@@ -215,12 +224,12 @@ pub(crate) fn by_name(conversion: &mut Conversion, part: SourceSection<'_>) -> V
             _ => conversion.lost(
                 part,
                 part.at,
-                format!("names of the type {kind} are not looked up"),
-                "list the targets",
+                format!("DNS records of the type {kind} are not supported"),
+                "list the targets explicitly",
             ),
         }
     }
-    conversion.finish(part, &[("refresh_interval", "is 30 s")]);
+    conversion.finish(part, &[("refresh_interval", "is always 30s")]);
     targets
 }
 

@@ -1,7 +1,8 @@
-//! Promtail's configuration.
+//! Converts Promtail's configuration.
 //!
-//! Its sources (files, the journal, logs of pods) become those of the probe and the gateway, with Loki as the destination. Its stages become those
-//! of `process`, which all logs pass: where a job is not the only one, its stages get a condition that only its lines fulfil.
+//! Its sources (files, the journal and pod logs) become those of the probe and the gateway, with Loki as the
+//! destination. Its stages become stages of `process`, which all logs pass. If there are several jobs, each job's
+//! stages therefore get a condition that matches only its lines.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::process::lines::{StageContext, stage};
@@ -14,7 +15,7 @@ use crate::{access, log_sources, yaml_input};
 pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     let mut conversion = Conversion::default();
     for (at, input) in files.iter().enumerate() {
-        let body = yaml_input::parse(&input.text, at, yaml_input::of_promtail).map_err(|mistake| vec![mistake])?;
+        let body = yaml_input::parse(&input.text, at, yaml_input::of_promtail).map_err(|error| vec![error])?;
         let part = SourceSection { id: "promtail", at: Position { file: at, byte: 0 }, body: &body };
         instances(&mut conversion, &[part]);
     }
@@ -28,18 +29,18 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>]) 
         part.each("clients").chain(part.each("client")).for_each(|client| send(conversion, client));
     }
     let jobs: Vec<SourceSection<'_>> = all.iter().flat_map(|part| part.each("scrape_configs")).collect();
-    // All sets of files must exist before it is known what distinguishes one from the others.
+    // The condition for one set of files depends on all the others, so all sets are created first.
     let found: Vec<Found> = jobs.iter().map(|config| job(conversion, *config)).collect();
     crate::kubernetes::log_namespaces::write(conversion);
     jobs.iter().zip(&found).for_each(|(config, found)| pipeline(conversion, *config, found, jobs.len() == 1));
     let irrelevant = [
-        ("server", "is `http`: port 12345"),
-        ("positions", "is not read: files are read again"),
-        ("target_config", "needs no setting"),
-        ("limits_config", "needs no setting: what waits is on the disk"),
-        ("options", "needs no setting"),
-        ("global", "needs no setting"),
-        ("tracing", "is on the page"),
+        ("server", "is replaced by `http`, on port 12345"),
+        ("positions", "is not imported, so log files are read again from the beginning"),
+        ("target_config", "is not needed"),
+        ("limits_config", "is not needed, because the backlog is on disk"),
+        ("options", "is not needed"),
+        ("global", "is not needed"),
+        ("tracing", "is not needed, because the gateway's own spans are shown in the web UI"),
     ];
     all.iter().for_each(|part| conversion.finish(*part, &irrelevant));
 }
@@ -55,10 +56,10 @@ fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.put_duration(part, "timeout", &mut out, "timeout");
     access::put_destination(conversion, part, &mut out);
     let irrelevant = [
-        ("batchwait", "needs no setting"),
-        ("batchsize", "needs no setting"),
-        ("backoff_config", "is for ever: what waits is on the disk"),
-        ("drop_rate_limited_batches", "is not done: what waits is on the disk"),
+        ("batchwait", "is not needed"),
+        ("batchsize", "is not needed"),
+        ("backoff_config", "is not needed, because the backlog is on disk and is retried indefinitely"),
+        ("drop_rate_limited_batches", "is not needed, because rate-limited batches stay on disk and are retried"),
     ];
     conversion.finish(part, &irrelevant);
     let all = conversion.out.at(&["send", "loki"]);
@@ -73,7 +74,7 @@ struct Found {
     name: String,
     pods: bool,
     journal: bool,
-    /// Below `logs.files`.
+    /// The names of its sets below `logs.files`.
     sets: Vec<String>,
 }
 
@@ -107,7 +108,7 @@ fn job(conversion: &mut Conversion, part: SourceSection<'_>) -> Found {
     found
 }
 
-/// The stages of a job, with what distinguishes its lines from those of others.
+/// Converts the stages of a job, with a condition that distinguishes its lines from those of other jobs.
 fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found, is_only: bool) {
     let id = format!("job {}", found.name);
     let part = SourceSection { id: &id, ..part };
@@ -129,7 +130,7 @@ fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found,
                     conversion.lost(
                         part,
                         entry.at,
-                        format!("the stage `{kind}`: {why}"),
+                        format!("the stage `{kind}` was not converted: {why}"),
                         log_sources::instead_of(kind),
                     );
                 }
@@ -137,7 +138,7 @@ fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found,
             }
         }
     }
-    conversion.finish(part, &[("file_watch_config", "needs no setting")]);
+    conversion.finish(part, &[("file_watch_config", "is not needed")]);
 }
 
 fn mark(conversion: &mut Conversion, found: &Found) -> Result<Tests, String> {
@@ -173,7 +174,7 @@ fn mark(conversion: &mut Conversion, found: &Found) -> Result<Tests, String> {
     }
 }
 
-/// Labels with a fixed value for a set of files.
+/// Writes static labels for a set of files.
 fn of_files(conversion: &mut Conversion, labels: SourceSection<'_>, set: &str) {
     for label in &labels.body.0 {
         if let Some(text) = conversion.read(labels, label) {

@@ -1,11 +1,12 @@
-//! Relabelling rules: the same keys on both sides.
+//! Converts relabelling rules, whose keys are the same in all programs.
 
 use crate::conversion::{Conversion, SourceSection};
 use crate::kubernetes::discovery::with_node_name;
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
-/// One rule as an entry of `relabel`, `metric_relabel` or `write_relabel`. None: a part of it cannot be converted, and was reported.
+/// Converts one rule for `relabel`, `metric_relabel` or `write_relabel`. Returns `None` after reporting a part of it
+/// that cannot be converted.
 pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Yaml> {
     let mut out = Map::default();
     let losses = conversion.report.losses_reported;
@@ -28,7 +29,7 @@ pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Opti
     (conversion.report.losses_reported == losses).then_some(out.into())
 }
 
-/// A rule with its defaults filled in, to be recognised. None: parts of it are computed.
+/// A rule without computed values and with its defaults filled in, so that it can be compared with known patterns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     pub(crate) sources: Vec<String>,
@@ -74,7 +75,7 @@ impl Rule {
         self.action == "replace" && self.sources == sources && whole && takes
     }
 
-    /// `a|b|c` as a list; None: it is more than that.
+    /// Returns the alternatives of a `regex` such as `a|b|c`, or `None` if it is more complex.
     pub(crate) fn alternatives(&self) -> Option<Vec<String>> {
         let inner = self.regex.strip_prefix("^").unwrap_or(&self.regex);
         let inner = inner.strip_suffix("$").unwrap_or(inner);
@@ -84,9 +85,9 @@ impl Rule {
             .and_then(|rest| rest.strip_suffix(')'))
             .unwrap_or(inner);
         let names: Vec<String> = inner.split('|').map(str::to_owned).collect();
-        let fine =
+        let is_word =
             |name: &String| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-        names.iter().all(fine).then_some(names)
+        names.iter().all(is_word).then_some(names)
     }
 }
 

@@ -9,21 +9,21 @@ use crate::otlp::{self, FindAuth};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
-const NEEDS_NO_SETTING: &str = "needs no setting";
+const NOT_NEEDED: &str = "is not needed";
 const IRRELEVANT: [(&str, &str); 13] = [
-    ("accepted_remote_write_protobuf_messages", "are those of 1.0 and 2.0"),
-    ("append_metadata", "is always so"),
-    ("graceful_shutdown_timeout", NEEDS_NO_SETTING),
-    ("http.server_idle_timeout", NEEDS_NO_SETTING),
-    ("http.server_read_timeout", NEEDS_NO_SETTING),
-    ("http.server_write_timeout", NEEDS_NO_SETTING),
+    ("accepted_remote_write_protobuf_messages", "is not needed, because both 1.0 and 2.0 are accepted"),
+    ("append_metadata", "is always enabled"),
+    ("graceful_shutdown_timeout", NOT_NEEDED),
+    ("http.server_idle_timeout", NOT_NEEDED),
+    ("http.server_read_timeout", NOT_NEEDED),
+    ("http.server_write_timeout", NOT_NEEDED),
     ("grpc", "is not used by remote write"),
-    ("compression_algorithms", "include snappy and zstd"),
+    ("compression_algorithms", "is not configurable; snappy and zstd are among the accepted ones"),
     ("include_metadata", "is not needed"),
-    ("idle_timeout", NEEDS_NO_SETTING),
-    ("read_header_timeout", NEEDS_NO_SETTING),
-    ("read_timeout", NEEDS_NO_SETTING),
-    ("write_timeout", NEEDS_NO_SETTING),
+    ("idle_timeout", NOT_NEEDED),
+    ("read_header_timeout", NOT_NEEDED),
+    ("read_timeout", NOT_NEEDED),
+    ("write_timeout", NOT_NEEDED),
 ];
 
 pub(crate) fn alloy(conversion: &mut Conversion, part: SourceSection<'_>) {
@@ -62,7 +62,7 @@ pub(crate) fn collector(conversion: &mut Conversion, part: SourceSection<'_>, fi
     put(conversion, part, out);
 }
 
-/// A listener's address is an IP address and a port.
+/// Replaces `localhost` or a missing host, because a listener needs an IP address.
 fn with_ip(address: Text) -> Text {
     match address.plain().and_then(|plain| plain.strip_prefix("localhost:")) {
         Some(port) => Text::from(format!("127.0.0.1:{port}")),
@@ -73,14 +73,14 @@ fn with_ip(address: Text) -> Text {
 fn put(conversion: &mut Conversion, part: SourceSection<'_>, mut out: Map) {
     conversion.finish(part, &IRRELEVANT);
     if matches!(conversion.out.get("receive"), Some(Yaml::Map(before)) if before.has("remote_write")) {
-        let what = "there is one `receive.remote_write`, and another part has it";
-        return conversion.lost(part, part.at, what, "let its senders use the port of the other");
+        let what = "there is only one `receive.remote_write`, and an earlier component uses it";
+        return conversion.lost(part, part.at, what, "point its senders at the port of the first receiver");
     }
     if !out.has("auth") && out.find(&["tls".into(), "client_ca_file".into()]).is_some() {
         out.put("auth", Yaml::word("mtls"));
     } else if !out.has("auth") {
         out.put("auth", Yaml::word("none"));
-        out.note("auth", "as before: every client that reaches this port may send");
+        out.note("auth", "as before, any client that reaches this port may send");
     }
     let receive = conversion.out.at(&["receive"]);
     receive.put("remote_write", out);
@@ -92,7 +92,7 @@ fn put(conversion: &mut Conversion, part: SourceSection<'_>, mut out: Map) {
 mod tests {
     use crate::{Converted, Input, SourceFormat, convert};
 
-    /// Returns the result, and its YAML without blanks and quotes.
+    /// Returns the result, and its YAML without spaces and quotes.
     fn converted(from: SourceFormat, text: &str) -> (Converted, String) {
         let result =
             convert(from, vec![Input { name: "in".into(), text: text.into() }]).unwrap_or_else(|e| panic!("{e}"));

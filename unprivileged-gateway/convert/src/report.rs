@@ -1,6 +1,6 @@
 //! The report of a conversion.
 //!
-//! Losses come first, each with its line and what to do. Nothing that may be secret is ever quoted.
+//! Losses come first, each with its line and a fix. Values that may be secret are never quoted.
 
 use crate::source::{Files, Position};
 use std::collections::BTreeSet;
@@ -9,10 +9,10 @@ use std::fmt::Write;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ItemStatus {
     Lost,
-    /// A file that has to be written before the start.
+    /// A file that has to be created before the first start.
     Secret,
     Changed,
-    /// A setting that nothing here needs.
+    /// A setting that the gateway does not need.
     NotNeeded,
     Unconnected,
     Kept,
@@ -22,17 +22,16 @@ pub(crate) enum ItemStatus {
 pub(crate) struct Item {
     pub(crate) status: ItemStatus,
     pub(crate) at: Position,
-    /// `loki.write.default`.
+    /// The ID of the component, such as `loki.write.default`.
     pub(crate) part: String,
     pub(crate) what: String,
-    /// What to do; may be empty.
+    /// The suggested fix, which may be empty.
     pub(crate) fix: String,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     items: BTreeSet<Item>,
-    /// How many losses were reported.
     pub(crate) losses_reported: usize,
 }
 
@@ -53,7 +52,7 @@ impl Report {
         self.items.iter().filter(move |item| item.status == status)
     }
 
-    /// One line per loss, for a terminal.
+    /// Returns one line per loss, for a terminal.
     pub(crate) fn losses(&self, files: &Files) -> Vec<String> {
         let line = |item: &Item| {
             let fix = if item.fix.is_empty() { String::new() } else { format!(" ({})", item.fix) };
@@ -64,22 +63,23 @@ impl Report {
 
     pub(crate) fn markdown(&self, files: &Files, title: &str) -> String {
         let sections = [
-            (ItemStatus::Lost, "Lost", "Nothing here does this. Read each before you move."),
+            (ItemStatus::Lost, "Lost", "These features were not converted. Review each of them before you switch."),
             (
                 ItemStatus::Secret,
                 "Files to write",
-                "No secret was copied. Write each of these before the start, readable by the gateway alone.",
+                "Secrets were not copied. Create each of these files before the first start, readable only by the \
+                 gateway.",
             ),
-            (ItemStatus::Changed, "Changed", "It works, but not in every way as before."),
+            (ItemStatus::Changed, "Changed", "These features work, but differently than before."),
             (
                 ItemStatus::NotNeeded,
                 "Not needed",
-                "These settings have no counterpart, because nothing is worse without them.",
+                "These settings were omitted, because the gateway does not need them.",
             ),
             (
                 ItemStatus::Unconnected,
                 "Not connected",
-                "Nothing led here, or nothing led away, so it did nothing. It was left out.",
+                "These components had no input or no output, and therefore no effect. They were skipped.",
             ),
             (ItemStatus::Kept, "Kept", ""),
         ];
@@ -108,7 +108,7 @@ impl Report {
     }
 }
 
-/// Names come from the file, so neither a terminal nor Markdown may interpret them.
+/// Replaces control characters, because names come from the input and must not affect a terminal or the Markdown.
 fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

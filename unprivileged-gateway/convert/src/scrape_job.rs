@@ -1,4 +1,4 @@
-//! The settings of every scrape job, whatever finds its targets.
+//! Converts the settings that all scrape jobs share, whatever their discovery.
 
 use crate::conversion::{Conversion, SourceSection};
 use crate::value::looks_secret;
@@ -10,20 +10,20 @@ use std::time::Duration;
 pub const SCRAPE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Settings without a counterpart that have no effect on the data.
+/// Settings that are not converted and have no effect on the data.
 pub(crate) const IRRELEVANT: [(&str, &str); 9] = [
     ("extra_metrics", "is not needed"),
-    ("enable_compression", "is done where the target can"),
-    ("enable_http2", "is not needed: HTTP/1.1 is spoken, which every target knows"),
-    ("scrape_protocols", "are negotiated"),
-    ("scrape_fallback_protocol", "is text"),
-    ("always_scrape_classic_histograms", "is always so: classic buckets are kept beside native ones"),
-    ("enable_protobuf_negotiation", "is `native_histograms`"),
-    ("scrape_classic_histograms", "is always so: classic buckets are kept beside native ones"),
-    ("honor_metadata", "needs no setting"),
+    ("enable_compression", "is not needed, because compression is used if the target supports it"),
+    ("enable_http2", "is not needed, because scrapes use HTTP/1.1, which every target supports"),
+    ("scrape_protocols", "is not needed, because the format is negotiated"),
+    ("scrape_fallback_protocol", "defaults to text"),
+    ("always_scrape_classic_histograms", "is always enabled, so classic buckets are kept alongside native ones"),
+    ("enable_protobuf_negotiation", "is replaced by `native_histograms`"),
+    ("scrape_classic_histograms", "is always enabled, so classic buckets are kept alongside native ones"),
+    ("honor_metadata", "is not needed"),
 ];
 
-/// Settings that every job has, whatever finds its targets; `common` holds the defaults.
+/// Converts the settings that every job has. `common` holds the defaults.
 pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) -> Map {
     let mut out = common.clone();
     conversion.put_duration(part, "scrape_interval", &mut out, "interval");
@@ -64,7 +64,7 @@ pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, com
                     part,
                     param.at,
                     format!("the parameter `{}` may be a secret and was not copied", param.name),
-                    "write it by hand",
+                    "add it manually",
                 );
                 continue;
             }
@@ -103,7 +103,7 @@ pub(crate) fn fit_times(conversion: &mut Conversion, part: SourceSection<'_>, ou
     if interval != wanted {
         let what =
             format!("targets are scraped every {} instead of every {}", unit::print(interval), unit::print(wanted));
-        conversion.lost(part, part.at, what, "no interval is closer to it; check that this one fits");
+        conversion.lost(part, part.at, what, "check that this interval, the closest supported one, is suitable");
     }
     out.put("interval", Yaml::Word(unit::print(interval)));
     if nanoseconds(out, "timeout").is_some_and(|timeout| timeout > interval) {
@@ -120,11 +120,11 @@ pub(crate) fn put_names(conversion: &mut Conversion, part: SourceSection<'_>, ou
         Some("underscores" | "legacy") => drop(out.remove("names")),
         Some("allow-utf-8" | "utf8") => out.put("names", Yaml::word("utf8")),
         Some(scheme @ ("dots" | "values")) => out.put("names", Yaml::word(scheme)),
-        Some(_) => conversion.lost(part, part.at, "the scheme for metric names is unknown", "set `names` by hand"),
+        Some(_) => conversion.lost(part, part.at, "the scheme for metric names is unknown", "set `names` manually"),
     }
 }
 
-/// Rules for targets or series, below `key`.
+/// Converts relabelling rules and appends them to the list `key`.
 pub(crate) fn rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], out: &mut Map, key: &str) {
     let rules: Vec<Yaml> = rules.iter().filter_map(|rule| relabel::rule(conversion, *rule)).collect();
     if !rules.is_empty() {
@@ -132,7 +132,7 @@ pub(crate) fn rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], ou
     }
 }
 
-/// One of the sections that exist once; a second part that wants another interval is reported.
+/// Writes a section that exists only once. A second component with different settings is reported.
 pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, mut out: Map) {
     fit_times(conversion, part, &mut out);
     let scrape = conversion.out.at(&["scrape"]);
@@ -145,19 +145,19 @@ pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, name
     if other {
         conversion.changed(
             part,
-            format!("`scrape.{name}` exists once, with the settings of the first part"),
-            "look whether its interval fits",
+            format!("there is only one `scrape.{name}`, and it uses the settings of the first component"),
+            "check that its interval is suitable",
         );
     }
 }
 
-/// Returns the keys of a job below `scrape.http` that say where its targets are listed.
+/// Returns the keys of a job below `scrape.http` that define the source of its targets.
 pub(crate) fn http_discovery(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Map> {
     let (mut out, mut request) = (Map::default(), Map::default());
     access::put_address(conversion, part, "url", &mut out, "url");
     if !out.has("url") {
         part.body.mark_all_read();
-        conversion.lost(part, part.at, "it has no `url` that lists targets", "write a job below `scrape.http`");
+        conversion.lost(part, part.at, "it has no `url` that lists targets", "add a job below `scrape.http`");
         return None;
     }
     if let Some(from_url) = out.remove("basic") {
@@ -172,7 +172,7 @@ pub(crate) fn http_discovery(conversion: &mut Conversion, part: SourceSection<'_
     Some(out)
 }
 
-/// Puts a label of a listed target where it belongs: some of those with two underscores are settings of its job.
+/// Writes a label of a static target. Some labels that start with two underscores become settings of the job.
 pub(crate) fn target_label(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -192,7 +192,7 @@ pub(crate) fn target_label(
             part,
             part.at,
             format!("`{name}` is not set"),
-            "give the label another name, in the rules too",
+            "rename the label, also in the rules that use it",
         ),
     }
 }

@@ -1,6 +1,7 @@
-//! The texts that are converted, and places in them.
+//! The input files, and positions in them.
 //!
-//! A [`Position`] is stored with every value and printed as `file:line`. Strings in a shown line are masked, since any may be a password.
+//! A [`Position`] is stored with every value and printed as `file:line`. Strings in a shown line are masked, since any
+//! may be a password.
 
 use crate::value::looks_secret;
 use std::fmt;
@@ -8,12 +9,12 @@ use std::fmt;
 /// One file, as it was read.
 #[derive(Clone, Debug)]
 pub struct Input {
-    /// As the operator named it.
+    /// The file name as the user gave it.
     pub name: String,
     pub text: String,
 }
 
-/// A place: which file, and the byte in it.
+/// The index of a file, and a byte offset in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) file: usize,
@@ -40,7 +41,7 @@ impl Files {
         self.all.iter().map(|(input, _)| input)
     }
 
-    /// Line and column from 1, and the line's text.
+    /// Returns the file name, the line and column counted from 1, and the text of the line.
     fn line(&self, at: Position) -> Option<(&str, usize, usize, &str)> {
         let (input, starts) = self.all.get(at.file)?;
         let line = starts.partition_point(|start| *start <= at.byte).max(1);
@@ -50,20 +51,20 @@ impl Files {
         Some((&input.name, line, column, text))
     }
 
-    /// `gateway.alloy:12`.
+    /// Formats a position such as `gateway.alloy:12`.
     pub(crate) fn place(&self, at: Position) -> String {
         self.line(at).map(|(name, line, ..)| format!("{name}:{line}")).unwrap_or_default()
     }
 
-    /// A mistake with its line, the place marked below it.
-    pub(crate) fn show(&self, mistake: &SyntaxError) -> String {
-        let Some((name, line, column, text)) = self.line(mistake.at) else { return mistake.message.clone() };
+    /// Formats an error with its line, and a caret below its position.
+    pub(crate) fn show(&self, error: &SyntaxError) -> String {
+        let Some((name, line, column, text)) = self.line(error.at) else { return error.message.clone() };
         let (shown, mark) = redacted(text, column - 1);
         let (number, pad) = (line.to_string(), " ".repeat(line.to_string().len()));
-        let help = &mistake.help;
+        let help = &error.help;
         let text = format!(
             "error: {}\n  --> {name}:{line}:{column}\n{number} | {shown}\n{pad} | {}^\n{pad} = help: {help}\n",
-            mistake.message,
+            error.message,
             " ".repeat(mark),
         );
         // A file may contain control characters, which must not reach the terminal.
@@ -71,10 +72,10 @@ impl Files {
     }
 }
 
-/// Widest excerpt, in characters.
+/// The maximum width of an excerpt.
 const EXCERPT_CHARS_MAX: usize = 120;
 
-/// The line without its quoted strings, and the new position of `column`.
+/// Returns the line with its quoted strings masked, and the new position of `column`.
 fn redacted(line: &str, column: usize) -> (String, usize) {
     let (mut shown, mut mark, mut quote, mut hidden) = (String::new(), 0, None, false);
     let mut count = 0;
@@ -117,7 +118,7 @@ fn byte_of(line: &str, at: usize) -> usize {
     line.char_indices().nth(at).map_or(line.len(), |(byte, _)| byte)
 }
 
-/// Why a text cannot be read. Nothing after the position was parsed.
+/// A syntax error. Nothing after its position was parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SyntaxError {
     pub(crate) at: Position,
@@ -131,7 +132,7 @@ impl SyntaxError {
     }
 }
 
-/// Texts that cannot be read, each shown with its line.
+/// The syntax errors of the input, formatted with their lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable(pub(crate) String);
 

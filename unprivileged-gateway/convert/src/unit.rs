@@ -1,4 +1,4 @@
-//! Durations and sizes of other programs, written our way.
+//! Converts the durations and sizes of other programs to our syntax.
 
 const UNITS: [(&str, u128); 9] = [
     ("ns", 1),
@@ -12,7 +12,8 @@ const UNITS: [(&str, u128); 9] = [
     ("w", 604_800_000_000_000),
 ];
 
-/// Go's form (`1h30m`, `1.5s`) and Prometheus' (`1d`) to ours; None: it is neither, or not a whole number of nanoseconds.
+/// Converts a duration in Go's syntax (`1h30m`, `1.5s`) or Prometheus' (`1d`). Returns `None` if it is invalid or not a
+/// whole number of nanoseconds.
 pub(crate) fn duration(text: &str) -> Option<String> {
     nanoseconds(text).map(print)
 }
@@ -55,7 +56,7 @@ pub(crate) fn nanoseconds(text: &str) -> Option<u128> {
     Some(total)
 }
 
-/// `10MB`, `512 KiB`, `4M`, `1048576` to ours.
+/// Converts a size such as `10MB`, `512 KiB`, `4M` or `1048576`.
 pub(crate) fn size(text: &str) -> Option<String> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());

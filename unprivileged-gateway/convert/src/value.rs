@@ -1,7 +1,7 @@
-//! Settings of any input language.
+//! The representation of settings that all input languages share.
 //!
-//! Each entry records whether it was read, so unread ones can be reported. A value that only the running program could compute is
-//! [`Value::Opaque`], with the reason.
+//! Each entry records whether it was read, so unread ones can be reported. A value that only the running program could
+//! compute is [`Value::Opaque`], with the reason.
 
 use crate::source::Position;
 use std::cell::Cell;
@@ -21,9 +21,9 @@ pub(crate) enum Value {
     Text(Text),
     List(Vec<Node>),
     Map(Body),
-    /// What another part exports: `loki.write.default.receiver`.
+    /// The export of another component, such as `loki.write.default.receiver`.
     Reference(Vec<String>),
-    /// Known to the running program alone: the function or operator that would compute it.
+    /// A value that only the running program can compute, with the name of the function or operator.
     Opaque(String),
 }
 
@@ -36,7 +36,7 @@ impl Value {
     }
 }
 
-/// A text, perhaps with variables in it.
+/// A string that may contain variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Text(pub(crate) Vec<Piece>);
 
@@ -51,7 +51,7 @@ impl Text {
         Text(vec![Piece::Variable { name, default: None }])
     }
 
-    /// The same where a variable that is not set is an empty text.
+    /// Gives every variable without a default the empty string as its default.
     pub(crate) fn optional(mut self) -> Text {
         for piece in &mut self.0 {
             if let Piece::Variable { default, .. } = piece {
@@ -61,7 +61,7 @@ impl Text {
         self
     }
 
-    /// None: there are variables in it.
+    /// Returns the string if it contains no variables.
     pub(crate) fn plain(&self) -> Option<&str> {
         match self.0.as_slice() {
             [] => Some(""),
@@ -80,8 +80,8 @@ impl Text {
 
     pub(crate) fn join(mut self, other: Text) -> Text {
         // No empty literals between variables: a text that is only a variable must be recognisable as one.
-        self.0.retain(|piece| !is_nothing(piece));
-        for piece in other.0.into_iter().filter(|piece| !is_nothing(piece)) {
+        self.0.retain(|piece| !is_empty_literal(piece));
+        for piece in other.0.into_iter().filter(|piece| !is_empty_literal(piece)) {
             match (self.0.last_mut(), piece) {
                 (Some(Piece::Words(before)), Piece::Words(words)) => before.push_str(&words),
                 (_, piece) => self.0.push(piece),
@@ -95,7 +95,7 @@ impl Text {
     }
 }
 
-fn is_nothing(piece: &Piece) -> bool {
+fn is_empty_literal(piece: &Piece) -> bool {
     matches!(piece, Piece::Words(words) if words.is_empty())
 }
 
@@ -111,7 +111,7 @@ impl From<String> for Text {
     }
 }
 
-/// Settings below one name, in the order of the file; a name may come several times.
+/// The settings below one name, in file order. A name may occur several times.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Body(pub(crate) Vec<Setting>);
 
@@ -136,12 +136,12 @@ impl Setting {
 }
 
 impl Body {
-    /// The entry of this name; marks it as read.
+    /// Returns the entry of this name, and marks it as read.
     pub(crate) fn take(&self, name: &str) -> Option<&Setting> {
         self.all(name).next()
     }
 
-    /// The settings below this name; none if it is missing or not a map.
+    /// Returns the settings below this name, or `None` if it is missing or not a map.
     pub(crate) fn below(&self, name: &str) -> Option<&Body> {
         match &self.take(name)?.value {
             Value::Map(body) => Some(body),
@@ -149,7 +149,7 @@ impl Body {
         }
     }
 
-    /// Every entry of this name.
+    /// Returns every entry of this name, and marks them as read.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &Setting> {
         self.0.iter().filter(move |entry| entry.name == name).inspect(|entry| entry.mark_used())
     }
@@ -159,7 +159,7 @@ impl Body {
         self.0.iter().find(|entry| entry.name == name)
     }
 
-    /// Unread settings, each with its full path: `client.tls.min_version`.
+    /// Returns the unread settings with their full paths, such as `client.tls.min_version`.
     pub(crate) fn unused_settings(&self) -> Vec<(String, Position)> {
         let mut found = Vec::new();
         self.collect("", &mut found);
@@ -197,7 +197,7 @@ impl Body {
 const SECRET_WORDS: [&str; 10] =
     ["password", "passwd", "secret", "token", "credential", "bearer", "apikey", "api_key", "api-key", "authorization"];
 
-/// True for a name whose value should not be copied. File forms hold a path, which is fine.
+/// Returns whether a name suggests a secret. Names that end in `file` hold a path, which may be copied.
 pub(crate) fn looks_secret(name: &str) -> bool {
     let name = name.trim().to_ascii_lowercase();
     !name.ends_with("file") && SECRET_WORDS.iter().any(|word| name.contains(word))

@@ -1,26 +1,27 @@
-//! A YAML file as settings, each with its place.
+//! Parses a YAML file into settings with their positions.
 //!
-//! The same form that Alloy's text becomes, so that what both languages express alike is understood by the same code. Scalars stay text; the caller
-//! parses numbers. Limitation: after a syntax error nothing more of the file is read.
+//! The result has the same form as for Alloy's syntax, so the same code converts what both languages have in common.
+//! Scalars stay text, and the caller parses numbers. Limitation: after a syntax error the rest of the file is not read.
 
 use crate::source::{Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Text, Value};
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use std::collections::BTreeSet;
 
-/// Most values of one file, aliases counted as often as they are used.
+/// The maximum number of values in one file, counting each use of an alias.
 const VALUES_MAX: usize = 50_000;
-/// Deepest nesting.
 const DEPTH_MAX: usize = 32;
 
-/// What a scalar is, given whether it is unquoted.
+/// Converts a scalar to a value, given whether it is unquoted.
 pub(crate) type Scalar = fn(&str, bool) -> Value;
 
-/// Message and help for [`no_break_space`].
-pub const NO_BREAK_SPACE: (&str, &str) =
-    ("a no-break space (U+00A0) is here, as in text copied from a web page", "write an ordinary blank");
+/// The message and help text for [`no_break_space`].
+pub const NO_BREAK_SPACE: (&str, &str) = (
+    "found a no-break space (U+00A0), which often comes from text copied from a web page",
+    "replace it with a normal space",
+);
 
-/// The first no-break space where YAML needs a blank: in an indentation, or after a key's colon.
+/// Finds the first no-break space where YAML needs a normal space: in an indentation, or after a key's colon.
 pub fn no_break_space(text: &str) -> Option<usize> {
     let mut end = 0;
     text.split_inclusive('\n').find_map(|line| {
@@ -31,7 +32,7 @@ pub fn no_break_space(text: &str) -> Option<usize> {
     })
 }
 
-/// True and false as YAML 1.1 spells them, which is what programs in Go read.
+/// Parses the booleans of YAML 1.1, which Go programs accept.
 pub(crate) fn flag(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" => Some(true),
@@ -49,7 +50,7 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Syn
     options.set_emit_comments(false);
     options.flow_nesting_limit = DEPTH_MAX;
     options.block_nesting_limit = DEPTH_MAX;
-    // The parser counts characters; places are bytes.
+    // The parser counts characters; positions are in bytes.
     let bytes: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();
     let at = |index: usize| Position { file, byte: bytes.get(index).copied().unwrap_or(text.len()) };
     let mut reader = Reader { scalar, open: Vec::new(), anchors: Vec::new(), root: None, values: 0 };
@@ -70,18 +71,18 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Syn
     match reader.root.map(|node| (node.at, node.value)) {
         None | Some((_, Value::Null)) => Ok(Body::default()),
         Some((_, Value::Map(body))) => Ok(body),
-        Some((at, _)) => Err(SyntaxError::new(at, "this is no map of settings", "is it the right file?")),
+        Some((at, _)) => Err(SyntaxError::new(at, "expected a map of settings", "check that this is the right file")),
     }
 }
 
-enum Open {
+enum OpenCollection {
     Map(Position, Vec<Setting>, Option<(String, Position)>, usize),
     List(Position, Vec<Node>, usize),
 }
 
 struct Reader {
     scalar: Scalar,
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     anchors: Vec<(usize, Node)>,
     root: Option<Node>,
     values: usize,
@@ -92,7 +93,7 @@ impl Reader {
         match event {
             Event::Scalar(text, style, anchor, _) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                let is_key = matches!(self.open.last(), Some(Open::Map(_, _, None, _)));
+                let is_key = matches!(self.open.last(), Some(OpenCollection::Map(_, _, None, _)));
                 let value = match () {
                     () if is_key => Value::Text(Text::from(text.into_owned())),
                     () if is_null => Value::Null,
@@ -101,18 +102,20 @@ impl Reader {
                 self.finish(Node { at, value }, anchor)
             }
             Event::MappingStart(_, anchor, _) => {
-                self.open.push(Open::Map(at, Vec::new(), None, anchor));
+                self.open.push(OpenCollection::Map(at, Vec::new(), None, anchor));
                 Ok(())
             }
             Event::SequenceStart(_, anchor, _) => {
-                self.open.push(Open::List(at, Vec::new(), anchor));
+                self.open.push(OpenCollection::List(at, Vec::new(), anchor));
                 Ok(())
             }
             Event::MappingEnd | Event::SequenceEnd => match self.open.pop() {
-                Some(Open::Map(at, entries, _, anchor)) => {
+                Some(OpenCollection::Map(at, entries, _, anchor)) => {
                     self.finish(Node { at, value: Value::Map(with_merged(entries)) }, anchor)
                 }
-                Some(Open::List(at, items, anchor)) => self.finish(Node { at, value: Value::List(items) }, anchor),
+                Some(OpenCollection::List(at, items, anchor)) => {
+                    self.finish(Node { at, value: Value::List(items) }, anchor)
+                }
                 None => Ok(()),
             },
             Event::Alias(anchor) => {
@@ -120,7 +123,7 @@ impl Reader {
                     return Err(SyntaxError::new(
                         at,
                         "this alias is inside the value it refers to",
-                        "write the value out",
+                        "replace the alias with an explicit value",
                     ));
                 };
                 self.values += count(&node.value);
@@ -141,22 +144,22 @@ impl Reader {
             return Err(SyntaxError::new(
                 node.at,
                 format!("there are more than {VALUES_MAX} values"),
-                "is it the right file?",
+                "check that this is the right file",
             ));
         }
         if anchor != 0 {
-            // A copy is as large as what it is made of, and anchors may be nested.
+            // An anchor keeps a copy of its value, and anchors may be nested.
             self.values += count(&node.value);
             self.anchors.push((anchor, node.clone()));
         }
         match self.open.last_mut() {
             None => self.root = Some(node),
-            Some(Open::List(_, items, _)) => items.push(node),
-            Some(Open::Map(_, entries, key, _)) => match key.take() {
+            Some(OpenCollection::List(_, items, _)) => items.push(node),
+            Some(OpenCollection::Map(_, entries, key, _)) => match key.take() {
                 Some((name, at)) => entries.push(Setting::new(name, String::new(), at, node.value)),
                 None => match &node.value {
                     Value::Text(name) => *key = Some((name.plain().unwrap_or_default().to_owned(), node.at)),
-                    _ => return Err(SyntaxError::new(node.at, "a key must be a plain word", "write `key: value`")),
+                    _ => return Err(SyntaxError::new(node.at, "a key must be a string", "write `key: value`")),
                 },
             },
         }
@@ -164,7 +167,7 @@ impl Reader {
     }
 }
 
-/// Resolves `<<: *other` and `<<: [*a, *b]`: their keys count where the map, or an earlier one of them, has none of that name.
+/// Resolves `<<: *other` and `<<: [*a, *b]`. A merged key applies unless the map or an earlier merged map has it.
 fn with_merged(entries: Vec<Setting>) -> Body {
     let (merges, mut own): (Vec<Setting>, Vec<Setting>) = entries.into_iter().partition(|entry| entry.name == "<<");
     let mut names: BTreeSet<String> = own.iter().map(|entry| entry.name.clone()).collect();
@@ -191,17 +194,17 @@ fn count(value: &Value) -> usize {
     }
 }
 
-/// A text in which nothing is a variable: Prometheus.
+/// Reads a scalar without variables, as Prometheus does.
 pub(crate) fn bare(text: &str, _: bool) -> Value {
     Value::Text(Text::from(text))
 }
 
-/// The same, with flags and numbers distinguished from texts: for what is copied as it is.
+/// Reads a scalar without variables, and keeps the type of booleans and numbers so that it can be copied unchanged.
 pub(crate) fn typed(text: &str, plain: bool) -> Value {
     match (plain, text) {
         (true, "true" | "True" | "TRUE" | "yes" | "Yes" | "YES" | "on" | "On" | "ON") => Value::Bool(true),
         (true, "false" | "False" | "FALSE" | "no" | "No" | "NO" | "off" | "Off" | "OFF") => Value::Bool(false),
-        // Only a number that is written as it would be printed; others, such as a version, stay texts.
+        // A number must print as it was written. Others, such as a version, stay strings.
         (true, _) => match text.parse::<f64>().ok().filter(|number| number.to_string() == text) {
             Some(number) => Value::Number(number),
             None => bare(text, plain),
@@ -210,7 +213,7 @@ pub(crate) fn typed(text: &str, plain: bool) -> Value {
     }
 }
 
-/// `${NAME}` and `${NAME:default}`: Promtail started with `-config.expand-env=true`.
+/// Reads `${NAME}` and `${NAME:default}`, as Promtail does with `-config.expand-env=true`.
 pub(crate) fn of_promtail(text: &str, _: bool) -> Value {
     variables(text, |inner| {
         let (name, default) = inner
@@ -220,7 +223,7 @@ pub(crate) fn of_promtail(text: &str, _: bool) -> Value {
     })
 }
 
-/// `${env:NAME}` and `${env:NAME:-default}`: OpenTelemetry's collector.
+/// Reads `${env:NAME}` and `${env:NAME:-default}`, as the OpenTelemetry Collector does.
 pub(crate) fn of_otelcol(text: &str, _: bool) -> Value {
     variables(text, |inner| {
         let inner = inner.strip_prefix("env:").unwrap_or(inner);
@@ -229,7 +232,7 @@ pub(crate) fn of_otelcol(text: &str, _: bool) -> Value {
     })
 }
 
-/// `${NAME}` and `$NAME`: external labels of Prometheus.
+/// Reads `${NAME}` and `$NAME`, as Prometheus does in external labels.
 pub(crate) fn of_external_label(text: &str) -> Value {
     let braced = |after: &str| match after.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(after.len())
     {
@@ -242,25 +245,25 @@ pub(crate) fn of_external_label(text: &str) -> Value {
     variables(&text.split("$$").map(part).collect::<Vec<String>>().join("$$"), |name| (name, None))
 }
 
-/// What is between the braces: a name, and perhaps a default.
-type Inner<'a> = (&'a str, Option<&'a str>);
+/// The name of a variable, and its optional default.
+type VariableReference<'a> = (&'a str, Option<&'a str>);
 
-/// `$$` is a dollar sign that begins no variable.
-fn variables(text: &str, read: fn(&str) -> Inner<'_>) -> Value {
+/// Parses the variables in a string. `$$` is a literal dollar sign.
+fn variables(text: &str, read: fn(&str) -> VariableReference<'_>) -> Value {
     let parts = text.split("$$").map(|part| unescaped(part, read));
     Value::Text(parts.reduce(|all, part| all.join(Text::from("$")).join(part)).unwrap_or_default())
 }
 
-fn unescaped(text: &str, read: fn(&str) -> Inner<'_>) -> Text {
+fn unescaped(text: &str, read: fn(&str) -> VariableReference<'_>) -> Text {
     let (mut out, mut rest) = (Text::default(), text);
     while let Some((before, after)) = rest.split_once("${") {
         let found = after.split_once('}').map(|(inner, after)| (read(inner), after));
-        let fine = |name: &str| {
+        let is_variable_name = |name: &str| {
             name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
         match found {
-            Some(((name, default), after)) if fine(name) => {
+            Some(((name, default), after)) if is_variable_name(name) => {
                 let variable =
                     crate::value::Piece::Variable { name: name.to_owned(), default: default.map(str::to_owned) };
                 out = out.join(Text::from(before)).join(Text(vec![variable]));
@@ -296,9 +299,9 @@ mod tests {
     #[test]
     fn every_value_has_its_line() {
         let text = "a: 1\nb:\n  - c: \u{e9}\n    d: ~\n";
-        let body = parse(text, 0, bare).expect("sound");
-        let Some(Value::List(items)) = body.take("b").map(|entry| &entry.value) else { panic!("a list") };
-        let Value::Map(inner) = &items[0].value else { panic!("a map") };
+        let body = parse(text, 0, bare).expect("the text should be valid YAML");
+        let Some(Value::List(items)) = body.take("b").map(|entry| &entry.value) else { panic!("expected a list") };
+        let Value::Map(inner) = &items[0].value else { panic!("expected a map") };
         assert_eq!(&text[inner.0[1].at.byte..][..2], "d:");
         assert_eq!(inner.0[1].value, Value::Null);
         assert!(parse("a: [", 0, bare).is_err() && parse("- a", 0, bare).is_err());

@@ -1,7 +1,7 @@
 //! Writes readable YAML: block style, one key per line, and a comment on where each part came from.
 //!
-//! The gateway expands variables in plain scalars only, so a text with one is written without quotes and must be valid that way. Every other text
-//! that YAML could misread gets quotes.
+//! The gateway expands variables in plain scalars only, so a text with one is written without quotes and must be valid
+//! that way. Every other text that YAML could misread gets quotes.
 
 use crate::value::{Piece, Text};
 use std::collections::BTreeMap;
@@ -9,23 +9,23 @@ use std::collections::BTreeMap;
 /// A value of the output.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Yaml {
-    /// A number, a flag or a word of ours, as it is.
+    /// A number, boolean or keyword that is written without quotes.
     Word(String),
     Text(Text),
     List(Vec<Yaml>),
     Map(Map),
 }
 
-/// Keys in the order in which they were put.
+/// A map that keeps its keys in insertion order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Map {
-    lines: Vec<Line>,
+    lines: Vec<MapEntry>,
     /// The position of each key.
     index: BTreeMap<String, usize>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Line {
+struct MapEntry {
     key: String,
     notes: Vec<String>,
     value: Yaml,
@@ -60,7 +60,7 @@ impl Map {
         self.index.get(key).map(|at| &self.lines[*at].value)
     }
 
-    /// The value at a path, if there is one.
+    /// Returns the value at a path, if there is one.
     pub(crate) fn find(&self, path: &[String]) -> Option<&Yaml> {
         let (last, above) = path.split_last()?;
         let mut map = self;
@@ -75,7 +75,7 @@ impl Map {
         self.lines.iter().map(|line| (line.key.as_str(), &line.value))
     }
 
-    /// A key that is not taken: `stem`, or `stem-2` and so on.
+    /// Returns an unused key: `stem`, or else `stem-2` and so on.
     pub(crate) fn free(&self, stem: &str) -> String {
         let short: String = stem.chars().take(56).collect();
         // After a handful of tries, starting at the number of keys finds a free number immediately.
@@ -101,7 +101,7 @@ impl Map {
         Some(line.value)
     }
 
-    /// Puts everything that another map has; maps that both have are merged.
+    /// Inserts all entries of another map, and merges the maps that both have.
     pub(crate) fn add(&mut self, other: &Map) {
         other.lines.iter().for_each(|line| match &line.value {
             Yaml::Map(inner) if self.has(&line.key) => self.at(&[&line.key]).add(inner),
@@ -118,7 +118,7 @@ impl Map {
         }
     }
 
-    /// A comment above a key that is there or will be.
+    /// Adds a comment above a key, and creates the key if it is missing.
     pub(crate) fn note(&mut self, key: &str, note: impl Into<String>) {
         let note = note.into();
         let notes = &mut self.slot(key).notes;
@@ -127,7 +127,7 @@ impl Map {
         }
     }
 
-    /// The map at a path, made if it is not there.
+    /// Returns the map at a path, and creates it if it is missing.
     pub(crate) fn at(&mut self, path: &[&str]) -> &mut Map {
         let Some((key, rest)) = path.split_first() else { return self };
         let line = self.slot(key);
@@ -136,23 +136,23 @@ impl Map {
         }
         match &mut line.value {
             Yaml::Map(map) => map.at(rest),
-            _ => unreachable!("it was just made a map"),
+            _ => unreachable!("the value was set to a map above"),
         }
     }
 
-    fn slot(&mut self, key: &str) -> &mut Line {
+    fn slot(&mut self, key: &str) -> &mut MapEntry {
         let at = match self.index.get(key) {
             Some(at) => *at,
             None => {
                 self.index.insert(key.to_owned(), self.lines.len());
-                self.lines.push(Line { key: key.to_owned(), notes: Vec::new(), value: Yaml::Map(Map::default()) });
+                self.lines.push(MapEntry { key: key.to_owned(), notes: Vec::new(), value: Yaml::Map(Map::default()) });
                 self.lines.len() - 1
             }
         };
         &mut self.lines[at]
     }
 
-    /// Keys of this list first and in its order.
+    /// Moves these keys to the front, in this order.
     pub(crate) fn order(&mut self, keys: &[&str]) {
         self.lines.sort_by_key(|line| keys.iter().position(|key| *key == line.key).unwrap_or(keys.len()));
         self.index = self.lines.iter().enumerate().map(|(at, line)| (line.key.clone(), at)).collect();
@@ -236,7 +236,8 @@ fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Whether a text with variables can be written without quotes. The variables' values do not matter: they are expanded later.
+/// Whether a text with variables can be written without quotes. The variables' values do not matter: they are expanded
+/// later.
 pub(crate) fn can_be_unquoted(text: &Text) -> bool {
     let mut words = String::new();
     for piece in &text.0 {
@@ -254,10 +255,10 @@ pub(crate) fn can_be_unquoted(text: &Text) -> bool {
 
 /// Whether it has no character that is special in YAML.
 fn is_plain(text: &str) -> bool {
-    let fine = |c: char| c.is_alphanumeric() || "_./:-+@%=?&~()!;$".contains(c);
+    let is_allowed = |c: char| c.is_alphanumeric() || "_./:-+@%=?&~()!;$".contains(c);
     let first = text.chars().next();
     first.is_some_and(|c| c.is_alphanumeric() || matches!(c, '/' | '.' | '_' | '$'))
-        && text.chars().all(fine)
+        && text.chars().all(is_allowed)
         && !text.ends_with(':')
         && !text.contains("${")
 }
@@ -272,14 +273,17 @@ fn scalar(text: &Text) -> String {
         return text.0.iter().map(piece).collect();
     };
     let unit = plain.trim_start_matches(|c: char| c.is_ascii_digit());
-    let counts = unit.len() < plain.len()
+    let is_quantity = unit.len() < plain.len()
         && !unit.is_empty()
         && unit.chars().all(char::is_alphabetic)
         && !unit.starts_with(['e', 'E', 'x', 'o', '_']);
     let word = plain.starts_with(|c: char| c.is_alphabetic() || c == '/' || c == '_')
         && !["true", "false", "null", "yes", "no", "on", "off", "y", "n"]
             .contains(&plain.to_ascii_lowercase().as_str());
-    if is_plain(plain) && (counts || word) && !plain.contains(['$', '?', '&', '%', '!', ';']) && !plain.contains("://")
+    if is_plain(plain)
+        && (is_quantity || word)
+        && !plain.contains(['$', '?', '&', '%', '!', ';'])
+        && !plain.contains("://")
     {
         return plain.to_owned();
     }
@@ -328,7 +332,8 @@ mod tests {
         map.put("short", Yaml::List(vec![Yaml::text("a"), Yaml::word(5)]));
         let mut out = String::new();
         map.write(0, &mut out);
-        let wanted = "# two lines\nsend:\n  loki:\n    url: http://${HOST}:80/x\n\nlist:\n  - a\n  - http://${HOST}:80/x\n\nshort: [ a, 5 ]\n";
+        let wanted = "# two lines\nsend:\n  loki:\n    url: http://${HOST}:80/x\n\n\
+            list:\n  - a\n  - http://${HOST}:80/x\n\nshort: [ a, 5 ]\n";
         assert_eq!(out, wanted);
     }
 }

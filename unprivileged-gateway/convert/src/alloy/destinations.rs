@@ -9,7 +9,7 @@ use crate::yaml_output::{Map, Yaml};
 use crate::{access, log_sources, otlp, relabel};
 use std::collections::BTreeSet;
 
-/// The kind of destination that a part becomes.
+/// Returns the kind of destination that a component becomes.
 fn kind_of(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "loki.write" => "loki",
@@ -24,11 +24,11 @@ pub(super) fn is_destination(kind: &str) -> bool {
     kind_of(kind).is_some()
 }
 
-/// `send`, kind and name of a destination.
-pub(super) type Place = [String; 3];
+/// The path of a destination: `send`, its kind and its name.
+pub(super) type DestinationPath = [String; 3];
 
-/// For every part the destinations that its endpoints become; none for other parts. OTLP exporters have one endpoint, the part itself.
-pub(super) fn places(graph: &Graph) -> Vec<Vec<Place>> {
+/// Returns the destinations that the endpoints of each component become. An OTLP exporter is its own only endpoint.
+pub(super) fn places(graph: &Graph) -> Vec<Vec<DestinationPath>> {
     let mut taken = BTreeSet::new();
     let mut free = |kind: &str, requests: &[String]| {
         let stem = requests.last().cloned().unwrap_or_default().chars().take(56).collect::<String>();
@@ -53,10 +53,10 @@ pub(super) fn places(graph: &Graph) -> Vec<Vec<Place>> {
             .map(|endpoint| free(kind, &given(endpoint).into_iter().chain([label.clone()]).collect::<Vec<_>>()))
             .collect()
     };
-    graph.parts.iter().map(one).collect()
+    graph.components.iter().map(one).collect()
 }
 
-/// Most endpoints of one part.
+/// The maximum number of endpoints of one component.
 const ENDPOINTS_MAX: usize = 100;
 
 const KEYS: [&str; 9] =
@@ -71,8 +71,13 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     alloy.done.insert(at);
     if kind == "otlp" && alloy.graph.arriving(at).next().is_none() {
-        let fix = "once something else sends there, add it below `send.otlp`";
-        return alloy.conversion.lost(part, part.at, "it got only what parts without a counterpart make", fix);
+        let fix = "add it below `send.otlp` if another source should send to it";
+        return alloy.conversion.lost(
+            part,
+            part.at,
+            "it only received data from unsupported components, so it was not converted",
+            fix,
+        );
     }
     let mut common = Map::default();
     match kind.as_str() {
@@ -84,11 +89,11 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     for (place, endpoint) in places.iter().zip(endpoints) {
         let path = [place[0].as_str(), &place[1], &place[2]];
         let mut out = match alloy.conversion.out.at(&path[..2]).get(path[2]) {
-            Some(Yaml::Map(begun)) => begun.clone(),
+            Some(Yaml::Map(existing)) => existing.clone(),
             _ => Map::default(),
         };
         if let Some(Yaml::Map(labels)) = common.get("external_labels") {
-            // Labels that a step set are closer to the record, and took precedence in Alloy too.
+            // Labels that a processing step has set took precedence in Alloy too.
             let mut all = labels.clone();
             all.add(out.at(&["external_labels"]));
             out.put("external_labels", all);
@@ -102,7 +107,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
                 access::put_destination(&mut alloy.conversion, endpoint, &mut out);
             }
         }
-        // It is the destination's name.
+        // `name` has already become the destination's name.
         endpoint.body.take("name");
         alloy.conversion.finish(endpoint, &SENDING);
         out.order(&KEYS);
@@ -114,7 +119,8 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     alloy.conversion.finish(part, &SENDING);
 }
 
-/// Alloy adds external labels after the rules of `prometheus.relabel`; here they come first, and are written again if a rule may remove them.
+/// Alloy adds external labels after the rules of `prometheus.relabel`, and the gateway before them. This appends rules
+/// that restore the labels if a rule may remove them.
 fn restore_external_labels(out: &mut Map) {
     let (Some(Yaml::List(rules)), Some(Yaml::Map(labels))) = (out.get("write_relabel"), out.get("external_labels"))
     else {
@@ -128,7 +134,7 @@ fn restore_external_labels(out: &mut Map) {
     let restore = |(name, value): (&str, &Yaml)| {
         let mut rule = Map::default();
         rule.put("source_labels", Yaml::List(vec![Yaml::text(name)]));
-        rule.note("source_labels", "an external label that the rules above may have removed");
+        rule.note("source_labels", "restores an external label that the rules above may have removed");
         rule.put("regex", Yaml::text("^$"));
         rule.put("target_label", Yaml::text(name));
         rule.put("replacement", value.clone());
@@ -146,7 +152,7 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     {
         out.put("protocol", Yaml::word(2));
     }
-    // Alloy sends none by default.
+    // Alloy does not send native histograms by default.
     let native = conversion.flag(part, "send_native_histograms").unwrap_or(false);
     out.put("native_histograms", Yaml::word(native));
     access::put_destination(conversion, part, out);
@@ -161,8 +167,8 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
             conversion.lost(
                 part,
                 block.at,
-                format!("credentials of the form `{name}` are not known"),
-                "put a proxy that signs before the backend, or use `oauth2`",
+                format!("`{name}` authentication is not supported"),
+                "put a signing proxy in front of the backend, or use `oauth2`",
             );
         }
     }
@@ -175,17 +181,17 @@ fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
     out.put_if_set("series", alloy.graph.gets_series(at).then(|| Yaml::word(true)));
     let conversion = &mut alloy.conversion;
     let Some(client) = part.below("client") else {
-        return conversion.lost(part, part.at, "it has no `client`", "name the backend as `endpoint`");
+        return conversion.lost(part, part.at, "it has no `client`", "set `endpoint` to the address of the backend");
     };
-    otlp::client(conversion, part, client, alloy.graph.parts[at].kind.ends_with("otlphttp"), out);
+    otlp::client(conversion, part, client, alloy.graph.components[at].kind.ends_with("otlphttp"), out);
     if let Some(auth) = client.body.take("auth") {
         match alloy.graph.named_in(&auth.value)[..] {
             [found] => settings::handler(conversion, alloy.graph, found, out),
             _ => conversion.lost(
                 part,
                 auth.at,
-                "its `auth` names no part of these files",
-                "write the credentials by hand",
+                "its `auth` does not refer to a component in these files",
+                "add the credentials manually",
             ),
         }
     }

@@ -1,14 +1,14 @@
-//! Operators and functions, as far as they can be computed without Alloy running.
+//! Evaluates the operators and functions whose result is known without running Alloy.
 //!
 //! Anything else becomes [`Value::Opaque`] and is reported where its value is needed.
 
 use crate::value::{Node, Piece, Text, Value};
 
-/// Most bytes that `string.join` may put between its parts.
+/// The maximum total size of the separators that `string.join` inserts.
 const JOINED_BYTES_MAX: usize = 64 << 10;
 
-/// The precedence of an operator; None: it is not an operator.
-pub(super) fn strength(sign: &str) -> Option<u8> {
+/// Returns the precedence of an operator, or `None` if the sign is not an operator.
+pub(super) fn precedence(sign: &str) -> Option<u8> {
     Some(match sign {
         "||" => 1,
         "&&" => 2,
@@ -124,7 +124,7 @@ fn plain(node: &Node) -> Option<&str> {
     }
 }
 
-/// The first value that is not empty. A variable followed by a text is a variable with a default.
+/// Returns the first value that is not empty. A variable followed by a string becomes a variable with a default.
 fn coalesce(arguments: Vec<Node>) -> Option<Value> {
     let mut rest = arguments.into_iter().filter(|node| match &node.value {
         Value::Null => false,
@@ -153,7 +153,7 @@ fn joined(arguments: &[Node]) -> Option<Value> {
     let [list, between] = arguments else { return None };
     let Value::List(items) = &list.value else { return None };
     let between = plain(between)?;
-    // The one function whose result can be much longer than what is written.
+    // This is the only function whose result can be much longer than its source.
     if between.len().saturating_mul(items.len()) > JOINED_BYTES_MAX {
         return None;
     }
@@ -165,7 +165,7 @@ fn joined(arguments: &[Node]) -> Option<Value> {
     Some(Value::Text(out))
 }
 
-/// `%s`, `%v` and `%d` of texts and whole numbers; each argument is used once.
+/// Formats strings and integers with `%s`, `%v` and `%d`. Each argument is used once.
 fn formatted(arguments: Vec<Node>) -> Option<Value> {
     let mut arguments = arguments.into_iter();
     let first = arguments.next()?;

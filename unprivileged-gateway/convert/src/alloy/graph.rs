@@ -28,7 +28,7 @@ impl Signal {
     }
 }
 
-/// `loki.write "default" { ... }`.
+/// A block such as `loki.write "default" { ... }`.
 #[derive(Debug)]
 pub(super) struct Component {
     pub(super) kind: String,
@@ -40,24 +40,24 @@ pub(super) struct Component {
 
 #[derive(Debug, Default)]
 pub(super) struct Graph {
-    pub(super) parts: Vec<Component>,
+    pub(super) components: Vec<Component>,
     by_id: BTreeMap<String, usize>,
     next: Vec<BTreeSet<(Signal, usize)>>,
     before: Vec<BTreeSet<usize>>,
-    /// Parts that each signal reaches from some source.
+    /// The components that each signal reaches from some source.
     reachable: [BTreeSet<usize>; 4],
-    /// Edges that could not be followed: the part, where, and why.
+    /// The edges that could not be followed, each with its component, its position and the reason.
     pub(super) unclear: Vec<(usize, Position, String)>,
 }
 
 impl Graph {
-    pub(super) fn new(parts: Vec<Component>) -> Graph {
-        let by_id = parts.iter().enumerate().map(|(at, part)| (part.id.clone(), at)).collect();
-        let mut graph = Graph { next: vec![BTreeSet::new(); parts.len()], by_id, parts, ..Graph::default() };
-        for from in 0..graph.parts.len() {
+    pub(super) fn new(components: Vec<Component>) -> Graph {
+        let by_id = components.iter().enumerate().map(|(at, part)| (part.id.clone(), at)).collect();
+        let mut graph = Graph { next: vec![BTreeSet::new(); components.len()], by_id, components, ..Graph::default() };
+        for from in 0..graph.components.len() {
             graph.connect(from);
         }
-        graph.before = vec![BTreeSet::new(); graph.parts.len()];
+        graph.before = vec![BTreeSet::new(); graph.components.len()];
         let sources: Vec<usize> = graph.sources().collect();
         for from in graph.reached(&sources, None) {
             for (_, to) in &graph.next[from] {
@@ -69,20 +69,20 @@ impl Graph {
     }
 
     fn connect(&mut self, from: usize) {
-        let body = &self.parts[from].body;
-        let mut pipes = Vec::new();
+        let body = &self.components[from].body;
+        let mut edges = Vec::new();
         if let Some(entry) = body.take("forward_to") {
-            pipes.push((None, entry.at, &entry.value));
+            edges.push((None, entry.at, &entry.value));
         }
         if let Some(output) = body.below("output") {
             for signal in Signal::ALL {
                 if let Some(entry) = output.take(signal.word()) {
-                    pipes.push((Some(signal), entry.at, &entry.value));
+                    edges.push((Some(signal), entry.at, &entry.value));
                 }
             }
         }
         let (mut found, mut unclear) = (Vec::new(), Vec::new());
-        for (signal, at, value) in pipes {
+        for (signal, at, value) in edges {
             let ends = match value {
                 Value::List(items) => items.iter().map(|item| &item.value).collect(),
                 value => vec![value],
@@ -90,11 +90,15 @@ impl Graph {
             for end in ends {
                 match end {
                     Value::Reference(path) => match self.resolve(path) {
-                        Some(to) => found.push((signal.unwrap_or_else(|| carried(&self.parts[to].kind)), to)),
-                        None => unclear.push((from, at, format!("leads to `{}`, which is not there", path.join(".")))),
+                        Some(to) => found.push((signal.unwrap_or_else(|| carried(&self.components[to].kind)), to)),
+                        None => unclear.push((
+                            from,
+                            at,
+                            format!("it forwards to `{}`, which does not exist", path.join(".")),
+                        )),
                     },
-                    Value::Opaque(why) => unclear.push((from, at, format!("has a destination that depends on {why}"))),
-                    _ => unclear.push((from, at, "does not lead to a part".to_owned())),
+                    Value::Opaque(why) => unclear.push((from, at, format!("its destination depends on {why}"))),
+                    _ => unclear.push((from, at, "it forwards to a value that is not a component".to_owned())),
                 }
             }
         }
@@ -102,12 +106,12 @@ impl Graph {
         self.unclear.extend(unclear);
     }
 
-    /// The part that exports what this path names.
+    /// Returns the component that exports this path.
     pub(super) fn resolve(&self, path: &[String]) -> Option<usize> {
         (1..=path.len().min(8)).rev().find_map(|end| self.by_id.get(&path[..end].join("."))).copied()
     }
 
-    /// The parts that a value refers to, at any depth.
+    /// Returns the components that a value refers to, at any depth.
     pub(super) fn named_in(&self, value: &Value) -> Vec<usize> {
         match value {
             Value::Reference(path) => self.resolve(path).into_iter().collect(),
@@ -118,19 +122,20 @@ impl Graph {
     }
 
     pub(super) fn part(&self, at: usize) -> SourceSection<'_> {
-        let component = &self.parts[at];
+        let component = &self.components[at];
         SourceSection { id: &component.id, at: component.at, body: &component.body }
     }
 
-    /// The sources: parts with outgoing and without incoming edges.
+    /// Returns the sources, which are the components with outgoing edges but no incoming ones.
     pub(super) fn sources(&self) -> impl Iterator<Item = usize> {
         let ends: BTreeSet<usize> = self.next.iter().flatten().map(|(_, to)| *to).collect();
         // A step without input produces nothing.
-        let makes = |at: &usize| !self.next[*at].is_empty() && !super::processors::is_step(&self.parts[*at].kind);
-        (0..self.parts.len()).filter(move |at| makes(at) && !ends.contains(at))
+        let is_producer =
+            |at: &usize| !self.next[*at].is_empty() && !super::processors::is_step(&self.components[*at].kind);
+        (0..self.components.len()).filter(move |at| is_producer(at) && !ends.contains(at))
     }
 
-    /// Parts that one signal (or any) reaches from these, including themselves.
+    /// Returns these components and all that one signal, or any signal, reaches from them.
     pub(super) fn reached(&self, from: &[usize], signal: Option<Signal>) -> BTreeSet<usize> {
         let (mut found, mut open) = (from.iter().copied().collect::<BTreeSet<_>>(), from.to_vec());
         while let Some(at) = open.pop() {
@@ -143,7 +148,7 @@ impl Graph {
         found
     }
 
-    /// Whether every path of a signal from `from` to an end passes this part.
+    /// Returns whether every path of a signal from `from` to an end passes through `step`.
     pub(super) fn pass_all(
         &self,
         step: usize,
@@ -153,7 +158,7 @@ impl Graph {
     ) -> bool {
         let (mut found, mut open) = (BTreeSet::from([step]), from.to_vec());
         while let Some(at) = open.pop() {
-            if at != step && is_end(&self.parts[at]) {
+            if at != step && is_end(&self.components[at]) {
                 return false;
             }
             for (carried, to) in &self.next[at] {
@@ -165,21 +170,26 @@ impl Graph {
         true
     }
 
-    /// The only part before this one, if there is exactly one.
+    /// Returns the predecessor of a component, if it has exactly one.
     pub(super) fn only_before(&self, at: usize) -> Option<usize> {
         let mut before = self.before[at].iter();
         before.next().copied().filter(|_| before.next().is_none())
     }
 
-    /// Signals that reach a part.
+    /// Returns the signals that reach a component.
     pub(super) fn arriving(&self, at: usize) -> impl Iterator<Item = Signal> {
-        Signal::ALL.into_iter().zip(&self.reachable).filter(move |(_, wet)| wet.contains(&at)).map(|(signal, _)| signal)
+        Signal::ALL
+            .into_iter()
+            .zip(&self.reachable)
+            .filter(move |(_, reached_by_signal)| reached_by_signal.contains(&at))
+            .map(|(signal, _)| signal)
     }
 
-    /// Whether series reach this part as OTLP metrics.
+    /// Returns whether series reach this component as OTLP metrics.
     pub(super) fn gets_series(&self, at: usize) -> bool {
-        let translates = |from: &usize| self.parts[*from].kind == "otelcol.receiver.prometheus" && self.is_fed(*from);
-        let translators: Vec<usize> = (0..self.parts.len()).filter(translates).collect();
+        let translates =
+            |from: &usize| self.components[*from].kind == "otelcol.receiver.prometheus" && self.is_fed(*from);
+        let translators: Vec<usize> = (0..self.components.len()).filter(translates).collect();
         self.reached(&translators, Some(Signal::Metrics)).contains(&at)
     }
 
@@ -187,15 +197,15 @@ impl Graph {
         !self.before[at].is_empty()
     }
 
-    /// Whether a part leads to this one alone.
+    /// Returns whether `to` is the only successor of a component.
     pub(super) fn only_after(&self, at: usize, to: usize) -> bool {
         self.next[at].iter().all(|(_, next)| *next == to)
     }
 
-    /// The parts in topological order.
+    /// Returns the components in topological order.
     pub(super) fn downstream(&self) -> Vec<usize> {
-        let (mut seen, mut order) = (vec![false; self.parts.len()], Vec::new());
-        for from in 0..self.parts.len() {
+        let (mut seen, mut order) = (vec![false; self.components.len()], Vec::new());
+        for from in 0..self.components.len() {
             let mut open = vec![(from, false)];
             while let Some((at, done)) = open.pop() {
                 if done {
@@ -211,7 +221,7 @@ impl Graph {
     }
 }
 
-/// The signal that flows into a part of this kind through `forward_to`.
+/// Returns the signal that flows into a component of this kind through `forward_to`.
 fn carried(kind: &str) -> Signal {
     match kind {
         _ if kind.starts_with("loki.") || kind == "otelcol.receiver.loki" => Signal::Logs,

@@ -3,11 +3,11 @@
 use crate::source::{Position, SyntaxError};
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Word {
+pub(super) enum Token {
     Name(String),
     Text(String),
     Number(f64),
-    /// One of the signs below, longest first.
+    /// One of [`SIGNS`], which lists longer signs before their prefixes.
     Sign(&'static str),
     LineEnd,
     End,
@@ -37,15 +37,15 @@ impl<'a> Lexer<'a> {
         Position { file: self.file, byte: self.byte }
     }
 
-    /// The next token and where it begins.
-    pub(super) fn next(&mut self) -> Result<(Position, Word), SyntaxError> {
+    /// Returns the next token and its position.
+    pub(super) fn next(&mut self) -> Result<(Position, Token), SyntaxError> {
         self.skip()?;
         let (at, rest) = (self.here(), self.rest());
-        let Some(first) = rest.chars().next() else { return Ok((at, Word::End)) };
+        let Some(first) = rest.chars().next() else { return Ok((at, Token::End)) };
         let word = match first {
             '\n' => {
                 self.byte += 1;
-                Word::LineEnd
+                Token::LineEnd
             }
             '"' => self.quoted(at)?,
             '`' => self.raw(at)?,
@@ -54,23 +54,23 @@ impl<'a> Lexer<'a> {
             c if c.is_alphabetic() || c == '_' => {
                 let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
                 self.byte += end;
-                Word::Name(rest[..end].to_owned())
+                Token::Name(rest[..end].to_owned())
             }
             c => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
                 Some(sign) => {
                     self.byte += sign.len();
-                    Word::Sign(sign)
+                    Token::Sign(sign)
                 }
                 None => {
-                    let help = "outside of strings Alloy knows letters, digits and the signs of its operators";
-                    return Err(SyntaxError::new(at, format!("{c:?} has no meaning here"), help));
+                    let help = "outside of strings, only letters, digits and operators are allowed";
+                    return Err(SyntaxError::new(at, format!("unexpected character {c:?}"), help));
                 }
             },
         };
         Ok((at, word))
     }
 
-    /// Skips blanks and comments. As in Alloy, a multi-line comment does not count as a line end.
+    /// Skips white space and comments. As in Alloy, a multi-line comment does not count as a line end.
     fn skip(&mut self) -> Result<(), SyntaxError> {
         loop {
             let rest = self.rest();
@@ -81,7 +81,7 @@ impl<'a> Lexer<'a> {
                 self.byte += rest.find('\n').unwrap_or(rest.len());
             } else if let Some(inner) = rest.strip_prefix("/*") {
                 let Some(end) = inner.find("*/") else {
-                    return Err(SyntaxError::new(self.here(), "this comment has no end", "close it with */"));
+                    return Err(SyntaxError::new(self.here(), "unterminated comment", "close it with */"));
                 };
                 self.byte += end + 4;
             } else {
@@ -90,7 +90,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    fn number(&mut self, at: Position) -> Result<Word, SyntaxError> {
+    fn number(&mut self, at: Position) -> Result<Token, SyntaxError> {
         let rest = self.rest();
         let mut end = 0;
         for (index, c) in rest.char_indices() {
@@ -106,23 +106,23 @@ impl<'a> Lexer<'a> {
             Some("0x" | "0X") => u64::from_str_radix(&digits[2..], 16).ok().map(|n| n as f64),
             _ => digits.parse().ok().filter(|n: &f64| n.is_finite()),
         };
-        parsed.map(Word::Number).ok_or_else(|| {
-            SyntaxError::new(at, "this is no number", "write a duration or a size between quotes, such as \"30s\"")
-        })
+        parsed
+            .map(Token::Number)
+            .ok_or_else(|| SyntaxError::new(at, "invalid number", "put durations and sizes in quotes, such as \"30s\""))
     }
 
-    fn raw(&mut self, at: Position) -> Result<Word, SyntaxError> {
+    fn raw(&mut self, at: Position) -> Result<Token, SyntaxError> {
         let inner = &self.rest()[1..];
         let Some(end) = inner.find('`') else {
-            return Err(SyntaxError::new(at, "this string has no end", "close it with a back quote"));
+            return Err(SyntaxError::new(at, "unterminated raw string", "close it with a backtick"));
         };
         self.byte += end + 2;
-        Ok(Word::Text(inner[..end].replace('\r', "")))
+        Ok(Token::Text(inner[..end].replace('\r', "")))
     }
 
-    fn quoted(&mut self, at: Position) -> Result<Word, SyntaxError> {
+    fn quoted(&mut self, at: Position) -> Result<Token, SyntaxError> {
         let open =
-            || SyntaxError::new(at, "this string has no end on its line", "close it with a quote, or use back quotes");
+            || SyntaxError::new(at, "unterminated string", "close it with a quote on the same line, or use backticks");
         let rest = self.rest();
         let (mut text, mut chars) = (String::new(), rest.char_indices().skip(1));
         loop {
@@ -130,13 +130,14 @@ impl<'a> Lexer<'a> {
             match c {
                 '"' => {
                     self.byte += index + 1;
-                    return Ok(Word::Text(text));
+                    return Ok(Token::Text(text));
                 }
                 '\n' => return Err(open()),
                 '\\' => {
                     let (_, kind) = chars.next().ok_or_else(open)?;
                     let place = Position { byte: at.byte + index, ..at };
-                    let wrong = || SyntaxError::new(place, "this escape is not known", "write \\\\ for a backslash");
+                    let invalid_escape =
+                        || SyntaxError::new(place, "unknown escape sequence", "write \\\\ for a backslash");
                     let digits = match kind {
                         'x' => 2,
                         'u' => 4,
@@ -145,13 +146,14 @@ impl<'a> Lexer<'a> {
                         _ => 0,
                     };
                     if digits == 0 {
-                        text.push(simple_escape(kind).ok_or_else(wrong)?);
+                        text.push(simple_escape(kind).ok_or_else(invalid_escape)?);
                         continue;
                     }
                     let from = if digits == 3 { index + 1 } else { index + 2 };
-                    let code = rest.get(from..from + digits).ok_or_else(wrong)?;
+                    let code = rest.get(from..from + digits).ok_or_else(invalid_escape)?;
                     let radix = if digits == 3 { 8 } else { 16 };
-                    let code = u32::from_str_radix(code, radix).ok().and_then(char::from_u32).ok_or_else(wrong)?;
+                    let code =
+                        u32::from_str_radix(code, radix).ok().and_then(char::from_u32).ok_or_else(invalid_escape)?;
                     text.push(code);
                     // The digits are ASCII: `rest.get` returned them whole, and they parsed.
                     let more = if digits == 3 { 2 } else { digits };
@@ -181,12 +183,12 @@ fn simple_escape(kind: char) -> Option<char> {
 mod tests {
     use super::*;
 
-    fn words(text: &str) -> Result<Vec<Word>, SyntaxError> {
+    fn words(text: &str) -> Result<Vec<Token>, SyntaxError> {
         let mut lexer = Lexer::new(text, 0);
         let mut words = Vec::new();
         loop {
             match lexer.next()?.1 {
-                Word::End => return Ok(words),
+                Token::End => return Ok(words),
                 word => words.push(word),
             }
         }
@@ -195,20 +197,20 @@ mod tests {
     #[test]
     fn strings_numbers_signs_and_comments_are_distinguished() {
         let text = "a.b = \"x\\t\\u00e9\\x41\\101\\\"\" // c\n/* d\n */ `r\"\n\\` 1.5e3 0x10 <= !";
-        let name = |name: &str| Word::Name(name.to_owned());
-        let text_word = |text: &str| Word::Text(text.to_owned());
+        let name = |name: &str| Token::Name(name.to_owned());
+        let text_word = |text: &str| Token::Text(text.to_owned());
         let wanted = [
             name("a"),
-            Word::Sign("."),
+            Token::Sign("."),
             name("b"),
-            Word::Sign("="),
+            Token::Sign("="),
             text_word("x\t\u{e9}AA\""),
-            Word::LineEnd,
+            Token::LineEnd,
             text_word("r\"\n\\"),
-            Word::Number(1500.0),
-            Word::Number(16.0),
-            Word::Sign("<="),
-            Word::Sign("!"),
+            Token::Number(1500.0),
+            Token::Number(16.0),
+            Token::Sign("<="),
+            Token::Sign("!"),
         ];
         assert_eq!(words(text).as_deref(), Ok(&wanted[..]));
     }
@@ -218,7 +220,7 @@ mod tests {
         for (text, byte) in
             [("a \"b\n\"", 2), ("a `b", 2), ("/* a", 0), ("\"\\q\"", 1), ("3h", 0), ("a \u{20ac}", 2), ("\"\\u00", 1)]
         {
-            assert_eq!(words(text).map_err(|mistake| mistake.at.byte), Err(byte), "{text}");
+            assert_eq!(words(text).map_err(|error| error.at.byte), Err(byte), "{text}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Inputs of logs: OTLP, logs of pods, files and the journal.
+//! Converts the receivers of OTLP and remote write, and the sources of pod logs, log files and the journal.
 
 use super::AlloyConversion;
 use super::targets::Origin;
@@ -11,11 +11,11 @@ pub(super) fn otlp(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     let graph = alloy.graph;
     let find = |auth: &Value| match auth {
-        Value::Reference(path) => graph.resolve(path).map(|at| (graph.parts[at].kind.as_str(), graph.part(at))),
+        Value::Reference(path) => graph.resolve(path).map(|at| (graph.components[at].kind.as_str(), graph.part(at))),
         _ => None,
     };
     otlp::receiver(&mut alloy.conversion, part, part, "0.0.0.0", &find);
-    alloy.conversion.finish(part, &[("debug_metrics", "needs no setting")]);
+    alloy.conversion.finish(part, &[("debug_metrics", "is not needed")]);
 }
 
 pub(super) fn remote_write(alloy: &mut AlloyConversion<'_>, at: usize) {
@@ -28,9 +28,9 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
     let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
     let conversion = &mut alloy.conversion;
     for (place, why) in unclear {
-        conversion.lost(part, place, format!("its files come from {why}"), "name them below `logs.files`");
+        conversion.lost(part, place, format!("its files come from {why}"), "list them below `logs.files`");
     }
-    let stem = slug(&alloy.graph.parts[at].label);
+    let stem = slug(&alloy.graph.components[at].label);
     for feed in feeds {
         match feed.origin {
             Origin::Fixed => match log_sources::files(conversion, part, feed.part, &feed.rules, &stem) {
@@ -40,7 +40,7 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
                 }
                 Found::Nothing => {}
             },
-            Origin::Part(found) if alloy.graph.parts[found].kind == "discovery.kubernetes" => {
+            Origin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
                 log_sources::picked_pods(conversion, part, feed.part, &feed.rules);
             }
             Origin::Part(_) => {
@@ -48,20 +48,20 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
                 conversion.lost(
                     part,
                     feed.part.at,
-                    format!("files of `{}` are not read", feed.part.id),
-                    "name them below `logs.files`",
+                    format!("the files of `{}` are not read", feed.part.id),
+                    "list them below `logs.files`",
                 );
             }
         }
     }
     if conversion.flag(part, "tail_from_end") == Some(true) {
-        conversion.changed(part, "files that are there at the first start are read from their beginning", "");
+        conversion.changed(part, "files that exist at the first start are read from the beginning", "");
     }
     let irrelevant = [
-        ("legacy_positions_file", "is not read: files are read again"),
-        ("file_watch", "needs no setting"),
-        ("file_match", "needs no setting"),
-        ("on_positions_file_error", "needs no setting"),
+        ("legacy_positions_file", "is not imported, so log files are read again from the beginning"),
+        ("file_watch", "is not needed"),
+        ("file_match", "is not needed"),
+        ("on_positions_file_error", "is not needed"),
     ];
     conversion.finish(part, &irrelevant);
 }
@@ -71,7 +71,12 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
     let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
     let conversion = &mut alloy.conversion;
     for (place, why) in unclear {
-        conversion.lost(part, place, format!("its pods come from {why}"), "all pods of a node are read");
+        conversion.lost(
+            part,
+            place,
+            format!("its pods come from {why}"),
+            "check that reading the logs of all pods on the node is acceptable",
+        );
     }
     for feed in feeds.iter().filter(|feed| matches!(feed.origin, Origin::Part(_))) {
         log_sources::picked_pods(conversion, part, feed.part, &feed.rules);
@@ -81,7 +86,7 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
         part.below(name).iter().for_each(|inner| inner.body.mark_all_read());
     }
     conversion.finish(part, &[]);
-    let fix = "run probe and gateway on every node; the right to `pods/log` is no longer needed";
+    let fix = "run the probe and a gateway on every node; the permission for `pods/log` is no longer needed";
     conversion.changed(part, "logs are read from the node's files, not through the API server", fix);
 }
 

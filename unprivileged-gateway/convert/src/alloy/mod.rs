@@ -1,7 +1,7 @@
 //! Converts Grafana Alloy's configuration.
 //!
-//! It builds the [`graph`], then converts sources, processors and destinations. The gateway sends every signal to every destination
-//! that takes it, so any other routing is reported as lost.
+//! It builds the [`graph`], then converts sources, processors and destinations. The gateway sends every signal to every
+//! destination that accepts it, so any other routing is reported as lost.
 
 mod destinations;
 mod evaluate;
@@ -27,58 +27,61 @@ pub(crate) use processors::advice;
 use std::collections::{BTreeMap, BTreeSet};
 use targets::Tracker;
 
-/// Most parts of one configuration; the largest that generators write have a few hundred.
-const PARTS_MAX: usize = 1_000;
+/// The maximum number of components. The largest generated configurations have a few hundred.
+const COMPONENTS_MAX: usize = 1_000;
 
-/// The state while the parts are converted.
+/// The state of the conversion of one Alloy configuration.
 struct AlloyConversion<'a> {
     conversion: Conversion,
     graph: &'a Graph,
     tracker: Tracker<'a>,
-    /// Where a source's jobs were written, by its place in the graph.
+    /// The paths of each source's jobs, by the source's index in the graph.
     jobs: BTreeMap<usize, Vec<Vec<String>>>,
-    /// What each part becomes, if it is a destination.
-    places: Vec<Vec<destinations::Place>>,
-    /// Parts that also get data from modules and loops, which the graph does not show.
+    /// The destinations that each component becomes.
+    places: Vec<Vec<destinations::DestinationPath>>,
+    /// The components that also get data from modules and loops, which the graph does not show.
     fed_by_modules: BTreeSet<usize>,
-    /// Labels of logs that get their value at the destination.
+    /// The labels of logs that are set at the destination.
     fixed: BTreeSet<String>,
-    /// Steps that run at the destination: no later step can become a stage, which would run before them.
+    /// The steps that run at the destination. No later step can become a stage, because stages run before them.
     late: Vec<usize>,
-    /// Parts that were handled.
+    /// The components that have been handled.
     done: BTreeSet<usize>,
-    /// The first part with clustered targets.
+    /// The first component with clustered targets.
     clustered: Option<SourceSection<'a>>,
 }
 
-/// Reads the files from `first` on as one configuration, as Alloy reads a folder.
+/// Reads the files from `first` on as one configuration, as Alloy reads a directory.
 pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -> Result<Conversion, Vec<SyntaxError>> {
-    let (mut entries, mut mistakes) = (Vec::new(), Vec::new());
+    let (mut entries, mut errors) = (Vec::new(), Vec::new());
     for (at, input) in files.iter().enumerate().skip(first) {
         match parse::parse(&input.text, at) {
             Ok(body) => entries.extend(body.0),
-            Err(mistake) => mistakes.push(mistake),
+            Err(error) => errors.push(error),
         }
     }
-    if !mistakes.is_empty() {
-        return Err(mistakes);
+    if !errors.is_empty() {
+        return Err(errors);
     }
-    let (mut parts, mut globals) = (Vec::new(), Vec::new());
+    let (mut components, mut globals) = (Vec::new(), Vec::new());
     for entry in entries {
         let is_component = entry.name.contains('.') && !entry.name.starts_with("import.");
         match entry.value {
             Value::Map(body) if is_component => {
                 let id =
                     if entry.label.is_empty() { entry.name.clone() } else { format!("{}.{}", entry.name, entry.label) };
-                let twice = parts.iter().find(|part: &&Component| part.id == id).map(|part| part.at);
-                if twice.is_some() || parts.len() == PARTS_MAX {
+                let twice = components.iter().find(|part: &&Component| part.id == id).map(|part| part.at);
+                if twice.is_some() || components.len() == COMPONENTS_MAX {
                     let (what, help) = match twice {
-                        Some(_) => (format!("there are two parts `{id}`"), "convert one configuration at a time"),
-                        None => (format!("there are more than {PARTS_MAX} parts"), "is it the right file?"),
+                        Some(_) => (format!("duplicate component `{id}`"), "convert one configuration at a time"),
+                        None => (
+                            format!("there are more than {COMPONENTS_MAX} components"),
+                            "check that this is the right file",
+                        ),
                     };
                     return Err(vec![SyntaxError::new(entry.at, what, help)]);
                 }
-                parts.push(Component { kind: entry.name, label: entry.label, id, at: entry.at, body });
+                components.push(Component { kind: entry.name, label: entry.label, id, at: entry.at, body });
             }
             _ => globals.push(entry),
         }
@@ -86,7 +89,7 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
     for entry in &globals {
         settings::top(&mut conversion, entry);
     }
-    let graph = Graph::new(parts);
+    let graph = Graph::new(components);
     let mut alloy = AlloyConversion {
         conversion,
         graph: &graph,
@@ -112,19 +115,19 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
 
 impl<'a> AlloyConversion<'a> {
     fn run(&mut self) {
-        for at in 0..self.graph.parts.len() {
+        for at in 0..self.graph.components.len() {
             settings::secrets(&mut self.conversion, self.graph, at);
         }
         for (from, at, why) in &self.graph.unclear {
-            let fix = "look where its data should go";
+            let fix = "check where its data should go";
             self.conversion.lost(self.graph.part(*from), *at, why.clone(), fix);
         }
-        for at in 0..self.graph.parts.len() {
+        for at in 0..self.graph.components.len() {
             self.source(at);
         }
         crate::kubernetes::log_namespaces::write(&mut self.conversion);
         processors::convert(self);
-        for at in 0..self.graph.parts.len() {
+        for at in 0..self.graph.components.len() {
             destinations::convert(self, at);
         }
         self.routes();
@@ -141,7 +144,7 @@ impl<'a> AlloyConversion<'a> {
 
     /// Converts a source whose data reaches a known destination.
     fn source(&mut self, at: usize) {
-        let convert = match self.graph.parts[at].kind.as_str() {
+        let convert = match self.graph.components[at].kind.as_str() {
             "otelcol.receiver.otlp" => log_inputs::otlp,
             "loki.source.file" => log_inputs::files,
             "loki.source.kubernetes" => log_inputs::api_logs,
@@ -157,7 +160,7 @@ impl<'a> AlloyConversion<'a> {
             "pyroscope.receive_http" => profiles::pushed,
             _ => return,
         };
-        // What feeds it is used, whether or not it is connected itself.
+        // The components that provide its targets count as used, even if the source itself is not connected.
         if self.ends(at, None).is_empty() {
             self.tracker.feeds(self.part(at), "targets");
             return;
@@ -166,10 +169,10 @@ impl<'a> AlloyConversion<'a> {
         convert(self, at);
     }
 
-    /// Destinations that a part's data reaches.
+    /// Returns the destinations that a component's data reaches.
     fn ends(&self, at: usize, signal: Option<Signal>) -> BTreeSet<usize> {
         let reached = self.graph.reached(&[at], signal);
-        reached.into_iter().filter(|end| destinations::is_destination(&self.graph.parts[*end].kind)).collect()
+        reached.into_iter().filter(|end| destinations::is_destination(&self.graph.components[*end].kind)).collect()
     }
 
     fn note_clustering(&mut self, part: SourceSection<'a>) -> bool {
@@ -178,9 +181,9 @@ impl<'a> AlloyConversion<'a> {
         on
     }
 
-    /// A name for a job or destination, from the part's label.
+    /// Derives a name for a job or destination from the component's label.
     fn name(&self, at: usize) -> String {
-        slug(&self.graph.parts[at].label)
+        slug(&self.graph.components[at].label)
     }
 
     /// Reports data that will reach more destinations than before.
@@ -190,28 +193,33 @@ impl<'a> AlloyConversion<'a> {
             let ends: Vec<(usize, BTreeSet<usize>)> =
                 sources.map(|at| (at, self.ends(at, Some(signal)))).filter(|(_, ends)| !ends.is_empty()).collect();
             let all: BTreeSet<usize> = ends.iter().flat_map(|(_, ends)| ends).copied().collect();
-            let receivers = self.done.iter().filter(|at| self.graph.parts[**at].kind == "otelcol.receiver.otlp");
+            let receivers = self.done.iter().filter(|at| self.graph.components[**at].kind == "otelcol.receiver.otlp");
             for at in receivers.filter(|_| !all.is_empty() && signal != Signal::Profiles) {
                 if !ends.iter().any(|(source, _)| source == at) {
                     crate::otlp::newly_taken(&mut self.conversion, self.graph.part(*at), signal.word());
                 }
             }
             for (at, ends) in ends {
-                // Series reach only those OTLP destinations that ask for them.
-                let scraped = signal == Signal::Metrics && self.graph.parts[at].kind.starts_with("prometheus.");
-                let is_skipped =
-                    |end: usize| self.graph.parts[end].kind.starts_with("otelcol.") && !self.graph.gets_series(end);
-                let strays = |end: &&usize| !(ends.contains(end) || scraped && is_skipped(**end));
-                let strays: Vec<String> =
-                    all.iter().filter(strays).take(5).map(|end| format!("`{}`", self.graph.parts[*end].id)).collect();
-                if !strays.is_empty() {
+                // Series reach only those OTLP destinations with `series: true`.
+                let scraped = signal == Signal::Metrics && self.graph.components[at].kind.starts_with("prometheus.");
+                let is_skipped = |end: usize| {
+                    self.graph.components[end].kind.starts_with("otelcol.") && !self.graph.gets_series(end)
+                };
+                let additional = |end: &&usize| !(ends.contains(end) || scraped && is_skipped(**end));
+                let additional: Vec<String> = all
+                    .iter()
+                    .filter(additional)
+                    .take(5)
+                    .map(|end| format!("`{}`", self.graph.components[*end].id))
+                    .collect();
+                if !additional.is_empty() {
                     let what = format!(
-                        "its {} will also go to {}: every destination gets all {}",
+                        "its {} will also go to {}, because every destination gets all {}",
                         signal.word(),
-                        strays.join(", "),
+                        additional.join(", "),
                         signal.word()
                     );
-                    let fix = "where that must not be, run a second gateway for one of the two, each with its own sources and destinations";
+                    let fix = "to keep them separate, run a second gateway with its own sources and destinations";
                     let part = self.part(at);
                     self.conversion.lost(part, part.at, what, fix);
                 }
@@ -219,13 +227,13 @@ impl<'a> AlloyConversion<'a> {
         }
     }
 
-    /// Reports parts that were not converted: not connected, or not known.
+    /// Reports the components that were not converted because they are unconnected or unsupported.
     fn rest(&mut self) {
-        for at in 0..self.graph.parts.len() {
+        for at in 0..self.graph.components.len() {
             let part = self.part(at);
-            let kind = self.graph.parts[at].kind.as_str();
+            let kind = self.graph.components[at].kind.as_str();
             if self.tracker.used.contains(&at) {
-                self.conversion.not_needed(part, "is part of what used it");
+                self.conversion.not_needed(part, "was merged into the component that uses it");
             }
             if self.done.contains(&at) || self.tracker.used.contains(&at) || self.conversion.kept.contains_key(part.id)
             {
@@ -239,7 +247,7 @@ impl<'a> AlloyConversion<'a> {
                 "pyroscope.scrape",
                 "pyroscope.ebpf",
             ];
-            let dry = match kind {
+            let is_unconnected = match kind {
                 _ if destinations::is_destination(kind) || processors::is_step(kind) => !self.graph.is_fed(at),
                 _ if kind.starts_with("discovery.")
                     || kind == "local.file_match"
@@ -250,10 +258,10 @@ impl<'a> AlloyConversion<'a> {
                 _ if known_source.iter().any(|known| kind.starts_with(known)) => self.ends(at, None).is_empty(),
                 _ => false,
             };
-            if dry {
-                self.conversion.report.add(ItemStatus::Unconnected, part.at, part.id, "left out", "");
+            if is_unconnected {
+                self.conversion.report.add(ItemStatus::Unconnected, part.at, part.id, "it was skipped", "");
             } else {
-                self.conversion.lost(part, part.at, format!("`{kind}` has no counterpart"), processors::advice(kind));
+                self.conversion.lost(part, part.at, format!("`{kind}` is not supported"), processors::advice(kind));
             }
         }
     }

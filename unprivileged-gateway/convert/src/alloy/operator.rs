@@ -10,11 +10,11 @@ use crate::yaml_output::{Map, Yaml, can_be_unquoted};
 
 pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     let (part, graph) = (alloy.part(at), alloy.graph);
-    // Our sections have the names of the components.
-    let name = graph.parts[at].kind.trim_start_matches("prometheus.operator.");
+    // The sections of `scrape` are named after the components.
+    let name = graph.components[at].kind.trim_start_matches("prometheus.operator.");
     let clustered = alloy.note_clustering(part);
-    let has_podmonitors = (0..graph.parts.len())
-        .any(|at| graph.parts[at].kind == "prometheus.operator.podmonitors" && !alloy.ends(at, None).is_empty());
+    let has_podmonitors = (0..graph.components.len())
+        .any(|at| graph.components[at].kind == "prometheus.operator.podmonitors" && !alloy.ends(at, None).is_empty());
     let conversion = &mut alloy.conversion;
     let mut out = Map::default();
     let namespaces = conversion.texts(part, "namespaces");
@@ -27,20 +27,20 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     out.put("clustered", Yaml::word(clustered));
     for rule in part.each("rule") {
         rule.body.mark_all_read();
-        let what = "a rule for the targets of all objects is not applied";
-        conversion.lost(part, rule.at, what, "write it into `relabelings` of the objects");
+        let what = "relabelling rules that apply to the targets of all objects are not supported";
+        conversion.lost(part, rule.at, what, "add the rule to `relabelings` of each object");
     }
     if let Some(client) = part.below("client") {
         api_server(conversion, client);
     }
     if conversion.plain(part, "kubernetes_role").as_deref() == Some("endpointslice") && name == "servicemonitors" {
-        let fix = "write `serviceDiscoveryRole: EndpointSlice` into the monitors that need it";
-        conversion.changed(part, "monitors have the role `endpoints`, which skips terminating pods", fix);
+        let fix = "set `serviceDiscoveryRole: EndpointSlice` in the monitors that need it";
+        conversion.changed(part, "monitors use the role `endpoints`, which skips terminating pods", fix);
     }
-    conversion.finish(part, &[("informer_sync_timeout", "needs no setting")]);
+    conversion.finish(part, &[("informer_sync_timeout", "is not needed")]);
     if name == "servicemonitors" && !has_podmonitors {
-        let fix = "limit them by `scrape.podmonitors.selector` if there are any that nothing served before";
-        conversion.changed(part, "PodMonitors are served too", fix);
+        let fix = "restrict them with `scrape.podmonitors.selector` if some of them must not be scraped";
+        conversion.changed(part, "PodMonitors are now scraped too", fix);
     }
     merge_with_earlier(conversion, part, name, &mut out);
     section(conversion, part, name, out);
@@ -51,8 +51,8 @@ fn defaults(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map)
     let Some(scrape) = part.below("scrape") else { return };
     conversion.put_duration(scrape, "default_scrape_interval", out, "interval");
     if conversion.text(scrape, "default_scrape_timeout").is_some_and(|timeout| timeout.plain() != Some("10s")) {
-        let fix = "write `scrapeTimeout` into the monitors that need more";
-        conversion.changed(part, "a monitor without a timeout has 10 s", fix);
+        let fix = "set `scrapeTimeout` in the monitors that need another value";
+        conversion.changed(part, "the default scrape timeout of monitors is 10s", fix);
     }
     for name in ["enable_protobuf_negotiation", "scrape_native_histograms"] {
         conversion.put_flag(scrape, name, out, "native_histograms");
@@ -60,8 +60,8 @@ fn defaults(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map)
     conversion.finish(scrape, &scrape_job::IRRELEVANT);
 }
 
-/// Each section exists once. Components with the same selector are joined by their namespaces; otherwise the first
-/// wins.
+/// Each section exists once. Components with the same selector are merged by joining their namespaces. Otherwise the
+/// first component is used.
 fn merge_with_earlier(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map) {
     let scrape = conversion.out.at(&["scrape"]);
     if !scrape.has(name) {
@@ -69,7 +69,9 @@ fn merge_with_earlier(conversion: &mut Conversion, part: SourceSection<'_>, name
     }
     let earlier = scrape.at(&[name]);
     if earlier.get("selector") != out.get("selector") {
-        let what = format!("`scrape.{name}` exists once, and has the selector and the namespaces of an earlier part");
+        let what = format!(
+            "there is only one `scrape.{name}`, and it uses the selector and namespaces of an earlier component"
+        );
         return conversion.lost(part, part.at, what, "write a selector that matches the objects of both");
     }
     if let (Some(Yaml::List(mut all)), Some(Yaml::List(more))) =
@@ -109,15 +111,15 @@ fn selector(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Text
             ("Exists", _) => terms.push(Text::from(key)),
             ("DoesNotExist", _) => terms.push(Text::from(format!("!{key}"))),
             _ => {
-                let what = format!("its condition on `{key}` cannot be read, so more objects are selected");
-                conversion.lost(part, expression.at, what, "add it to `selector` by hand");
+                let what = format!("its condition on `{key}` could not be converted, so more objects are selected");
+                conversion.lost(part, expression.at, what, "add it to `selector` manually");
             }
         }
     }
     let selector = join(terms)?;
     if selector.plain().is_none() && !can_be_unquoted(&selector) {
-        let what = "its selector cannot be written with a variable in it, so all objects are selected";
-        conversion.lost(part, part.at, what, "write `selector` by hand");
+        let what = "its selector contains a variable that cannot be converted, so all objects are selected";
+        conversion.lost(part, part.at, what, "set `selector` manually");
         return None;
     }
     Some(selector)

@@ -1,17 +1,17 @@
 //! The parser of Alloy's syntax.
 //!
-//! Constant expressions are evaluated, variables stay variables, and other calls are kept by name. It accepts more line ends inside
-//! brackets than Alloy does. Limitation: after a syntax error nothing more of that file is read.
+//! Constant expressions are evaluated, variables stay variables, and other calls are kept by name. It accepts more line
+//! ends inside brackets than Alloy does. Limitation: after a syntax error nothing more of that file is read.
 
 use super::evaluate;
-use super::lex::{Lexer, Word};
+use super::lex::{Lexer, Token};
 use crate::source::{Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Text, Value};
 
-/// Deepest nesting of blocks and brackets together.
+/// The maximum nesting depth of blocks and brackets together.
 const DEPTH_MAX: usize = 64;
 
-/// Most settings and values of one file; the largest that generators write have some thousands.
+/// The maximum number of settings and values in one file. The largest generated files have a few thousand.
 const VALUES_MAX: usize = 50_000;
 
 /// Reads one file.
@@ -19,13 +19,13 @@ pub(super) fn parse(text: &str, file: usize) -> Result<Body, SyntaxError> {
     let mut lexer = Lexer::new(text, file);
     let (at, word) = lexer.next()?;
     let mut parser = Parser { lexer, at, word, depth: 0, values: 0 };
-    parser.body(Word::End)
+    parser.body(Token::End)
 }
 
 struct Parser<'a> {
     lexer: Lexer<'a>,
     /// The current token, and its position.
-    word: Word,
+    word: Token,
     at: Position,
     depth: usize,
     values: usize,
@@ -35,13 +35,13 @@ type Parsed<T> = Result<T, SyntaxError>;
 
 impl Parser<'_> {
     /// Returns the current token and reads the next one.
-    fn advance(&mut self) -> Parsed<(Position, Word)> {
+    fn advance(&mut self) -> Parsed<(Position, Token)> {
         let (at, word) = self.lexer.next()?;
         Ok((std::mem::replace(&mut self.at, at), std::mem::replace(&mut self.word, word)))
     }
 
     fn is(&self, sign: &str) -> bool {
-        matches!(self.word, Word::Sign(found) if found == sign)
+        matches!(self.word, Token::Sign(found) if found == sign)
     }
 
     /// Consumes this sign if it is the current token.
@@ -54,7 +54,7 @@ impl Parser<'_> {
     }
 
     fn lines(&mut self) -> Parsed<()> {
-        while self.word == Word::LineEnd {
+        while self.word == Token::LineEnd {
             self.advance()?;
         }
         Ok(())
@@ -69,14 +69,14 @@ impl Parser<'_> {
 
     fn unexpected(&self, wanted: &str, help: &str) -> SyntaxError {
         let found = match &self.word {
-            Word::End => "the end of the file".to_owned(),
-            Word::LineEnd => "the end of the line".to_owned(),
-            Word::Sign(sign) => format!("`{sign}`"),
-            Word::Name(_) => "a name".to_owned(),
-            Word::Text(_) => "a string".to_owned(),
-            Word::Number(_) => "a number".to_owned(),
+            Token::End => "the end of the file".to_owned(),
+            Token::LineEnd => "the end of the line".to_owned(),
+            Token::Sign(sign) => format!("`{sign}`"),
+            Token::Name(_) => "a name".to_owned(),
+            Token::Text(_) => "a string".to_owned(),
+            Token::Number(_) => "a number".to_owned(),
         };
-        SyntaxError::new(self.at, format!("found {found} instead of {wanted}"), help)
+        SyntaxError::new(self.at, format!("expected {wanted}, found {found}"), help)
     }
 
     /// Runs `inner` one level deeper.
@@ -84,15 +84,11 @@ impl Parser<'_> {
         self.values += 1;
         if self.values > VALUES_MAX {
             let message = format!("there are more than {VALUES_MAX} values");
-            return Err(SyntaxError::new(
-                self.at,
-                message,
-                "no Alloy configuration has that many; is it the right file?",
-            ));
+            return Err(SyntaxError::new(self.at, message, "check that this is the right file"));
         }
         if self.depth == DEPTH_MAX {
-            let message = format!("this is nested more than {DEPTH_MAX} levels deep");
-            return Err(SyntaxError::new(self.at, message, "no Alloy configuration needs that; is it the right file?"));
+            let message = format!("the nesting is deeper than {DEPTH_MAX} levels");
+            return Err(SyntaxError::new(self.at, message, "check that this is the right file"));
         }
         self.depth += 1;
         let result = inner(self);
@@ -100,7 +96,7 @@ impl Parser<'_> {
         result
     }
 
-    fn body(&mut self, end: Word) -> Parsed<Body> {
+    fn body(&mut self, end: Token) -> Parsed<Body> {
         let mut entries = Vec::new();
         loop {
             self.lines()?;
@@ -108,7 +104,7 @@ impl Parser<'_> {
                 return Ok(Body(entries));
             }
             entries.push(self.entry()?);
-            if self.word != end && self.word != Word::LineEnd && self.word != Word::End {
+            if self.word != end && self.word != Token::LineEnd && self.word != Token::End {
                 return Err(
                     self.unexpected("the end of the line", "put each attribute and each block on a line of its own")
                 );
@@ -116,7 +112,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `name = value`, or `some.name "label" { ... }`.
+    /// Parses `name = value`, or `some.name "label" { ... }`.
     fn entry(&mut self) -> Parsed<Setting> {
         let at = self.at;
         let mut name = self.name("the name of an attribute or a block")?;
@@ -130,26 +126,26 @@ impl Parser<'_> {
             return Ok(Setting::new(name, String::new(), at, value));
         }
         let label = match &self.word {
-            Word::Text(label) => label.clone(),
+            Token::Text(label) => label.clone(),
             _ => String::new(),
         };
-        if matches!(self.word, Word::Text(_)) {
+        if matches!(self.word, Token::Text(_)) {
             self.advance()?;
         }
-        self.expect("{", "an attribute is written `name = value`, a block `name \"label\" { ... }`")?;
-        let body = self.nested(|parser| parser.body(Word::Sign("}")))?;
+        self.expect("{", "write an attribute as `name = value`, and a block as `name \"label\" { ... }`")?;
+        let body = self.nested(|parser| parser.body(Token::Sign("}")))?;
         self.advance()?;
         Ok(Setting::new(name, label, at, Value::Map(body)))
     }
 
     fn name(&mut self, wanted: &str) -> Parsed<String> {
         match &self.word {
-            Word::Name(name) => {
+            Token::Name(name) => {
                 let name = name.clone();
                 self.advance()?;
                 Ok(name)
             }
-            _ => Err(self.unexpected(wanted, "is a brace, a quote or a comma missing on the line above?")),
+            _ => Err(self.unexpected(wanted, "check for a missing brace, quote or comma on the line above")),
         }
     }
 
@@ -157,15 +153,15 @@ impl Parser<'_> {
         self.nested(|parser| parser.binary(0))
     }
 
-    /// Operators that bind at least as strongly as `level`.
+    /// Parses operators whose precedence is at least `level`.
     fn binary(&mut self, level: u8) -> Parsed<Node> {
         let mut left = self.unary()?;
-        while let Word::Sign(sign) = self.word {
-            let Some(strength) = evaluate::strength(sign).filter(|strength| *strength >= level) else { break };
+        while let Token::Sign(sign) = self.word {
+            let Some(precedence) = evaluate::precedence(sign).filter(|precedence| *precedence >= level) else { break };
             self.advance()?;
             self.lines()?;
             // `^` groups to the right, all others to the left.
-            let next = if sign == "^" { strength } else { strength + 1 };
+            let next = if sign == "^" { precedence } else { precedence + 1 };
             let right = self.nested(|parser| parser.binary(next))?;
             left = Node { at: left.at, value: evaluate::binary(sign, left.value, right.value) };
         }
@@ -186,25 +182,25 @@ impl Parser<'_> {
     fn primary(&mut self) -> Parsed<Node> {
         let (at, word) = (self.at, self.word.clone());
         let mut value = match word {
-            Word::Number(number) => Value::Number(number),
-            Word::Text(text) => Value::Text(Text::from(text)),
-            Word::Name(name) => match name.as_str() {
+            Token::Number(number) => Value::Number(number),
+            Token::Text(text) => Value::Text(Text::from(text)),
+            Token::Name(name) => match name.as_str() {
                 "true" => Value::Bool(true),
                 "false" => Value::Bool(false),
                 "null" => Value::Null,
                 _ => Value::Reference(vec![name]),
             },
-            Word::Sign("[") => {
+            Token::Sign("[") => {
                 self.advance()?;
                 let items = self.nested(|parser| parser.list("]"))?;
                 return self.accesses(at, Value::List(items));
             }
-            Word::Sign("{") => {
+            Token::Sign("{") => {
                 self.advance()?;
                 let body = self.nested(Self::object)?;
                 return self.accesses(at, Value::Map(body));
             }
-            Word::Sign("(") => {
+            Token::Sign("(") => {
                 self.advance()?;
                 self.lines()?;
                 let inner = self.expression()?;
@@ -215,7 +211,7 @@ impl Parser<'_> {
             _ => {
                 return Err(self.unexpected(
                     "a value",
-                    "write a string, a number, true, false, a list or the name of another part",
+                    "use a string, a number, true, false, a list or a reference to another component",
                 ));
             }
         };
@@ -226,7 +222,7 @@ impl Parser<'_> {
         Ok(Node { at, value })
     }
 
-    /// `.field`, `["key"]` and `(arguments)` after a value.
+    /// Parses any `.field`, `["key"]` and `(arguments)` after a value.
     fn accesses(&mut self, at: Position, mut value: Value) -> Parsed<Node> {
         loop {
             if self.eat(".")? {
@@ -281,7 +277,7 @@ impl Parser<'_> {
             }
             let at = self.at;
             let key = match &self.word {
-                Word::Name(key) | Word::Text(key) => key.clone(),
+                Token::Name(key) | Token::Text(key) => key.clone(),
                 _ => return Err(self.unexpected("a key", "write { key = value, ... }")),
             };
             self.advance()?;
@@ -303,9 +299,9 @@ mod tests {
     use super::*;
     use crate::value::Piece;
 
-    /// The value of `a`, as it is printed for debugging, or the mistake.
+    /// Parses an expression and returns its value.
     fn value(text: &str) -> Value {
-        let body = parse(&format!("a = {text}\n"), 0).unwrap_or_else(|mistake| panic!("{text}: {mistake:?}"));
+        let body = parse(&format!("a = {text}\n"), 0).unwrap_or_else(|error| panic!("{text}: {error:?}"));
         body.0[0].value.clone()
     }
 
@@ -344,13 +340,13 @@ mod tests {
         assert_eq!(value("json_path(local.file.x.content, \"$.a\")[0]"), opaque("the function `json_path`"));
         assert_eq!(value("\"a\" + new_one(1)"), opaque("the function `new_one`"));
         assert_eq!(value("sys.env(\"A B\")"), opaque("the function `sys.env`"));
-        let Value::List(items) = value("concat([1], x.y, [2,\n3,\n])") else { panic!("a list") };
+        let Value::List(items) = value("concat([1], x.y, [2,\n3,\n])") else { panic!("expected a list") };
         assert_eq!(items.len(), 4);
     }
 
     #[test]
     fn syntax_error_is_reported_at_its_position() {
-        let wrong = [
+        let cases = [
             ("a = \n}", 5),
             ("a = 1 b = 2", 6),
             ("b \"x\" y", 6),
@@ -360,8 +356,8 @@ mod tests {
             ("a = {1 = 2}", 5),
             ("}", 0),
         ];
-        for (text, byte) in wrong {
-            assert_eq!(parse(text, 0).map_err(|mistake| mistake.at.byte), Err(byte), "{text}");
+        for (text, byte) in cases {
+            assert_eq!(parse(text, 0).map_err(|error| error.at.byte), Err(byte), "{text}");
         }
     }
 }

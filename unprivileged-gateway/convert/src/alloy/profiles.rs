@@ -1,4 +1,4 @@
-//! Profiles: fetched from programs, sampled by the probe, pushed by SDKs.
+//! Converts the sources of profiles: pprof endpoints, eBPF sampling, and pushes from SDKs.
 
 use super::AlloyConversion;
 use super::targets::{Feed, Origin};
@@ -7,7 +7,7 @@ use crate::kubernetes::pods::{Purpose, pick};
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
 
-/// Alloy's blocks, our names, and whether Alloy fetches it by default.
+/// Each profile type's block in Alloy, its name in the gateway, and whether Alloy fetches it by default.
 const TYPES: [(&str, &str, bool); 6] = [
     ("profile.process_cpu", "cpu", true),
     ("profile.memory", "memory", true),
@@ -44,8 +44,8 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
     if differs {
         alloy.conversion.changed(
             part,
-            "`profiles.pull` exists once, with the settings of the first part",
-            "look whether its interval fits",
+            "there is only one `profiles.pull`, and it uses the settings of the first component",
+            "check that its interval is suitable",
         );
     } else {
         pull.add(&out);
@@ -53,26 +53,31 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
     for feed in &feeds {
         match feed.origin {
             Origin::Fixed => program(alloy, at, feed),
-            Origin::Part(found) if alloy.graph.parts[found].kind == "discovery.kubernetes" => {
+            Origin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
                 if !pick(&mut alloy.conversion, feed.part, &feed.rules, Purpose::Profiles) {
                     let fix = "annotate them with `profiles.grafana.com/cpu.scrape: \"true\"`";
-                    alloy.conversion.lost(part, feed.part.at, "its pods are not those with the usual annotation", fix);
+                    alloy.conversion.lost(
+                        part,
+                        feed.part.at,
+                        "its pods are not selected by the standard annotation",
+                        fix,
+                    );
                 }
             }
             Origin::Part(_) => {
                 feed.part.body.mark_all_read();
-                let what = format!("targets of `{}` are not found here", feed.part.id);
+                let what = format!("discovery with `{}` is not supported", feed.part.id);
                 alloy.conversion.lost(part, feed.part.at, what, "list them below `profiles.pull.static`");
             }
         }
     }
     let _name = part.body.take("job_name");
     let irrelevant = [
-        ("scrape_timeout", "follows from the interval"),
-        ("delta_profiling_duration", "is a second less than the interval"),
+        ("scrape_timeout", "is derived from the interval"),
+        ("delta_profiling_duration", "is always one second less than the interval"),
         ("enable_http2", "is not needed"),
-        ("follow_redirects", "is not done"),
-        ("job_name", "is the type's own"),
+        ("follow_redirects", "is not supported for profiles"),
+        ("job_name", "is determined by the profile type"),
     ];
     alloy.conversion.finish(part, &irrelevant);
     alloy.conversion.out.at(&["profiles"]).note("pull", part.id);
@@ -82,16 +87,16 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
 fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static str> {
     let config = part.below("profiling_config");
     let mut types = Vec::new();
-    for (name, ours, usual) in TYPES {
+    for (name, ours, is_default) in TYPES {
         let block = config.and_then(|config| config.below(name));
-        let wanted = block.and_then(|block| conversion.flag(block, "enabled")).unwrap_or(usual || block.is_some());
+        let wanted = block.and_then(|block| conversion.flag(block, "enabled")).unwrap_or(is_default || block.is_some());
         if let Some(block) = block {
             let _delta = block.body.take("delta");
             if block.body.take("path").is_some_and(|path| wanted && path.value != Value::Null) {
                 conversion.changed(
                     part,
-                    format!("`{name}` is fetched from the path of Go's `net/http/pprof`"),
-                    "where it is another, set it by the annotation `.path`",
+                    format!("`{name}` is fetched from the default path of Go's `net/http/pprof`"),
+                    "set a different path with the annotation `.path`",
                 );
             }
             conversion.finish(block, &[]);
@@ -109,7 +114,11 @@ fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static s
             if let Some(block) = config.below(name)
                 && conversion.flag(block, "enabled") != Some(false)
             {
-                conversion.changed(part, format!("`{name}` becomes `{instead}`: the difference is made here"), "");
+                conversion.changed(
+                    part,
+                    format!("`{name}` becomes `{instead}`, and the gateway computes the deltas"),
+                    "",
+                );
                 block.body.mark_all_read();
                 if !types.contains(&instead) {
                     types.push(instead);
@@ -129,8 +138,8 @@ fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
         conversion.lost(
             *rule,
             rule.at,
-            "labels of listed programs are not changed by rules",
-            "write the labels below `profiles.pull.static`",
+            "relabelling rules are not applied to static profiling targets",
+            "set the labels below `profiles.pull.static`",
         );
     }
     let Some(address) = conversion.text(target, "__address__") else {
@@ -139,7 +148,7 @@ fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
             part,
             target.at,
             "a target has no `__address__`",
-            "name it below `profiles.pull.static`",
+            "list it below `profiles.pull.static`",
         );
     };
     let mut labels = Map::default();
@@ -152,7 +161,7 @@ fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
     }
     let stem = match labels.get("service_name") {
         Some(Yaml::Text(name)) => crate::conversion::slug(name.plain().unwrap_or("programs")),
-        _ => crate::conversion::slug(&alloy.graph.parts[at].label),
+        _ => crate::conversion::slug(&alloy.graph.components[at].label),
     };
     let programs = conversion.out.at(&["profiles", "pull", "static"]);
     let name = programs.free(&stem);
@@ -179,8 +188,8 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
     if out.has("window") && out.get("window") != Some(&Yaml::Word("15s".into())) {
         conversion.changed(
             part,
-            "windows are cut by the probe",
-            "start the probe with `--window` and the same number of seconds",
+            "the probe determines the length of a profile",
+            "start the probe with `--window` set to the same number of seconds",
         );
     }
     let rate = conversion
@@ -190,15 +199,15 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
     if rate != "97" {
         conversion.changed(
             part,
-            format!("stacks are sampled 97 times a second instead of {rate}"),
-            format!("start the probe with `--hz {rate}` for as many as before"),
+            format!("stacks are sampled at 97 Hz instead of {rate} Hz"),
+            format!("start the probe with `--hz {rate}` to keep the previous rate"),
         );
     }
     if !feeds.is_empty() || !unclear.is_empty() {
         conversion.changed(
             part,
-            "every process of the node is profiled, not only those of its targets",
-            "query by `service_name`: `ebpf/<namespace>/<container>` as before",
+            "every process on the node is profiled, not only its targets",
+            "filter queries by `service_name`, which is `ebpf/<namespace>/<container>` as before",
         );
     }
     let named: Vec<&str> = INTERPRETED
@@ -206,38 +215,42 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
         .filter(|name| conversion.flag(part, &format!("{name}_enabled")) != Some(false))
         .collect();
     if !named.is_empty() {
-        let what = format!("functions of interpreted code have no names of their own ({})", named.join(", "));
+        let what = format!(
+            "the settings for interpreted code are not converted, and its functions may be unnamed ({})",
+            named.join(", ")
+        );
         conversion.lost(
             part,
             part.at,
             what,
-            "profile such programs by their own SDK, which can push to the OTLP port at /ingest",
+            "see docs/profiles.md for the supported languages; other programs can push from their SDK to /ingest on \
+             the OTLP port",
         );
     }
     if conversion.text(part, "off_cpu_threshold").is_some_and(|share| !matches!(share.plain(), Some("0"))) {
         conversion.lost(
             part,
             part.at,
-            "time off the processor is not sampled",
-            "pull mutex and block profiles of programs that offer them",
+            "off-CPU sampling is not enabled by the conversion",
+            "see docs/profiles.md for how to enable it, or pull mutex and block profiles from programs that serve them",
         );
     }
     let irrelevant = [
-        ("targets_only", "is as if it were false"),
-        ("demangle", "is done"),
-        ("go_enabled", "is done"),
-        ("symb_cache_path", "needs no setting"),
-        ("symb_cache_size", "needs no setting"),
-        ("pid_cache_size", "needs no setting"),
-        ("build_id_cache_size", "needs no setting"),
-        ("same_file_cache_size", "needs no setting"),
-        ("container_id_cache_size", "needs no setting"),
-        ("cache_rounds", "needs no setting"),
-        ("collect_user_profile", "is always so"),
-        ("collect_kernel_profile", "is always so"),
-        ("lazy_mode", "needs no setting"),
-        ("verbose_mode", "needs no setting"),
-        ("debug_info", "needs no setting: names are found on the node"),
+        ("targets_only", "is always false"),
+        ("demangle", "is always enabled"),
+        ("go_enabled", "is always enabled"),
+        ("symb_cache_path", "is not needed"),
+        ("symb_cache_size", "is not needed"),
+        ("pid_cache_size", "is not needed"),
+        ("build_id_cache_size", "is not needed"),
+        ("same_file_cache_size", "is not needed"),
+        ("container_id_cache_size", "is not needed"),
+        ("cache_rounds", "is not needed"),
+        ("collect_user_profile", "is always enabled"),
+        ("collect_kernel_profile", "is always enabled"),
+        ("lazy_mode", "is not needed"),
+        ("verbose_mode", "is not needed"),
+        ("debug_info", "is not needed, because symbols are resolved on the node"),
     ];
     conversion.finish(part, &irrelevant);
     let profiles = conversion.out.at(&["profiles"]);
@@ -249,9 +262,9 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
 pub(super) fn pushed(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     part.body.mark_all_read();
-    let fix = "let SDKs push to the port of OTLP over HTTP (4318), and see that `receive.otlp.http` is open";
-    alloy.conversion.changed(part, "`/ingest` is served on the port of OTLP over HTTP", fix);
-    if !alloy.graph.parts.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
+    let fix = "point SDKs at the OTLP/HTTP port (4318), and make sure that `receive.otlp.http` is set";
+    alloy.conversion.changed(part, "`/ingest` is served on the OTLP/HTTP port", fix);
+    if !alloy.graph.components.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
         let receive = alloy.conversion.out.at(&["receive", "otlp"]);
         receive.put("http", Yaml::text("0.0.0.0:4318"));
         receive.put("auth", Yaml::word("none"));

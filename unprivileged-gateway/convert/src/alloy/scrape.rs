@@ -11,7 +11,7 @@ use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeMap;
 
-/// Alloy's interval where none is given; ours is shorter.
+/// Alloy's default interval, which is longer than the gateway's.
 pub(super) const INTERVAL: &str = "1m";
 
 pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
@@ -39,21 +39,26 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
                 fixed(&mut alloy.conversion, feed, &mut groups);
                 continue;
             }
-            Origin::Part(found) => alloy.graph.parts[found].kind.as_str(),
+            Origin::Part(found) => alloy.graph.components[found].kind.as_str(),
         };
         match kind {
             "discovery.kubernetes" => discovered(alloy, at, feed, ("kubernetes", role_job), &common, &job),
             "discovery.http" => discovered(alloy, at, feed, ("http", scrape_job::http_discovery), &common, &job),
-            "prometheus.exporter.self" => {
-                own(alloy, part, feed, &common, "self", "the gateway's own metrics, with `job=\"bulkhead\"`")
-            }
+            "prometheus.exporter.self" => own(
+                alloy,
+                part,
+                feed,
+                &common,
+                "self",
+                "it is replaced by the gateway's own metrics, with `job=\"bulkhead\"`",
+            ),
             "prometheus.exporter.unix" => own(
                 alloy,
                 part,
                 feed,
                 &common,
                 "host",
-                "metrics of this host under the same names, with `job=\"host\"`",
+                "it is replaced by the built-in host metrics, with the same names and `job=\"host\"`",
             ),
             "discovery.file" => discovered(alloy, at, feed, ("files", in_files), &common, &job),
             "discovery.dns" => by_name(&mut alloy.conversion, feed, &mut groups),
@@ -62,12 +67,13 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
                 let fix = if kind.starts_with("prometheus.exporter.") {
                     super::processors::advice(kind)
                 } else {
-                    "list its targets below `scrape.static`, write them to a file for `scrape.files`, or write a ServiceMonitor"
+                    "list its targets below `scrape.static`, write them to a file for `scrape.files`, or create a \
+                     ServiceMonitor"
                 };
                 alloy.conversion.lost(
                     part,
                     feed.part.at,
-                    format!("targets of `{}` are not found here", feed.part.id),
+                    format!("discovery with `{}` is not supported", feed.part.id),
                     fix,
                 );
             }
@@ -101,7 +107,7 @@ fn listed(alloy: &mut AlloyConversion<'_>, at: usize, kind: &str, stem: &str, ou
     alloy.jobs.entry(at).or_default().push(["scrape", kind, &name].map(str::to_owned).to_vec());
 }
 
-/// Targets that differ in nothing but their address.
+/// Targets that differ only in their address.
 #[derive(Default)]
 struct Group<'a> {
     addresses: Vec<Text>,
@@ -114,7 +120,7 @@ fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap
     let target = feed.part;
     let Some(address) = conversion.text(target, "__address__") else {
         target.body.mark_all_read();
-        return conversion.lost(target, target.at, "a target has no `__address__`", "name it below `scrape.static`");
+        return conversion.lost(target, target.at, "a target has no `__address__`", "list it below `scrape.static`");
     };
     let mut group = Group { rules: feed.rules.clone(), ..Group::default() };
     for entry in target.body.0.iter().filter(|entry| entry.name != "__address__") {
@@ -145,11 +151,11 @@ fn by_name<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeM
 fn in_files(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Map> {
     let mut out = Map::default();
     out.put("paths", super::list(conversion.texts(part, "files").into_iter().map(Yaml::Text)));
-    conversion.finish(part, &[("refresh_interval", "is 5 s")]);
+    conversion.finish(part, &[("refresh_interval", "is always 5s")]);
     Some(out)
 }
 
-/// Reads a discovery component, and returns the keys of a job that say where its targets come from.
+/// Reads a discovery component, and returns the keys of a job that define the source of its targets.
 type ReadDiscovery = fn(&mut Conversion, SourceSection<'_>) -> Option<Map>;
 
 /// Writes a job of the section `kind` for the targets of one discovery component.
@@ -169,7 +175,7 @@ fn discovered(
     listed(alloy, at, kind, &stem, out);
 }
 
-/// The gateway's own metrics, or those of the host: a section, not a target.
+/// Converts the exporter of Alloy's own metrics or of host metrics, which becomes a section instead of a target.
 fn own(
     alloy: &mut AlloyConversion<'_>,
     part: SourceSection<'_>,
@@ -188,7 +194,7 @@ fn own(
                 *rule,
                 rule.at,
                 format!("a rule for the target of `scrape.{section}` is not applied"),
-                "write a stage of `process`",
+                "add a stage to `process`",
             ),
             false => rules.extend(relabel::rule(conversion, *rule)),
         }
@@ -205,5 +211,5 @@ fn own(
     scrape.put(section, out);
     scrape.note(section, feed.part.id);
     alloy.conversion.kept(part, &format!("scrape.{section}"));
-    alloy.conversion.changed(feed.part, what, "look whether queries and dashboards name another `job`");
+    alloy.conversion.changed(feed.part, what, "check whether queries and dashboards use another `job`");
 }

@@ -1,4 +1,4 @@
-//! Converts global settings, secrets that parts export, and derived sections.
+//! Converts global settings, the secrets that components export, and derived sections.
 
 use super::graph::Graph;
 use crate::access;
@@ -7,7 +7,7 @@ use crate::report::ItemStatus;
 use crate::value::{Body, Setting, Value};
 use crate::yaml_output::{Map, Yaml};
 
-/// A block that is not a component.
+/// Converts a top-level block that is not a component.
 pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
     let empty = Body::default();
     let name = if entry.label.is_empty() { entry.name.clone() } else { format!("{} \"{}\"", entry.name, entry.label) };
@@ -17,14 +17,14 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
             part.body.mark_all_read();
             conversion.changed(
                 part,
-                "the gateway logs to standard error: text on a terminal, JSON lines otherwise",
-                "for another form start it with `--log-format`, for another level with the variable RUST_LOG",
+                "the gateway logs to standard error, as text on a terminal and as JSON lines otherwise",
+                "change the format with `--log-format`, and the level with the variable RUST_LOG",
             );
         }
         "livedebugging" => {
             if conversion.flag(part, "enabled") == Some(true) {
                 conversion.out.put("local_view", Map::default());
-                conversion.out.note("local_view", "livedebugging: the last minutes on the page");
+                conversion.out.note("local_view", "livedebugging: shows recent data in the web UI");
                 conversion.kept(part, "local_view");
             }
             conversion.finish(part, &[]);
@@ -32,22 +32,24 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
         "http" => http(conversion, part),
         "tracing" => {
             part.body.mark_all_read();
-            conversion.changed(part, "spans of the gateway itself are on its page and are not sent", "");
+            conversion.changed(part, "the gateway's own spans are shown in the web UI and are not exported", "");
         }
         "remotecfg" => lost(
             conversion,
             part,
-            "the configuration is never fetched from a server",
+            "remote configuration is not supported",
             "keep gateway.yaml in Git, a ConfigMap or NixOS",
         ),
         "declare" | "argument" | "export" => {
-            lost(conversion, part, "there are no modules", "write out what the module contains, and convert again")
+            lost(conversion, part, "modules are not supported", "inline the content of the module, and convert again")
         }
-        "foreach" => lost(conversion, part, "there are no loops", "write out what the loop makes, and convert again"),
+        "foreach" => {
+            lost(conversion, part, "loops are not supported", "write out the components of the loop, and convert again")
+        }
         name if name.starts_with("import.") => {
-            lost(conversion, part, "there are no imports", "convert what is imported together with this file")
+            lost(conversion, part, "imports are not supported", "convert the imported files together with this file")
         }
-        _ => lost(conversion, part, "this setting is not known", "look whether it is still needed"),
+        _ => lost(conversion, part, "this block is not supported", "check whether it is still needed"),
     }
 }
 
@@ -67,7 +69,11 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
             conversion.put_secret(basic, "password", out.at(&["auth", "basic"]), "password");
         }
         if auth.body.take("filter").is_some() {
-            conversion.changed(part, "health and `/metrics` are open, everything else requires the password", "");
+            conversion.changed(
+                part,
+                "health checks and `/metrics` need no authentication, and everything else requires the password",
+                "",
+            );
             auth.below("filter").iter().for_each(|filter| filter.body.mark_all_read());
         }
     }
@@ -78,10 +84,10 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
     }
 }
 
-/// Parts whose export may hold a secret: their position is recorded, their content is not read.
+/// Records the components whose export may contain a secret. Their content is not read.
 pub(super) fn secrets(conversion: &mut Conversion, graph: &Graph, at: usize) {
     let part = graph.part(at);
-    let kept = match graph.parts[at].kind.as_str() {
+    let kept = match graph.components[at].kind.as_str() {
         "local.file" => ExportedSecret::File(conversion.text(part, "filename").unwrap_or_default()),
         "remote.kubernetes.secret" | "remote.kubernetes.configmap" => {
             let name = |name: &str| match part.body.take(name).map(|entry| &entry.value) {
@@ -92,26 +98,28 @@ pub(super) fn secrets(conversion: &mut Conversion, graph: &Graph, at: usize) {
             ExportedSecret::Elsewhere(format!("{what} {}/{}", name("namespace"), name("name")))
         }
         "remote.vault" => ExportedSecret::Elsewhere("Vault".to_owned()),
-        "remote.http" | "remote.s3" => ExportedSecret::Elsewhere("what it fetched".to_owned()),
+        "remote.http" | "remote.s3" => ExportedSecret::Elsewhere("the fetched content".to_owned()),
         kind if kind.starts_with("otelcol.auth.") => return auth(conversion, part, kind),
         _ => return,
     };
     part.body.mark_all_read();
-    conversion.report.add(ItemStatus::Kept, part.at, part.id, "is a file that the settings name which used it", "");
+    conversion.report.add(ItemStatus::Kept, part.at, part.id, "became a file path in the settings that used it", "");
     conversion.kept.insert(part.id.to_owned(), kept);
 }
 
 /// `otelcol.auth.*` is read by the exporter that refers to it.
 fn auth(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str) {
     if ["otelcol.auth.basic", "otelcol.auth.bearer", "otelcol.auth.headers", "otelcol.auth.oauth2"].contains(&kind) {
-        conversion.kept.insert(part.id.to_owned(), ExportedSecret::Elsewhere("it".to_owned()));
+        conversion
+            .kept
+            .insert(part.id.to_owned(), ExportedSecret::Elsewhere("the authentication component".to_owned()));
     }
 }
 
-/// The credentials of `auth = otelcol.auth.basic.x.handler`.
+/// Converts the credentials of `auth = otelcol.auth.basic.x.handler`.
 pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out: &mut Map) {
     let part = graph.part(at);
-    match graph.parts[at].kind.as_str() {
+    match graph.components[at].kind.as_str() {
         "otelcol.auth.basic" => {
             let basic = part.below("client_auth").unwrap_or(part);
             let inner = out.at(&["basic"]);
@@ -133,20 +141,20 @@ pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out
                     )]);
                     access::put_headers(conversion, SourceSection { body: &one, ..part }, "headers", out);
                 }
-                conversion.finish(header, &[("action", "is to set it")]);
+                conversion.finish(header, &[("action", "is not needed, because the header is always set")]);
             }
         }
         kind => {
             return conversion.lost(
                 part,
                 part.at,
-                format!("`{kind}` has no counterpart"),
+                format!("`{kind}` is not supported"),
                 "use `basic`, `bearer_file`, `oauth2` or `headers`",
             );
         }
     }
     conversion.finish(part, &[]);
-    conversion.not_needed(part, "is part of the destination that used it");
+    conversion.not_needed(part, "was merged into the destination that uses it");
 }
 
 /// Writes a disabled `cluster` section for clustered targets, and reports what the operator must fill in.
@@ -157,15 +165,22 @@ pub(super) fn cluster(conversion: &mut Conversion, part: SourceSection<'_>) {
         part.at,
         part.id,
         format!("`{key}`"),
-        "write one secret there on every member: `openssl rand -hex 32`",
+        "store the same secret there on every member, for example from `openssl rand -hex 32`",
     );
-    let fix = "write the names of `--cluster.join-addresses` below `cluster.join`, and `enabled: true`; or keep Alloy's flags, which `gateway run` takes";
-    conversion.changed(part, "Alloy had the cluster's members on its command line; until they are named here, every gateway scrapes every target", fix);
+    let fix = "copy the addresses of `--cluster.join-addresses` to `cluster.join` and set `enabled: true`, or keep \
+        Alloy's flags, which `gateway run` accepts";
+    conversion.changed(
+        part,
+        "Alloy took the cluster's members from its command line; until they are configured, \
+        every gateway scrapes every target",
+        fix,
+    );
     let cluster = conversion.out.at(&["cluster"]);
     cluster.put("enabled", Yaml::word(false));
     cluster.put("join", Yaml::List(Vec::new()));
     cluster.put("key_file", Yaml::text(key));
-    conversion
-        .out
-        .note("cluster", "until it is enabled and `join` names the others, every gateway scrapes every target");
+    conversion.out.note(
+        "cluster",
+        "until this is enabled and `join` lists the other members, every gateway scrapes every target",
+    );
 }

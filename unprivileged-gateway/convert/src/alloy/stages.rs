@@ -1,11 +1,11 @@
-//! Steps that become stages of `process`.
+//! Converts the steps that become stages of `process`.
 //!
-//! All records pass `process`, so a step for one branch needs a condition ([`scope`]): the stream of containers' lines, or the job of
-//! series. Without one the step is reported as lost.
+//! All records pass `process`, so a step for one branch needs a condition ([`scope`]), which is the `stream` of
+//! container lines or the `job` of series. Without one, the step is reported as lost.
 
 use super::AlloyConversion;
 use super::graph::Signal;
-use super::processors::{PARTIAL, fixed_labels};
+use super::processors::{APPLIES_TO_SUBSET, fixed_labels};
 use crate::conversion::SourceSection;
 use crate::process::lines::{KNOWN, StageContext, stage, stages};
 use crate::process::{Action, Tests, exactly, otel, put};
@@ -14,12 +14,12 @@ use crate::value::{Body, Value};
 use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
-/// The conditions that select a step's records; empty: all records of a signal. Errors: they cannot be distinguished from the others, or the stage
-/// would run too early.
+/// Returns the conditions that select a step's records, or none if it applies to all records of the signal. Fails if
+/// the records cannot be distinguished from others, or if the stage would run too early.
 pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) -> Result<Tests, String> {
     let graph = alloy.graph;
     if alloy.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step)) {
-        return Err("what comes before it is done at the destination".to_owned());
+        return Err("it must run after a component that was moved to the destination".to_owned());
     }
     let is_end = |part: &super::Component| super::destinations::is_destination(&part.kind);
     let carries = |at: &usize| alloy.done.contains(at) && !alloy.ends(*at, Some(signal)).is_empty();
@@ -30,7 +30,7 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     let (mine, others): (Vec<usize>, Vec<usize>) =
         sources.iter().partition(|at| graph.reached(&[**at], Some(signal)).contains(&step));
     let all = graph.pass_all(step, signal, &mine, is_end);
-    let is = |at: &usize, kinds: &[&str]| kinds.iter().any(|kind| graph.parts[*at].kind.starts_with(kind));
+    let is = |at: &usize, kinds: &[&str]| kinds.iter().any(|kind| graph.components[*at].kind.starts_with(kind));
     // OTLP records lack the labels that every line of a file and every scraped series have.
     let without = match signal {
         Signal::Logs => Some(("filename", &["loki.source.file", "loki.source.kubernetes"][..])),
@@ -47,7 +47,7 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     let named = |at: &usize| alloy.mark(*at);
     let marks: Option<BTreeSet<(String, String)>> = mine.iter().map(named).collect();
     let theirs: BTreeSet<(String, String)> = others.iter().filter_map(named).collect();
-    // A monitor's job is the name of a service, which cannot contain a dot; it is not known here.
+    // A monitor's job is unknown here, but it is the name of a service and so cannot contain a dot.
     let is_sure = theirs.len() == others.len() || signal == Signal::Logs;
     let apart = |marks: &BTreeSet<(String, String)>| {
         marks.is_disjoint(&theirs) && (is_sure || marks.iter().all(|(_, value)| value.contains('.')))
@@ -55,18 +55,18 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     match marks.filter(|marks| all && apart(marks)) {
         Some(marks) => {
             let fields: BTreeSet<&String> = marks.iter().map(|(field, _)| field).collect();
-            let [field] = fields.into_iter().collect::<Vec<_>>()[..] else { return Err(PARTIAL.to_owned()) };
+            let [field] = fields.into_iter().collect::<Vec<_>>()[..] else { return Err(APPLIES_TO_SUBSET.to_owned()) };
             let values: Vec<&str> = marks.iter().map(|(_, value)| value.as_str()).collect();
             Ok(vec![(field.clone(), values.join("|"))])
         }
-        None => Err(PARTIAL.to_owned()),
+        None => Err(APPLIES_TO_SUBSET.to_owned()),
     }
 }
 
 impl AlloyConversion<'_> {
-    /// A field and an expression that match only the records of one source.
+    /// Returns a field and an expression that match only the records of one source.
     fn mark(&self, source: usize) -> Option<(String, String)> {
-        let part = &self.graph.parts[source];
+        let part = &self.graph.components[source];
         let jobs = self.jobs.get(&source);
         match part.kind.as_str() {
             "prometheus.scrape" => {
@@ -74,7 +74,7 @@ impl AlloyConversion<'_> {
                 let Yaml::Map(job) = self.conversion.out.find(job)? else { return None };
                 let Some(Yaml::Map(labels)) = job.get("labels") else { return None };
                 let Some(Yaml::Text(name)) = labels.get("job") else { return None };
-                // Labels of a target's series may win over the job's, and rules may change them.
+                // Labels of a target's series may override the job's, and rules may change them.
                 let is_sure = !["relabel", "metric_relabel"].iter().any(|rules| renames(job.get(rules)))
                     && !job.has("honor_labels");
                 is_sure.then(|| Some(("job".to_owned(), exactly(name.plain()?))))?
@@ -101,10 +101,10 @@ fn renames(rules: Option<&Yaml>) -> bool {
     })
 }
 
-/// The context for the log stages of this step.
+/// Returns the context for converting the stages of this step.
 fn pipeline(alloy: &AlloyConversion<'_>, step: usize, chosen: Tests) -> StageContext {
-    let wraps = |at: &usize| alloy.graph.parts[*at].kind == "otelcol.exporter.loki";
-    let mut wrappers = (0..alloy.graph.parts.len()).filter(wraps);
+    let wraps = |at: &usize| alloy.graph.components[*at].kind == "otelcol.exporter.loki";
+    let mut wrappers = (0..alloy.graph.components.len()).filter(wraps);
     let wrapped = wrappers.any(|at| alloy.graph.is_fed(at) && alloy.graph.reached(&[at], None).contains(&step));
     StageContext { stem: alloy.name(step), chosen, fixed: alloy.fixed.clone(), wrapped, ..StageContext::default() }
 }
@@ -130,7 +130,7 @@ pub(super) fn processed(alloy: &mut AlloyConversion<'_>, step: usize) {
             (Err(why), Some(body)) if !matches!(kind, "cri" | "docker") => {
                 entry.mark_used();
                 body.mark_all_read();
-                let what = format!("the stage `{kind}`: {why}");
+                let what = format!("the stage `{kind}` was not converted: {why}");
                 alloy.conversion.lost(part, entry.at, what, crate::log_sources::instead_of(kind));
             }
             _ => stage(&mut alloy.conversion, part, kind, entry, &mut pipeline),
@@ -143,7 +143,7 @@ pub(super) fn processed(alloy: &mut AlloyConversion<'_>, step: usize) {
 /// Reports a step that produced no stage as not needed.
 fn finish(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>, before: usize) {
     if alloy.conversion.stage_count() == before {
-        alloy.conversion.not_needed(part, "needs no counterpart: its data is routed automatically");
+        alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically");
     }
 }
 
@@ -171,9 +171,9 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
         };
         let why = match (&scope, read) {
             (Err(why), _) => why.clone(),
-            (_, None) => "a rule holds computed values".to_owned(),
+            (_, None) => "a rule contains computed values".to_owned(),
             (_, Some(read)) => match read.sources.iter().find(|name| !is_known(name)) {
-                Some(name) => format!("a rule looks at `{name}`, which no line has here"),
+                Some(name) => format!("a rule reads the label `{name}`, which lines do not have in the gateway"),
                 None => {
                     written.insert(read.target);
                     rules.extend(relabel::rule(&mut alloy.conversion, rule));
@@ -182,7 +182,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
             },
         };
         rule.body.mark_all_read();
-        alloy.conversion.lost(part, rule.at, why, "name the labels where the logs come from");
+        alloy.conversion.lost(part, rule.at, why, "set the labels at the source of the logs");
     }
     if let Ok(chosen) = scope
         && !rules.is_empty()
@@ -191,7 +191,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
         put(&mut alloy.conversion, part, &stem, "logs", &chosen, &Action::Relabel(rules));
     }
     fixed_labels(alloy, step, part, labels);
-    alloy.conversion.finish(part, &[("max_cache_size", "needs no setting")]);
+    alloy.conversion.finish(part, &[("max_cache_size", "is not needed")]);
     finish(alloy, part, before);
 }
 
@@ -207,12 +207,11 @@ const LABELLED: [&str; 8] = [
     "pod",
 ];
 
-/// Processors that become stages, for each signal that reaches them.
+/// Converts a processor to stages, for each signal that reaches it.
 pub(super) fn in_process(alloy: &mut AlloyConversion<'_>, step: usize) {
     let part = alloy.part(step);
-    let kind = alloy.graph.parts[step].kind.trim_start_matches("otelcol.processor.");
+    let kind = alloy.graph.components[step].kind.trim_start_matches("otelcol.processor.");
     if let Some(hints) = hints(alloy, part) {
-        // The part's settings without the hints.
         let rest = SourceSection { body: &hints, ..part };
         return for_each_signal(alloy, step, rest, kind);
     }
@@ -228,12 +227,12 @@ fn for_each_signal(alloy: &mut AlloyConversion<'_>, step: usize, part: SourceSec
         match scope(alloy, step, signal) {
             Ok(chosen) => otel::processor(&mut alloy.conversion, part, kind, &stem, signal.word(), &chosen),
             Err(why) => {
-                let what = format!("as far as {} go, {why}", signal.word());
+                let what = format!("it was not converted for {}, because {why}", signal.word());
                 alloy.conversion.lost(
                     part,
                     part.at,
                     what,
-                    "write a stage of `process` with a `where` that distinguishes them",
+                    "add a stage to `process` with a `where` that selects these records",
                 );
             }
         }
@@ -241,7 +240,7 @@ fn for_each_signal(alloy: &mut AlloyConversion<'_>, step: usize, part: SourceSec
     part.body.mark_all_read();
 }
 
-/// Attributes that select Alloy's stream labels. Returns the part's settings without them, if there are any.
+/// Reports the attributes that select Alloy's stream labels. If there are any, returns the other settings.
 fn hints(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Body> {
     let (mut rest, mut found) = (Vec::new(), false);
     for entry in &part.body.0 {
@@ -258,15 +257,15 @@ fn hints(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Bod
         if key == "loki.resource.labels" && value.split(',').all(|name| LABELLED.contains(&name.trim())) {
             alloy.conversion.changed(
                 part,
-                "streams have the labels `service_name`, `namespace`, `pod`, `container` and `job` by themselves",
-                "look whether queries name a label such as `k8s_pod_name`",
+                "streams automatically get the labels `service_name`, `namespace`, `pod`, `container` and `job`",
+                "check whether queries use a label such as `k8s_pod_name`",
             );
         } else {
             let fix = "query them as structured metadata: `{...} | name=\"value\"`";
             alloy.conversion.lost(
                 part,
                 entry.at,
-                format!("`{key}`: other attributes do not become labels of streams"),
+                format!("`{key}` is not supported, so other attributes do not become stream labels"),
                 fix,
             );
         }

@@ -6,16 +6,16 @@ use crate::source::Position;
 use crate::value::{Node, Value};
 use std::collections::BTreeSet;
 
-/// Deepest chain of `discovery.relabel`, and most targets and rules that one conversion follows.
+/// The maximum length of a chain of `discovery.relabel`, and the maximum number of targets and rules to follow.
 const DEPTH_MAX: usize = 32;
 const STEPS_MAX: usize = 20_000;
 
 /// Where targets come from.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
-    /// Written in the file.
+    /// The targets are listed in the file.
     Fixed,
-    /// A part of another kind: its place in the graph.
+    /// The targets come from the component with this index in the graph.
     Part(usize),
 }
 
@@ -23,19 +23,19 @@ pub(super) enum Origin {
 #[derive(Clone)]
 pub(super) struct Feed<'a> {
     pub(super) origin: Origin,
-    /// The target itself, or the part that finds it.
+    /// The target itself, or the component that discovers it.
     pub(super) part: SourceSection<'a>,
     pub(super) rules: Vec<SourceSection<'a>>,
 }
 
-/// Follows references; the parts that it passes count as used.
+/// Follows references, and marks the components on the way as used.
 pub(super) struct Tracker<'a> {
     graph: &'a Graph,
     pub(super) used: BTreeSet<usize>,
     steps: usize,
 }
 
-/// Targets that cannot be followed: where, and why.
+/// The position of targets that cannot be followed, and the reason.
 pub(super) type Unclear = (Position, String);
 
 impl<'a> Tracker<'a> {
@@ -43,7 +43,7 @@ impl<'a> Tracker<'a> {
         Tracker { graph, used: BTreeSet::new(), steps: 0 }
     }
 
-    /// The feeds that the setting `name` of a part refers to.
+    /// Returns the feeds that the setting `name` of a component refers to.
     pub(super) fn feeds(&mut self, part: SourceSection<'a>, name: &str) -> (Vec<Feed<'a>>, Vec<Unclear>) {
         let (mut feeds, mut unclear) = (Vec::new(), Vec::new());
         if let Some(entry) = part.body.take(name) {
@@ -64,7 +64,7 @@ impl<'a> Tracker<'a> {
         self.steps += 1;
         if depth == DEPTH_MAX || self.steps > STEPS_MAX {
             if unclear.is_empty() {
-                unclear.push((at, "too many lists that are made of each other".to_owned()));
+                unclear.push((at, "too many nested lists".to_owned()));
             }
             return;
         }
@@ -83,17 +83,17 @@ impl<'a> Tracker<'a> {
             }
             Value::Reference(path) => match self.graph.resolve(path) {
                 Some(found) => self.part(found, depth, feeds, unclear),
-                None => unclear.push((at, format!("`{}`, which is not there", path.join(".")))),
+                None => unclear.push((at, format!("`{}`, which does not exist", path.join(".")))),
             },
             Value::Opaque(why) => unclear.push((at, format!("{why}, which is computed when Alloy runs"))),
-            _ => unclear.push((at, "something that is no target".to_owned())),
+            _ => unclear.push((at, "a value that is not a target".to_owned())),
         }
     }
 
     fn part(&mut self, found: usize, depth: usize, feeds: &mut Vec<Feed<'a>>, unclear: &mut Vec<Unclear>) {
         self.used.insert(found);
         let part = self.graph.part(found);
-        let inner = match self.graph.parts[found].kind.as_str() {
+        let inner = match self.graph.components[found].kind.as_str() {
             "discovery.relabel" => "targets",
             "local.file_match" => "path_targets",
             _ => return feeds.push(Feed { origin: Origin::Part(found), part, rules: Vec::new() }),

@@ -13,13 +13,14 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: 
     conversion.kept(part, "kubernetes");
     if conversion.flag(part, "passthrough") == Some(true) {
         part.body.mark_all_read();
-        let what = "it only added `k8s.pod.ip` for a later collector; now the names of the pod are added here";
+        let what =
+            "it only added `k8s.pod.ip` for a later collector, but the gateway now adds the pod's metadata itself";
         return conversion.changed(part, what, "");
     }
     if let Some(extract) = part.below("extract") {
         for name in conversion.texts(extract, "metadata") {
             if let Some(name) = name.plain().filter(|name| !BUILT_IN.contains(name)) {
-                let fix = "let the application send it, with the downward API and OTEL_RESOURCE_ATTRIBUTES";
+                let fix = "set it in the application, with the downward API and OTEL_RESOURCE_ATTRIBUTES";
                 conversion.lost(part, extract.at, format!("the attribute `{name}` is not added"), fix);
             }
         }
@@ -31,18 +32,18 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: 
     }
     if let Some(filter) = part.below("filter") {
         if filter.body.0.iter().any(|entry| !entry.name.starts_with("node")) {
-            conversion.changed(filter, "pods outside of its `filter` get their names and values too", "");
+            conversion.changed(filter, "pods outside of its `filter` also get metadata", "");
         }
         filter.body.mark_all_read();
     }
     if let Some(exclude) = part.below("exclude") {
         exclude.body.mark_all_read();
-        conversion.changed(exclude, "the pods in its `exclude` get their names and values too", "");
+        conversion.changed(exclude, "the pods in its `exclude` also get metadata", "");
     }
-    let unneeded = "needs no setting";
+    let unneeded = "is not needed";
     let irrelevant = [
-        ("pod_association", "is by pod, container or address, whichever is known"),
-        ("auth_type", "is the service account, or `kubernetes.kubeconfig`"),
+        ("pod_association", "is not needed, because pods are matched by pod, container or address, whichever is known"),
+        ("auth_type", "is not needed, because the service account or `kubernetes.kubeconfig` is used"),
         ("extract.deployment_name_from_replicaset", unneeded),
         ("wait_for_metadata", unneeded),
         ("wait_for_metadata_timeout", unneeded),
@@ -93,15 +94,16 @@ fn extraction<'a>(conversion: &mut Conversion, part: SourceSection<'a>, kind: &s
     }
     let from = from.unwrap_or_else(|| "pod".to_owned());
     let (what, fix) = match (OBJECTS.iter().position(|object| *object == from), key) {
-        (None, _) => {
-            (format!("no {kind} of a {from} is added"), "put it on the pods, and list it in `kubernetes.metadata`")
-        }
+        (None, _) => (
+            format!("{kind}s of a {from} are not supported"),
+            "put the value on the pods, and list it in `kubernetes.metadata`",
+        ),
         (_, None) => (
-            format!("no {kind} is chosen by the expression `{}`", key_regex.unwrap_or_default()),
+            format!("selecting {kind}s by the expression `{}` is not supported", key_regex.unwrap_or_default()),
             "list each key in `kubernetes.metadata`",
         ),
         (_, Some(key)) if regex.is_some() => (
-            format!("no part of the {kind} `{key}` is extracted by `regex`"),
+            format!("extracting a part of the {kind} `{key}` by `regex` is not supported"),
             "add its whole value with `kubernetes.metadata`",
         ),
         (Some(object), Some(key)) => {

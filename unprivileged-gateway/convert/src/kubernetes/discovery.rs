@@ -28,12 +28,12 @@ const CLIENT_KEYS: [&str; 13] = [
     "tls_config",
 ];
 
-/// Returns the keys of a job below `scrape.kubernetes` that say which objects become targets.
+/// Returns the keys of a job below `scrape.kubernetes` that select its targets.
 pub(crate) fn role_job(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Map> {
     let role = conversion.plain(part, "role").unwrap_or_default();
     if !ROLES.contains(&role.as_str()) {
         part.body.mark_all_read();
-        let fix = format!("write a job below `scrape.kubernetes` with one of the roles {}", ROLES.join(", "));
+        let fix = format!("add a job below `scrape.kubernetes` with one of the roles {}", ROLES.join(", "));
         conversion.lost(part, part.at, format!("`{role}` is not a role of Kubernetes discovery"), fix);
         return None;
     }
@@ -84,24 +84,24 @@ pub(crate) fn with_node_name(conversion: &mut Conversion, part: SourceSection<'_
             && name == "HOSTNAME"
         {
             *piece = Piece::Variable { name: "K8S_NODE_NAME".to_owned(), default: None };
-            let fix = "the chart sets it; elsewhere set it from `spec.nodeName`";
+            let fix = "the chart sets this variable; without the chart, set it from `spec.nodeName`";
             conversion.changed(part, "the name of the node comes from K8S_NODE_NAME instead of HOSTNAME", fix);
         }
     }
     text
 }
 
-/// Converts the keys that say how the API server is reached.
+/// Converts the keys that configure access to the API server.
 pub(crate) fn api_server(conversion: &mut Conversion, part: SourceSection<'_>) {
     if let Some(file) = conversion.text(part, "kubeconfig_file").filter(|file| !file.is_empty()).map(Yaml::Text) {
         let kubernetes = conversion.out.at(&["kubernetes"]);
         if kubernetes.get("kubeconfig").is_some_and(|earlier| *earlier != file) {
-            let what = "one cluster is watched, and an earlier part names another kubeconfig";
+            let what = "a gateway watches one cluster, and an earlier component uses another kubeconfig";
             conversion.lost(part, part.at, what, "run one gateway for each cluster");
         } else {
             kubernetes.put("kubeconfig", file);
             let what = "its kubeconfig is used for all of the gateway's discovery";
-            conversion.changed(part, what, "run a second gateway if other parts watched another cluster");
+            conversion.changed(part, what, "run a second gateway if other components watched another cluster");
         }
     }
     let server = conversion.text(part, "api_server").filter(|server| !server.is_empty());
@@ -114,8 +114,13 @@ pub(crate) fn api_server(conversion: &mut Conversion, part: SourceSection<'_>) {
             conversion.changed(part, "the API server is reached with the gateway's own service account", "");
         }
         Some(_) => {
-            let what = "`api_server` is not carried over, so objects are looked for in the gateway's own cluster";
-            conversion.lost(part, part.at, what, "write a kubeconfig for it, and name that as `kubernetes.kubeconfig`");
+            let what = "`api_server` is not converted, so objects are discovered in the gateway's own cluster";
+            conversion.lost(
+                part,
+                part.at,
+                what,
+                "create a kubeconfig for that server, and set `kubernetes.kubeconfig` to it",
+            );
         }
         None => {}
     }

@@ -45,6 +45,11 @@ pub(crate) fn write(conversion: &mut Conversion) {
 }
 
 pub(super) fn not_limited(conversion: &mut Conversion, part: SourceSection<'_>) {
-    let fix = "pods of all namespaces are taken; drop the others by `namespace` in `process`";
-    conversion.lost(part, part.at, "it was limited to some namespaces", fix);
+    let fix = "drop the other pods' records by `namespace` in `process`";
+    conversion.lost(
+        part,
+        part.at,
+        "it was limited to some namespaces, but now pods of all namespaces are included",
+        fix,
+    );
 }

@@ -41,11 +41,11 @@ pub(crate) fn otlp_target(signal: &str) -> &'static str {
     }
 }
 
-/// The entries so far.
+/// The entries that have been collected so far.
 #[derive(Default)]
-pub(crate) struct PodMetadata(Vec<Entry>);
+pub(crate) struct PodMetadata(Vec<MetadataEntry>);
 
-struct Entry {
+struct MetadataEntry {
     name: String,
     from: Vec<String>,
     to: Targets,
@@ -59,7 +59,7 @@ impl PodMetadata {
 
     /// Writes the entries into the configuration.
     pub(crate) fn write(&self, out: &mut Map) {
-        for Entry { name, from, to } in &self.0 {
+        for MetadataEntry { name, from, to } in &self.0 {
             let mut entry = Map::default();
             entry.put("name", Yaml::text(name));
             entry.put("from", Yaml::List(from.iter().map(Yaml::text).collect()));
@@ -71,22 +71,23 @@ impl PodMetadata {
     fn insert(&mut self, name: &str, from: Vec<String>, to: &Targets) -> Result<(), &'static str> {
         let as_label = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let is_key = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/".contains(c));
-        let is_same = |entry: &Entry| entry.name == name && entry.from == from;
-        let collides =
-            |entry: &Entry| !is_same(entry) && as_label(&entry.name) == as_label(name) && !entry.to.is_disjoint(to);
+        let is_same = |entry: &MetadataEntry| entry.name == name && entry.from == from;
+        let collides = |entry: &MetadataEntry| {
+            !is_same(entry) && as_label(&entry.name) == as_label(name) && !entry.to.is_disjoint(to)
+        };
         if !is_key(name) || !name.starts_with(|c: char| c.is_ascii_alphabetic()) || name.len() > NAME_BYTES_MAX {
-            return Err("that cannot be a name here");
+            return Err("the name is invalid");
         } else if !from.iter().all(|source| is_key(source)) {
-            return Err("its key cannot be that of a label or an annotation");
+            return Err("its key is not a valid label or annotation key");
         } else if RESERVED.iter().chain(&BUILT_IN).any(|reserved| as_label(reserved) == as_label(name)) {
             return Err("that name is reserved, because it identifies a pod or a series");
         } else if self.0.iter().any(collides) {
-            return Err("another part takes it from elsewhere, and the first one applies to all pods");
+            return Err("another component reads it from a different source, and that one applies to all pods");
         }
         match self.0.iter().position(is_same) {
             Some(at) => self.0[at].to.extend(to),
             None if self.0.len() == ENTRIES_MAX => return Err("`kubernetes.metadata` is full"),
-            None => self.0.push(Entry { name: name.to_owned(), from, to: to.clone() }),
+            None => self.0.push(MetadataEntry { name: name.to_owned(), from, to: to.clone() }),
         }
         Ok(())
     }
@@ -97,7 +98,7 @@ pub(super) fn add(conversion: &mut Conversion, part: SourceSection<'_>, name: &s
     match conversion.pod_metadata.insert(name, from, to) {
         Ok(()) => conversion.kept(part, &format!("kubernetes.metadata ({name})")),
         Err(why) => {
-            let fix = "see whether another name can be used in `kubernetes.metadata` (docs/pod-metadata.md)";
+            let fix = "add it to `kubernetes.metadata` under another name, if possible (docs/pod-metadata.md)";
             conversion.lost(part, part.at, format!("`{name}` is not added: {why}"), fix);
         }
     }

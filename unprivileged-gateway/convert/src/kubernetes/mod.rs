@@ -1,4 +1,4 @@
-//! Converts what the other programs do with the Kubernetes API: discovery of targets, and metadata of pods.
+//! Converts the other programs' use of the Kubernetes API: target discovery and pod metadata.
 
 pub(crate) mod attributes;
 pub(crate) mod discovery;

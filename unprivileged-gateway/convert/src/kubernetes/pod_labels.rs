@@ -1,6 +1,6 @@
 //! Follows the relabelling rules that copy labels and annotations of a pod, its namespace or its node.
 //!
-//! Each label is tracked as the list of its sources, of which the first with a value wins. That is the form of
+//! Each label is tracked as the list of its sources, of which the first with a value is used. That is the form of
 //! `kubernetes.metadata`. Limitation: a rule that changes a value or joins several cannot be expressed.
 
 use super::metadata;
@@ -28,7 +28,7 @@ struct Label<'a> {
     /// The last rule that wrote it.
     rule: SourceSection<'a>,
     from: Vec<String>,
-    /// What it fell back to when none of `from` had a value, if that cannot be expressed.
+    /// The label that was used when no source in `from` had a value, if that label cannot be expressed.
     fallback: Option<String>,
 }
 

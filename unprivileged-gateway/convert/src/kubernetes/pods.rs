@@ -1,4 +1,4 @@
-//! Converts the discovery and the rules by which pods are chosen and labelled for logs and profiles.
+//! Converts the discovery and the rules by which pods are selected and labelled for logs and profiles.
 //!
 //! A rule that matches the gateway's own behaviour is not needed, one that copies metadata becomes an entry of
 //! `kubernetes.metadata`, and any other is reported.
@@ -11,14 +11,14 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::relabel::Rule;
 use crate::value::{Text, Value};
 
-/// What the pods are found for.
+/// The purpose of a pod discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Logs,
     Profiles,
 }
 
-/// Reads the part that finds pods, and every rule. Returns whether only pods with the usual annotation are kept.
+/// Converts the pod discovery and its rules. Returns whether they keep only pods with the standard annotation.
 pub(crate) fn pick(
     conversion: &mut Conversion,
     found: SourceSection<'_>,
@@ -51,7 +51,7 @@ pub(crate) fn pick(
     }
     if purpose == Purpose::Logs && !unset.is_empty() {
         let what = format!("lines of pods also get the built-in labels `{}`", unset.join("`, `"));
-        conversion.changed(found, what, "list the wanted ones in `logs.pods.labels` if these are in the way");
+        conversion.changed(found, what, "list only the labels that you want in `logs.pods.labels`");
     }
     labels.write(conversion, if purpose == Purpose::Logs { POD_LOGS } else { PROFILES });
     is_annotated
@@ -59,7 +59,7 @@ pub(crate) fn pick(
 
 fn discovery(conversion: &mut Conversion, part: SourceSection<'_>, purpose: Purpose) {
     if let Some(role) = conversion.plain(part, "role").filter(|role| role != "pod") {
-        let what = format!("it found objects of the role `{role}`, and now all pods are taken");
+        let what = format!("it discovered objects of the role `{role}`, but now all pods are included");
         conversion.lost(part, part.at, what, "drop the other pods' records in `process`");
     }
     let mut limit = None;
@@ -85,8 +85,8 @@ fn discovery(conversion: &mut Conversion, part: SourceSection<'_>, purpose: Purp
         let _role = selector.body.take("role");
         // A probe sees its own node and no other.
         if !label.is_empty() || !(field.is_empty() || field.opening().starts_with("spec.nodeName=")) {
-            let fix = "all pods are taken; add the label with `kubernetes.metadata`, and drop by it in `process`";
-            conversion.lost(part, selector.at, "it was limited by a selector", fix);
+            let fix = "add the label with `kubernetes.metadata`, and drop the other pods' records by it in `process`";
+            conversion.lost(part, selector.at, "it was limited by a selector, but now all pods are included", fix);
         }
     }
     api_server(conversion, part);
@@ -126,7 +126,8 @@ fn opts_in(name: &str, purpose: Purpose) -> bool {
     }
 }
 
-/// Pods that have ended are never scraped; their logs are read to the end.
+/// Returns whether a rule only drops pods that are not running. Those are never scraped, and their logs are read to the
+/// end.
 fn is_phase(rule: &Rule, keeps: bool) -> bool {
     let ended = ["Succeeded", "Failed", "Completed", "Pending", "Unknown"];
     rule.alternatives().is_some_and(|phases| {
@@ -134,10 +135,10 @@ fn is_phase(rule: &Rule, keeps: bool) -> bool {
     })
 }
 
-/// Labels that are set here too, from the same source.
+/// Returns whether a rule sets a label that the gateway also sets, from the same source.
 fn names(rule: &Rule, sources: &[&str], purpose: Purpose) -> bool {
-    let usual = [("namespace", "namespace"), ("pod_name", "pod"), ("pod_container_name", "container")];
-    if usual
+    let built_in = [("namespace", "namespace"), ("pod_name", "pod"), ("pod_container_name", "container")];
+    if built_in
         .iter()
         .any(|(from, to)| sources == [*from] && rule.target == *to && rule.copies(&[&format!("{META}{from}")]))
     {
@@ -145,16 +146,16 @@ fn names(rule: &Rule, sources: &[&str], purpose: Purpose) -> bool {
     }
     let annotated = |group: &str| {
         let address = ["__address__", "pod_ip", "pod_container_port_number"];
-        let fine = |name: &&str| name.starts_with(&format!("pod_annotation_{group}_")) || address.contains(name);
-        !sources.is_empty() && sources.iter().all(fine) && sources.iter().any(|name| !address.contains(name))
+        let is_expected = |name: &&str| name.starts_with(&format!("pod_annotation_{group}_")) || address.contains(name);
+        !sources.is_empty() && sources.iter().all(is_expected) && sources.iter().any(|name| !address.contains(name))
     };
-    let where_to =
+    let sets_address =
         ["__address__", "__scheme__", "__metrics_path__", "__profile_path__"].contains(&rule.target.as_str());
     match purpose {
         Purpose::Profiles => {
             let named =
                 ["pod_annotation_profiles_grafana_com_service_name", "pod_annotation_pyroscope_io_service_name"];
-            (where_to && annotated("profiles_grafana_com"))
+            (sets_address && annotated("profiles_grafana_com"))
                 || (rule.target == "service_name"
                     && (named.iter().any(|name| sources == [*name]) || is_path(rule, sources)))
         }
@@ -167,7 +168,7 @@ fn names(rule: &Rule, sources: &[&str], purpose: Purpose) -> bool {
     }
 }
 
-/// `<namespace>/<container>`.
+/// Returns whether a rule writes `<namespace>/<container>`.
 fn is_path(rule: &Rule, sources: &[&str]) -> bool {
     let joined = rule.separator == "/"
         && matches!(rule.replacement.as_str(), "$1" | "${1}")
@@ -178,18 +179,18 @@ fn is_path(rule: &Rule, sources: &[&str]) -> bool {
 
 fn describe(rule: Option<&Rule>, purpose: Purpose) -> (String, String) {
     let Some(rule) = rule else {
-        return ("a rule holds computed values".to_owned(), "look whether it is still needed".to_owned());
+        return ("a rule contains computed values".to_owned(), "check whether it is still needed".to_owned());
     };
     let what = match rule.action.as_str() {
-        "replace" if rule.sources.is_empty() => format!("the fixed label `{}` is not set", rule.target),
-        "replace" => format!("the label `{}` is not taken from `{}`", rule.target, rule.sources.join("`, `")),
+        "replace" if rule.sources.is_empty() => format!("the static label `{}` is not set", rule.target),
+        "replace" => format!("the label `{}` is not copied from `{}`", rule.target, rule.sources.join("`, `")),
         "labelmap" => format!("labels are not copied by the pattern `{}`", rule.regex),
-        action => format!("a rule selects by `{}` ({action})", rule.sources.join("`, `")),
+        action => format!("a `{action}` rule on `{}` is not applied", rule.sources.join("`, `")),
     };
     let fix = match purpose {
         _ if rule.action == "labelmap" => "list those that queries need in `kubernetes.metadata`".to_owned(),
         _ if rule.action != "replace" => {
-            "write a stage of `process`, which sees what `kubernetes.metadata` adds".to_owned()
+            "add a stage to `process`, which can match the values that `kubernetes.metadata` adds".to_owned()
         }
         _ if rule.action == "replace" && rule.sources.is_empty() => {
             "add it to `external_labels` of the destination".to_owned()

@@ -1,6 +1,6 @@
-//! Stages of `loki.process` and of Promtail's pipelines.
+//! Converts the stages of `loki.process` and of Promtail's pipelines.
 //!
-//! Dropping, redaction and removal of labels are converted. Extraction of fields has no counterpart and is reported.
+//! Dropping, redaction and removal of labels are converted. Extraction of fields is not supported and is reported.
 
 use super::{Action, Tests, exactly, percent, put, selector, within};
 use crate::conversion::{Conversion, SourceSection};
@@ -9,28 +9,28 @@ use crate::value::{Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
 
-/// What is known at one place of the pipeline.
+/// The state of the pipeline at one of its stages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StageContext {
-    /// For the names of stages.
+    /// The prefix for the names of stages.
     pub(crate) stem: String,
-    /// Which lines reach this point.
+    /// The conditions of the lines that reach this point.
     pub(crate) chosen: Tests,
-    /// Labels whose value is written at the destination, after every stage.
+    /// The labels that are set at the destination, after all stages.
     pub(crate) fixed: BTreeSet<String>,
-    /// Lines were wrapped in JSON before they came here; ours are not.
+    /// Whether the old pipeline had wrapped the lines in JSON at this point, which the gateway does not do.
     pub(crate) wrapped: bool,
-    /// The last stage that changed lines and has no counterpart.
+    /// The last unsupported stage that changed lines.
     pub(crate) altered: Option<String>,
-    /// A stage extracted fields from lines.
-    pub(crate) taken_out: bool,
+    /// Whether an earlier stage extracted fields from lines.
+    pub(crate) has_extracted_fields: bool,
 }
 
-/// Labels of lines that are known when stages run, as both sides call them.
+/// The labels that lines have when stages run, and that have the same name in both programs.
 pub(crate) const KNOWN: [&str; 9] =
     ["namespace", "pod", "container", "app", "job", "stream", "filename", "container_runtime", "hostname"];
 
-/// Labels that are attributes here.
+/// The labels that have another name in the gateway.
 const RENAMED: [(&str, &str); 5] = [
     ("unit", "systemd.unit"),
     ("service_name", "service.name"),
@@ -40,9 +40,9 @@ const RENAMED: [(&str, &str); 5] = [
 ];
 
 /// `stream` belongs to each line, not to the file.
-const STREAM: &str = "the label `stream` stays unless `logs.pods.labels` names others";
+const STREAM: &str = "the label `stream` is kept unless it is removed from `logs.pods.labels`";
 
-/// Stages below a block of Alloy (`stage.drop { }`) or in a list of Promtail (`- drop: { }`).
+/// Returns the stages in an Alloy block (`stage.drop { }`) or in a Promtail list (`- drop: { }`).
 pub(crate) fn stages(part: SourceSection<'_>) -> Vec<(&str, &Setting)> {
     let mut found = Vec::new();
     for entry in &part.body.0 {
@@ -58,7 +58,7 @@ pub(crate) fn stages(part: SourceSection<'_>) -> Vec<(&str, &Setting)> {
     found
 }
 
-/// Writes one stage, or returns why it cannot be converted. `part`: the part that holds the stage.
+/// Writes one stage, or reports why it cannot be converted. `part` is the component that contains the stage.
 pub(crate) fn stage(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -82,36 +82,42 @@ pub(crate) fn stage(
             // A label that no line has needs no removal.
             let fields: Vec<String> =
                 names.iter().filter_map(|name| field(conversion, inner, pipeline, name).ok()).collect();
-            if fields.is_empty() { Ok(()) } else { heading(conversion, inner, pipeline, &Action::Delete(fields)) }
+            if fields.is_empty() {
+                Ok(())
+            } else {
+                write_label_stage(conversion, inner, pipeline, &Action::Delete(fields))
+            }
         }),
         "labelallow" | "label_keep" => names(conversion, inner, entry, pipeline).and_then(|names| {
             if !names.iter().any(|name| name == "stream") {
-                conversion.changed(inner, STREAM, "name all others there");
+                conversion.changed(inner, STREAM, "list only the labels that you want in that key");
             }
             let mut rule = Map::default();
             rule.put("action", Yaml::word("labelkeep"));
             rule.put("regex", Yaml::text(names.iter().map(|name| exactly(name)).collect::<Vec<_>>().join("|")));
-            heading(conversion, inner, pipeline, &Action::Relabel(vec![rule.into()]))
+            write_label_stage(conversion, inner, pipeline, &Action::Relabel(vec![rule.into()]))
         }),
         "sampling" => sample(conversion, inner, pipeline),
         _ => {
             match kind {
-                "json" | "logfmt" | "regex" | "pattern" | "labels" | "eventlogmessage" => pipeline.taken_out = true,
+                "json" | "logfmt" | "regex" | "pattern" | "labels" | "eventlogmessage" => {
+                    pipeline.has_extracted_fields = true
+                }
                 "output" | "template" | "pack" | "multiline" | "luhn" | "decolorize" | "truncate" => {
                     pipeline.altered = Some(kind.to_owned())
                 }
                 _ => {}
             }
-            Err("nothing here does that".to_owned())
+            Err("it has no equivalent in the gateway".to_owned())
         }
     };
     inner.body.mark_all_read();
     if let Err(why) = done {
-        conversion.lost(part, entry.at, format!("the stage `{kind}`: {why}"), instead_of(kind));
+        conversion.lost(part, entry.at, format!("the stage `{kind}` was not converted: {why}"), instead_of(kind));
     }
 }
 
-/// The name of a label as stages here know it.
+/// Returns the name by which the stages of `process` refer to a label.
 fn field(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -119,13 +125,13 @@ fn field(
     label: &str,
 ) -> Result<String, String> {
     if pipeline.fixed.contains(label) {
-        return Err(format!("`{label}` gets its value at the destination, after every stage"));
+        return Err(format!("`{label}` is set at the destination, after all stages"));
     }
     if label == "level" {
         conversion.changed(
             part,
-            "the level is the one that the gateway finds in a line",
-            "look whether it finds the same",
+            "`level` is the level that the gateway detects in a line",
+            "check that it detects the same levels",
         );
         return Ok("level".to_owned());
     }
@@ -139,10 +145,10 @@ fn field(
     if let Some((_, ours)) = RENAMED.iter().find(|(theirs, _)| *theirs == label) {
         return Ok((*ours).to_owned());
     }
-    Err(if pipeline.taken_out {
-        format!("`{label}` was taken out of the line, and nothing here does that")
+    Err(if pipeline.has_extracted_fields {
+        format!("`{label}` is extracted from the line, which is not supported")
     } else {
-        format!("no line has the label `{label}` here")
+        format!("lines do not have the label `{label}` in the gateway")
     })
 }
 
@@ -155,15 +161,16 @@ fn has_label(files: &Yaml, label: &str) -> bool {
     })
 }
 
-/// Reports where a line is not what the old stage saw.
-fn about_lines(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) {
+/// Reports if an expression now sees a different line than the old stage did.
+fn report_changed_line(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) {
     if pipeline.wrapped {
-        let fix = "look whether the expression means a part of the JSON around the text";
-        conversion.changed(part, "its expression looks at what was logged, without the JSON around it", fix);
+        let fix = "check whether the expression refers to the surrounding JSON";
+        conversion.changed(part, "its expression is matched against the log body, without the JSON around it", fix);
     }
     if let Some(stage) = &pipeline.altered {
-        let what = format!("its expression looks at the line as it was written, not as the stage `{stage}` left it");
-        conversion.changed(part, what, "look whether it still matches");
+        let what =
+            format!("its expression is matched against the original line, not the output of the stage `{stage}`");
+        conversion.changed(part, what, "check that it still matches");
     }
 }
 
@@ -175,19 +182,19 @@ fn write(
 ) -> Result<(), String> {
     match put(conversion, part, &pipeline.stem, "logs", &pipeline.chosen, action) {
         true => Ok(()),
-        false => Err("it has more conditions on one label than can be expressed here".to_owned()),
+        false => Err("it has too many conditions on one label".to_owned()),
     }
 }
 
 /// Writes a stage that changes labels, which all lines of a file share.
-fn heading(
+fn write_label_stage(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     pipeline: &StageContext,
     action: &Action,
 ) -> Result<(), String> {
     match pipeline.chosen.iter().find(|(field, _)| ["line", "level", "stream"].contains(&field.as_str())) {
-        Some((field, _)) => Err(format!("labels cannot be changed for some lines of a file, chosen by `{field}`")),
+        Some((field, _)) => Err(format!("labels cannot be changed for only the lines of a file that match `{field}`")),
         None => write(conversion, part, pipeline, action),
     }
 }
@@ -196,7 +203,7 @@ fn drop(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageCo
     for (name, what) in [("older_than", "age"), ("longer_than", "length")] {
         let given = conversion.plain(part, name).filter(|value| !value.is_empty() && !value.starts_with('0'));
         if given.is_some() {
-            return Err(format!("lines are not chosen by their {what}"));
+            return Err(format!("lines cannot be selected by their {what}"));
         }
     }
     let sources: Vec<String> = conversion
@@ -211,15 +218,15 @@ fn drop(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageCo
     let regex = expression.as_deref().map(within).or(value.as_deref().map(exactly));
     let tests = match (&sources[..], regex) {
         ([], _) => {
-            about_lines(conversion, part, pipeline);
-            vec![("line".to_owned(), expression.ok_or("it names no expression")?)]
+            report_changed_line(conversion, part, pipeline);
+            vec![("line".to_owned(), expression.ok_or("it has no expression")?)]
         }
         (sources, None) => {
             let there = |name: &String| Ok((field(conversion, part, pipeline, name)?, ".+".to_owned()));
             sources.iter().map(there).collect::<Result<_, String>>()?
         }
         ([only], Some(regex)) => vec![(field(conversion, part, pipeline, only)?, regex)],
-        _ => return Err("it joins several values before it looks at them".to_owned()),
+        _ => return Err("matching several joined values is not supported".to_owned()),
     };
     write(conversion, part, pipeline, &Action::Drop(tests))
 }
@@ -231,7 +238,7 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &mut S
         let is_line = label == "line";
         tests.push((if is_line { label } else { field(conversion, part, pipeline, &label)? }, regex));
         if is_line {
-            about_lines(conversion, part, pipeline);
+            report_changed_line(conversion, part, pipeline);
         }
     }
     if conversion.plain(part, "action").as_deref() == Some("drop") {
@@ -241,37 +248,39 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &mut S
     let all = stages(part);
     let replaced = all.iter().rev().skip(1).any(|(kind, _)| *kind == "replace");
     if replaced && inner.chosen.iter().any(|(field, _)| field == "line") {
-        let what = "stages behind `replace` are chosen by the line without what it replaced";
-        conversion.changed(part, what, "look whether the selector still fits");
+        let what = "stages after `replace` are selected by the line as it is after the replacement";
+        conversion.changed(part, what, "check that the selector still matches");
     }
     for (kind, entry) in all {
         stage(conversion, part, kind, entry, &mut inner);
     }
     // A change to some lines may affect any line that reaches later stages.
-    (pipeline.altered, pipeline.taken_out) = (inner.altered, inner.taken_out);
+    (pipeline.altered, pipeline.has_extracted_fields) = (inner.altered, inner.has_extracted_fields);
     Ok(())
 }
 
 fn replace(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
     if conversion.plain(part, "source").is_some_and(|source| !source.is_empty()) {
-        return Err("it changes what was taken out of the line, not the line".to_owned());
+        return Err("it changes an extracted value instead of the line".to_owned());
     }
-    let regex = conversion.plain(part, "expression").ok_or("it names no expression")?;
+    let regex = conversion.plain(part, "expression").ok_or("it has no expression")?;
     let text = conversion.plain(part, "replace").unwrap_or_default();
-    let (before, after) = around(&regex).ok_or("more than one group, or no plain text around it, is replaced")?;
+    let (before, after) =
+        around(&regex).ok_or("its expression must have exactly one capture group, with only literal text around it")?;
     let hash = text.contains("Hash") && before.is_empty() && after.is_empty();
     if text.contains("{{") && !hash {
-        return Err("what it writes is computed".to_owned());
+        return Err("its replacement is a template".to_owned());
     }
-    about_lines(conversion, part, pipeline);
+    report_changed_line(conversion, part, pipeline);
     if hash {
-        conversion.changed(part, "equal values have the same hash still, and another one than before", "");
+        conversion.changed(part, "hashes differ from the previous ones, but equal values still have equal hashes", "");
     }
     let with = (!hash).then(|| format!("{before}{text}{after}"));
     write(conversion, part, pipeline, &Action::Redact { field: "line".to_owned(), regex, with, hash })
 }
 
-/// Alloy replaces only the group, we replace the whole match: the literal text before and after the only group has to be written again.
+/// Returns the literal text before and after the only capture group. Alloy replaces only the group, but `redact`
+/// replaces the whole match, so that text has to be part of the replacement.
 fn around(regex: &str) -> Option<(String, String)> {
     let (plain, regex) = regex.strip_prefix("(?i)").map_or((true, regex), |rest| (false, rest));
     let mut sides = [String::new(), String::new()];
@@ -312,7 +321,7 @@ fn around(regex: &str) -> Option<(String, String)> {
     (side == 1 && depth == 0 && known).then_some((before, after))
 }
 
-/// Labels with a fixed value for the lines of a selector.
+/// Converts static labels for the lines of a selector.
 fn set(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
     let values = part.below("values").unwrap_or(part);
     for label in &values.body.0 {
@@ -320,12 +329,12 @@ fn set(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageCon
         if crate::value::looks_secret(&label.name) {
             return Err(format!("`{}` may be a secret and was not copied", label.name));
         }
-        heading(conversion, part, pipeline, &Action::Set(label.name.clone(), text))?;
+        write_label_stage(conversion, part, pipeline, &Action::Set(label.name.clone(), text))?;
     }
     Ok(())
 }
 
-/// `values` of Alloy, or the list itself of Promtail.
+/// Returns the label names in Alloy's `values`, or in Promtail's list.
 fn names(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -338,17 +347,17 @@ fn names(
     };
     let names: Vec<String> = texts.iter().filter_map(Text::plain).map(str::to_owned).collect();
     match names.iter().find(|name| pipeline.fixed.contains(*name)) {
-        Some(name) => Err(format!("`{name}` gets its value at the destination, after every stage")),
-        None if names.is_empty() => Err("it names no label".to_owned()),
+        Some(name) => Err(format!("`{name}` is set at the destination, after all stages")),
+        None if names.is_empty() => Err("it lists no labels".to_owned()),
         None => Ok(names),
     }
 }
 
 fn sample(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
-    let rate: f64 = conversion.plain(part, "rate").and_then(|rate| rate.parse().ok()).ok_or("it names no rate")?;
-    let share = percent(rate * 100.0).ok_or("its rate is no share")?;
+    let rate: f64 = conversion.plain(part, "rate").and_then(|rate| rate.parse().ok()).ok_or("it has no valid rate")?;
+    let share = percent(rate * 100.0).ok_or("its rate is not between 0 and 1")?;
     write(conversion, part, pipeline, &Action::Sample(share))?;
-    conversion.changed(part, "which lines stay follows from what they contain, not from chance", "");
+    conversion.changed(part, "lines are sampled by their content instead of randomly", "");
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! Converts the record processing of other collectors to stages of `process`.
 //!
-//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`], [`all_except`]); a step without
-//! an exact equivalent is reported. Limitation: there are no lookarounds, so "does not contain" cannot be expressed for a line.
+//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`],
+//! [`all_except`]); a step without an exact equivalent is reported. Limitation: there are no lookarounds, so "does not
+//! contain" cannot be expressed for a line.
 
 pub(crate) mod lines;
 pub(crate) mod otel;
@@ -12,14 +13,14 @@ use crate::conversion::{Conversion, SourceSection, slug};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
-/// Field and expression, all of which must match; one field may come twice.
+/// Pairs of a field and an expression, all of which must match. A field may occur twice.
 pub(crate) type Tests = Vec<(String, String)>;
 
 /// The fix for a redaction rule that is not converted.
 pub(crate) const UNHIDDEN: &str =
-    "secrets that it hid now reach the backends: write a `redact` stage of `process` before you move";
+    "the secrets that it redacted now reach the backends; add a `redact` stage to `process` before you switch";
 
-/// What a stage does.
+/// The action of a stage.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
     Drop(Tests),
@@ -33,12 +34,12 @@ pub(crate) enum Action {
     Delete(Vec<String>),
     /// The old name and the new one.
     Rename(String, String),
-    /// The share that is kept, in percent.
+    /// The percentage that is kept.
     Sample(String),
     Relabel(Vec<Yaml>),
 }
 
-/// Appends a stage. False: it has too many conditions on one field.
+/// Appends a stage. Returns false if it has too many conditions on one field.
 pub(crate) fn put(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -50,14 +51,14 @@ pub(crate) fn put(
     let (mut here, mut inner) = (Map::default(), Map::default());
     let own: &[(String, String)] = if let Action::Drop(tests) = action { tests } else { &[] };
     for (is_own, (field, regex)) in chosen.iter().map(|test| (false, test)).chain(own.iter().map(|test| (true, test))) {
-        // A drop takes conditions in `where` and in `drop`, and any of them may be in either.
+        // A `drop` stage has conditions in both `where` and `drop`, and any condition may be in either.
         let places = if is_own { [&mut inner, &mut here] } else { [&mut here, &mut inner] };
         let is_drop = matches!(action, Action::Drop(_));
         let mut free = places.into_iter().take(if is_drop { 2 } else { 1 }).filter(|place| !place.has(field));
         let Some(to) = free.next() else { return false };
         to.put(field, Yaml::text(regex.as_str()));
         if regex.starts_with("(?:|[^") || regex.starts_with("(?:[^") {
-            to.note(field, "everything but what the old file names");
+            to.note(field, "matches everything except the values in the old file");
         }
     }
     let (key, value) = match action {
@@ -82,9 +83,9 @@ pub(crate) fn put(
     };
     if matches!(action, Action::Sample(_)) && !conversion.sampled.insert(signal.to_owned()) {
         let what = format!(
-            "stages that sample {signal} choose the same records, so what passes two of them keeps the smaller share"
+            "stages that sample {signal} select the same records, so two of them together keep the smaller percentage"
         );
-        conversion.changed(part, what, "write the product of both shares into the second");
+        conversion.changed(part, what, "set the second stage to the product of both percentages");
     }
     let name = conversion.stage_name(&slug(stem));
     let mut out = Map::default();
@@ -100,7 +101,7 @@ pub(crate) fn put(
     true
 }
 
-/// A percentage in our form; None: it is out of range.
+/// Formats a percentage for `sample`, or returns `None` if it is out of range.
 pub(crate) fn percent(share: f64) -> Option<String> {
     // Ten digits exceed any program's precision, and hide the rounding error of binary fractions.
     let rounded = format!("{share:.10}");
@@ -110,7 +111,7 @@ pub(crate) fn percent(share: f64) -> Option<String> {
 
 const META: &str = r"\.+*?()|[]{}^$";
 
-/// An expression that matches this text and no other.
+/// Returns an expression that matches exactly this text.
 pub(crate) fn exactly(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
@@ -133,7 +134,7 @@ pub(crate) fn within(regex: &str) -> String {
     format!("{before}{core}{after}")
 }
 
-/// Whether a `|` is outside of every bracket.
+/// Returns whether the expression has a `|` outside of all brackets.
 fn has_choice(regex: &str) -> bool {
     let (mut depth, mut class, mut chars) = (0_usize, false, regex.chars());
     while let Some(c) = chars.next() {
@@ -151,7 +152,7 @@ fn has_choice(regex: &str) -> bool {
     false
 }
 
-/// The texts that an expression stands for, if it is nothing but words with `|` between them.
+/// Returns the alternatives of an expression that consists only of literal words separated by `|`.
 pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
     let inner = regex.strip_prefix("(?:").or(regex.strip_prefix('(')).and_then(|rest| rest.strip_suffix(')'));
     let mut all = Vec::new();
@@ -169,39 +170,40 @@ pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
     Some(all)
 }
 
-/// Most characters of the words that [`all_except`] takes; the expression grows with them.
-const BUT_MAX: usize = 200;
+/// The maximum total length of the words for [`all_except`], whose expression grows with them.
+const EXCLUDED_BYTES_MAX: usize = 200;
 
-/// An expression that matches every text but these; RE2 cannot express "not". None: too many characters.
+/// Returns an expression that matches every text except these, because RE2 has no negation. Returns `None` if the words
+/// are too long.
 pub(crate) fn all_except(words: &[String]) -> Option<String> {
     if words == [""] {
         return Some(".+".to_owned());
     }
-    (words.iter().map(String::len).sum::<usize>() <= BUT_MAX)
+    (words.iter().map(String::len).sum::<usize>() <= EXCLUDED_BYTES_MAX)
         .then(|| others(&words.iter().map(String::as_str).collect::<Vec<_>>()))
 }
 
-/// Per character: the end, another character and anything, or the same character and a different rest.
+/// At each character, a different text either ends, has another character, or has the same one and a different rest.
 fn others(words: &[&str]) -> String {
     let mut firsts: Vec<char> = words.iter().filter_map(|word| word.chars().next()).collect();
     firsts.sort_unstable();
     firsts.dedup();
-    let mut ways = Vec::new();
+    let mut alternatives = Vec::new();
     if !words.contains(&"") {
-        ways.push(String::new());
+        alternatives.push(String::new());
     }
     if firsts.is_empty() {
-        ways.push(".+".to_owned());
+        alternatives.push(".+".to_owned());
     } else {
         let class: String =
             firsts.iter().map(|c| if r"\]^-[".contains(*c) { format!("\\{c}") } else { c.to_string() }).collect();
-        ways.push(format!("[^{class}].*"));
+        alternatives.push(format!("[^{class}].*"));
     }
     for first in firsts {
         let rest: Vec<&str> = words.iter().filter_map(|word| word.strip_prefix(first)).collect();
-        ways.push(format!("{}{}", exactly(&first.to_string()), others(&rest)));
+        alternatives.push(format!("{}{}", exactly(&first.to_string()), others(&rest)));
     }
-    if let [only] = ways.as_slice() { only.clone() } else { format!("(?:{})", ways.join("|")) }
+    if let [only] = alternatives.as_slice() { only.clone() } else { format!("(?:{})", alternatives.join("|")) }
 }
 
 #[cfg(test)]

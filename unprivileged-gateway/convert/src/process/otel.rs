@@ -1,13 +1,14 @@
-//! Processors of OpenTelemetry's collector, which Alloy has under the same names.
+//! Converts the processors of the OpenTelemetry Collector, which have the same names in Alloy.
 //!
-//! They write attributes of records, ours write those of the resource and override the record's; the report notes this.
+//! They write attributes of records, whereas our stages write those of the resource and override the record's. The
+//! report notes this.
 
 use super::{Action, Tests, UNHIDDEN, all_except, exactly, ottl, percent, put, within};
 use crate::conversion::{Conversion, SourceSection};
 use crate::source::Position;
 use crate::value::{Body, Node, Text, Value};
 
-/// Processors that become stages.
+/// Returns whether a processor becomes stages.
 pub(crate) fn is_known(kind: &str) -> bool {
     matches!(kind, "attributes" | "resource" | "filter" | "probabilistic_sampler" | "transform")
 }
@@ -17,21 +18,21 @@ pub(crate) fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool 
     let has = |name: &str| part.body.peek(name).is_some();
     match kind {
         "filter" => has(signal) || part.body.0.iter().any(|entry| !FILTER.contains(&entry.name.as_str())),
-        "transform" => has(&format!("{}_statements", one_of(signal))) || has("statements"),
+        "transform" => has(&format!("{}_statements", singular(signal))) || has("statements"),
         "probabilistic_sampler" => signal != "metrics",
         _ => true,
     }
 }
 
-/// What a filter may hold; conditions in any other form are not understood.
+/// The supported keys of a filter.
 const FILTER: [&str; 5] = ["traces", "metrics", "logs", "error_mode", "output"];
 
-/// `trace` of `traces`.
-fn one_of(signal: &str) -> &str {
+/// Returns the singular of a signal, such as `trace` for `traces`.
+fn singular(signal: &str) -> &str {
     signal.strip_suffix('s').unwrap_or(signal)
 }
 
-/// One processor for the records of one signal that fulfil `chosen`.
+/// Converts one processor for the records of one signal that match `chosen`.
 pub(crate) fn processor(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -40,23 +41,28 @@ pub(crate) fn processor(
     signal: &str,
     chosen: &Tests,
 ) {
-    let order = Order { stem, signal, at: part.at, chosen };
+    let context = ProcessorContext { stem, signal, at: part.at, chosen };
     match kind {
-        "filter" => order.filter(conversion, part),
-        "transform" => order.transform(conversion, part),
+        "filter" => context.filter(conversion, part),
+        "transform" => context.transform(conversion, part),
         "probabilistic_sampler" => {
             let share =
                 conversion.plain(part, "sampling_percentage").and_then(|share| share.parse().ok()).and_then(percent);
             match share {
                 Some(share) => {
-                    order.write(conversion, part, &Tests::new(), &Action::Sample(share));
+                    context.write(conversion, part, &Tests::new(), &Action::Sample(share));
                     conversion.changed(
                         part,
-                        "which traces stay follows from their ids in another way",
-                        "sample at one place only",
+                        "traces are sampled by a different hash of their ID",
+                        "sample in only one place",
                     );
                 }
-                None => conversion.lost(part, part.at, "it names no share that can be read", "write `sample: 10%`"),
+                None => conversion.lost(
+                    part,
+                    part.at,
+                    "it has no valid `sampling_percentage`",
+                    "add a stage such as `sample: 10%` to `process`",
+                ),
             }
         }
         _ => {
@@ -69,57 +75,52 @@ pub(crate) fn processor(
                     .filter(|_| matches!(word(action, "action"), Some("insert" | "upsert")));
                 let next = actions.iter().rposition(|later| from.is_some() && word(*later, "key") == from);
                 let delete = next.filter(|at| word(actions[*at], "action") == Some("delete"));
-                order.action(conversion, part, action, delete.and(from));
+                context.action(conversion, part, action, delete.and(from));
             }
         }
     }
     part.body.mark_all_read();
 }
 
-/// A setting's text, without marking it as read.
+/// Returns a setting's text, without marking it as read.
 fn word<'a>(part: SourceSection<'a>, name: &str) -> Option<&'a str> {
     if let Value::Text(text) = &part.body.peek(name)?.value { text.plain() } else { None }
 }
 
 #[derive(Clone, Copy)]
-struct Order<'a> {
+struct ProcessorContext<'a> {
     stem: &'a str,
     signal: &'a str,
-    /// Of the processor.
+    /// The position of the processor.
     at: Position,
     /// The conditions of the records that reach it.
     chosen: &'a Tests,
 }
 
-impl Order<'_> {
+impl ProcessorContext<'_> {
     fn write(self, conversion: &mut Conversion, part: SourceSection<'_>, chosen: &Tests, action: &Action) {
         let writes = matches!(action, Action::Set(..) | Action::Delete(_));
         let by_line = self.signal == "logs" && chosen.iter().any(|(field, _)| field == "line");
         if writes && by_line {
-            let fix = "do it where the data is made";
+            let fix = "do this in the application that produces the data";
             return conversion.lost(
                 part,
                 part.at,
-                "attributes cannot be changed for lines that are chosen by their text",
+                "attributes cannot be changed for lines that are selected by their text",
                 fix,
             );
         }
         let chosen = [self.chosen.clone(), chosen.clone()].concat();
         if !put(conversion, part, self.stem, self.signal, &chosen, action) {
-            let fix = "write several stages of `process` by hand";
-            return conversion.lost(
-                part,
-                part.at,
-                "it has more conditions on one attribute than can be expressed here",
-                fix,
-            );
+            let fix = "add several stages to `process` manually";
+            return conversion.lost(part, part.at, "it has too many conditions on one attribute", fix);
         }
         if writes {
-            let what = "attributes are written on the resource, and records that have one of the same name lose it";
+            let what = "attributes are set on the resource, and a record's own attribute of the same name is removed";
             conversion.changed(
                 SourceSection { at: self.at, ..part },
                 what,
-                "look whether a query distinguishes the two",
+                "check whether a query distinguishes resource attributes from record attributes",
             );
         }
     }
@@ -138,7 +139,7 @@ impl Order<'_> {
         let lost = |conversion: &mut Conversion, why: &str| {
             let fix = match verb.as_str() {
                 "delete" | "hash" => UNHIDDEN,
-                _ => "set it where the data is made (OTEL_RESOURCE_ATTRIBUTES), or write a stage of `process`",
+                _ => "set it in the application (OTEL_RESOURCE_ATTRIBUTES), or add a stage to `process`",
             };
             conversion.lost(here, here.at, format!("the attribute `{key}` is not changed: {why}"), fix);
         };
@@ -147,7 +148,7 @@ impl Order<'_> {
             Err(why) => return lost(conversion, &why),
         };
         if key.is_empty() || ["line", "name", "level", "with", "key_file"].contains(&key.as_str()) {
-            return lost(conversion, "it is chosen by a pattern, or its name means something else here");
+            return lost(conversion, "it is selected by a pattern, or its name is reserved in `process`");
         }
         if let Some(from) = renamed {
             chosen.extend((verb == "insert").then(|| (key.clone(), String::new())));
@@ -156,27 +157,31 @@ impl Order<'_> {
         let action = match verb.as_str() {
             "insert" | "update" | "upsert" => {
                 let Some(value) = conversion.text(action, "value").filter(|_| !crate::value::looks_secret(&key)) else {
-                    return lost(conversion, "its value is taken from elsewhere, or may be a secret");
+                    return lost(conversion, "its value comes from another source, or may be a secret");
                 };
-                // There, `insert` sets only missing attributes and `update` only existing ones.
+                // In the Collector, `insert` sets only missing attributes and `update` only existing ones.
                 let there = [("insert", ""), ("update", ".+")].into_iter().find(|(name, _)| verb == *name);
                 chosen.extend(there.map(|(_, regex)| (key.clone(), regex.to_owned())));
                 Action::Set(key.clone(), value)
             }
             "delete" => Action::Delete(vec![key.clone()]),
             "hash" => {
-                conversion.changed(here, "equal values have the same hash still, and another one than before", "");
+                conversion.changed(
+                    here,
+                    "hashes differ from the previous ones, but equal values still have equal hashes",
+                    "",
+                );
                 Action::Redact { field: key.clone(), regex: ".+".to_owned(), with: None, hash: true }
             }
-            _ => return lost(conversion, &format!("`{verb}` has no counterpart")),
+            _ => return lost(conversion, &format!("`{verb}` is not supported")),
         };
         self.write(conversion, here, &chosen, &action);
     }
 
     fn filter(self, conversion: &mut Conversion, part: SourceSection<'_>) {
         for other in part.body.0.iter().filter(|entry| !FILTER.contains(&entry.name.as_str())) {
-            let what = format!("conditions below `{}` are not understood", other.name);
-            conversion.lost(part, other.at, what, "write them as stages of `process`");
+            let what = format!("conditions below `{}` are not supported", other.name);
+            conversion.lost(part, other.at, what, "add them as stages to `process`");
         }
         let Some(own) = part.below(self.signal) else { return };
         for entry in &own.body.0 {
@@ -189,20 +194,20 @@ impl Order<'_> {
                 self.write(conversion, here, &Tests::new(), &Action::Drop(tests));
             }
             if failed > 0 {
-                let fix = "write them as stages of `process`, or leave such records out where they are made";
+                let fix = "add them as stages to `process`, or filter these records in the application";
                 conversion.lost(
                     here,
                     here.at,
-                    format!("{failed} conditions of `{}` contain more than can be expressed here", entry.name),
+                    format!("`{}` has conditions that are not supported ({failed} in total)", entry.name),
                     fix,
                 );
             }
         }
     }
 
-    /// Statements are counted, never quoted: they may hold anything.
+    /// Unsupported statements are counted but never quoted, because they may contain secrets.
     fn transform(self, conversion: &mut Conversion, part: SourceSection<'_>) {
-        let one = one_of(self.signal);
+        let one = singular(self.signal);
         let (mut failed, mut at, mut copies) = (0, part.at, false);
         let name = format!("{one}_statements");
         // A later form has one block with a list for each signal.
@@ -224,7 +229,7 @@ impl Order<'_> {
                         conversion.lost(
                             here,
                             place,
-                            "a statement that replaces or removes text is not carried out",
+                            "a statement that replaces or removes text is not converted",
                             UNHIDDEN,
                         );
                         continue;
@@ -238,7 +243,7 @@ impl Order<'_> {
                             here,
                             place,
                             format!("`{name}` may be a secret and was not copied"),
-                            "write it by hand",
+                            "add it manually",
                         );
                         continue;
                     }
@@ -252,8 +257,8 @@ impl Order<'_> {
                             conversion.lost(
                                 here,
                                 place,
-                                format!("of `{field}` the whole {whole} is replaced"),
-                                "look whether that hides too much",
+                                format!("the whole {whole} of `{field}` is replaced"),
+                                "check that this does not redact too much",
                             );
                         }
                         let regex = if field == "line" { regex } else { within(&regex) };
@@ -264,16 +269,21 @@ impl Order<'_> {
             }
         }
         if copies {
-            conversion.changed(part, "log streams have `namespace`, `pod` and `container` by themselves", "");
+            conversion.changed(part, "log streams automatically get the labels `namespace`, `pod` and `container`", "");
         }
         if failed > 0 {
-            let fix = "do it where the data is made; names of pods are there by themselves";
-            conversion.lost(part, at, format!("{failed} statements for {} are not carried out", self.signal), fix);
+            let fix = "do this in the application that produces the data; pod names are added automatically";
+            conversion.lost(
+                part,
+                at,
+                format!("some statements for {} are not converted ({failed} in total)", self.signal),
+                fix,
+            );
         }
     }
 }
 
-/// Texts of `statements`, or of the list itself, with their places.
+/// Returns the strings in `statements`, or in the list itself, with their positions.
 fn statements(at: Position, value: &Value) -> Vec<(Position, Text)> {
     let inner =
         |body: &Body| body.take("statements").map(|entry| statements(entry.at, &entry.value)).unwrap_or_default();
@@ -285,7 +295,8 @@ fn statements(at: Position, value: &Value) -> Vec<(Position, Text)> {
     }
 }
 
-/// `set(attributes["pod"], resource.attributes["k8s.pod.name"])` and its like: done anyway.
+/// Returns whether a statement only copies a pod's name, as in `set(attributes["pod"],
+/// resource.attributes["k8s.pod.name"])`, which the gateway does automatically.
 fn copies_a_name(statement: &str) -> bool {
     let dense: String = statement.chars().filter(|c| !c.is_whitespace()).collect();
     let pairs = [("namespace", "k8s.namespace.name"), ("pod", "k8s.pod.name"), ("container", "k8s.container.name")];
@@ -296,7 +307,7 @@ fn copies_a_name(statement: &str) -> bool {
     })
 }
 
-/// The records that `include` and `exclude` select. Errors: what has no counterpart.
+/// Returns the conditions of `include` and `exclude`. The error describes an unsupported condition.
 fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) -> Result<Tests, String> {
     let mut tests = Tests::new();
     for name in ["include", "exclude"] {
@@ -317,11 +328,11 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) ->
                     }
                     continue;
                 }
-                other => return Err(format!("`{name}` chooses by `{other}`")),
+                other => return Err(format!("`{name}` selects by `{other}`, which is not supported")),
             };
             let values: Option<Vec<String>> =
                 conversion.texts(block, &entry.name).iter().map(|text| text.plain().map(str::to_owned)).collect();
-            found.push((field.to_owned(), values.ok_or("its conditions hold variables")?));
+            found.push((field.to_owned(), values.ok_or("its conditions contain variables")?));
         }
         found.dedup();
         if name == "exclude" && found.len() > 1 {
@@ -331,8 +342,10 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) ->
             let regex = match (name, is_strict) {
                 _ if values.is_empty() && name == "include" => ".+".to_owned(),
                 _ if values.is_empty() => String::new(),
-                ("exclude", true) if field != "line" => all_except(&values).ok_or("`exclude` names long texts")?,
-                ("exclude", _) => return Err("`exclude` chooses by an expression".to_owned()),
+                ("exclude", true) if field != "line" => {
+                    all_except(&values).ok_or("the values of `exclude` are too long")?
+                }
+                ("exclude", _) => return Err("`exclude` selects by an expression, which is not supported".to_owned()),
                 _ => any_of(&field, &values, is_strict),
             };
             tests.push((field, regex));
@@ -354,11 +367,11 @@ fn any_of(field: &str, values: &[String], is_strict: bool) -> String {
     values.iter().map(one).collect::<Vec<_>>().join("|")
 }
 
-/// A key with the value that it must have; none: it only has to exist.
+/// Returns a key and its required value. Without a value, the key only has to exist.
 fn pair_of(conversion: &mut Conversion, pair: SourceSection<'_>) -> Result<(String, Vec<String>), String> {
     let key = conversion.plain(pair, "key").ok_or("a condition has no key")?;
     if ["line", "name", "level"].contains(&key.as_str()) {
-        return Err(format!("the name `{key}` means something else here"));
+        return Err(format!("the name `{key}` is reserved in `process`"));
     }
     Ok((key, conversion.plain(pair, "value").into_iter().collect()))
 }

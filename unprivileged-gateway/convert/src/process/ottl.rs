@@ -1,16 +1,16 @@
 //! The supported subset of OTTL, the language of `filter` and `transform`.
 //!
-//! `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`; `set`, `delete_key` and `replace_pattern`. A statement is converted
-//! whole or reported.
+//! It covers `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`, `set`, `delete_key` and `replace_pattern`. A
+//! statement is either converted completely or reported.
 
 use super::{Tests, all_except, exactly, within};
 
-/// What a statement does.
+/// The effect of a statement.
 #[derive(Debug, PartialEq)]
 pub(super) enum Statement {
     Set(String, String),
     Delete(String),
-    /// Field, expression, replacement.
+    /// The field, the expression and the replacement.
     Replace(String, String, String),
 }
 
@@ -53,7 +53,7 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
     Some(found)
 }
 
-/// Alternative conditions, each with tests that must all match. None: it is outside the supported subset.
+/// Parses alternative conditions, each with tests that must all match. Returns `None` outside the supported subset.
 pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     let tokens = tokens(text)?;
     let one = |part: &[Token]| {
@@ -62,7 +62,7 @@ pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     tokens.split(|token| *token == Token::Word("or".to_owned())).map(one).collect()
 }
 
-/// A statement and its conditions. None: it is outside the supported subset.
+/// Parses a statement and its conditions. Returns `None` outside the supported subset.
 pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     use Token::{Sign, Text, Word};
     let all = tokens(text)?;
@@ -77,7 +77,7 @@ pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     let (target, value) = (&inner[..comma], &inner[comma + 1..]);
     let done = match (verb.as_str(), target, value) {
         ("set", target, [Text(value) | Word(value)]) if field(target).is_some_and(|name| !is_own(&name)) => {
-            // A word without quotes is a number, a flag, or a path whose value is copied.
+            // A word without quotes is a number, a boolean, or a path whose value is copied.
             let is_value = value.parse::<f64>().is_ok() || matches!(value.as_str(), "true" | "false");
             if !matches!(inner.last(), Some(Text(_))) && !is_value {
                 return None;
@@ -95,12 +95,12 @@ pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     Some((done, tests))
 }
 
-/// Fields that are not attributes.
+/// Returns whether a field is built in, and not an attribute.
 fn is_own(name: &str) -> bool {
     ["line", "name"].contains(&name)
 }
 
-/// `attributes["a"]`, `resource.attributes["a"]`, `name`, `body`.
+/// Parses `attributes["a"]`, `resource.attributes["a"]`, `name` or `body`.
 fn field(tokens: &[Token]) -> Option<String> {
     use Token::{Sign, Text, Word};
     match tokens {

@@ -1,4 +1,4 @@
-//! Azure's identities keep their identity, cloud and scope, and their secrets are not copied.
+//! Checks that Azure identities keep their IDs, cloud and scope, and that their secrets are not copied.
 
 use super::meaning::{OTLP, check, collector};
 
@@ -21,7 +21,8 @@ fn azuread_of_prometheus_is_carried_over() {
     assert!(!result.contains("hunter2"), "{result}");
     check(&prometheus("sdk: { tenant_id: t }"), &["azuread: {}"], &[]);
     check(&prometheus("managed_identity: { client_id: c, new: 1 }"), &[], &["`azuread.managed_identity.new`"]);
-    for (keys, loss) in [("certificate: { client_id: c }", "certificate"), ("cloud: AzurePublic", "no Azure identity")]
+    for (keys, loss) in
+        [("certificate: { client_id: c }", "certificate"), ("cloud: AzurePublic", "no supported Azure identity")]
     {
         assert!(!check(&prometheus(keys), &[], &[loss]).contains("azuread"));
     }
@@ -55,7 +56,7 @@ fn the_extension_of_the_collector_keeps_its_scope() {
         &[],
     );
     check(&with(url, "use_default: true, scopes: [ a, b ]"), &["azuread: scope: a"], &["only the first"]);
-    check(&with("${env:URL}", "use_default: true"), &["azuread: {}"], &["write `azuread.scope`"]);
+    check(&with("${env:URL}", "use_default: true"), &["azuread: {}"], &["set `azuread.scope`"]);
     check(&with(url, "service_principal: { client_certificate_path: /c }"), &[], &["certificate"]);
 }
 

@@ -1,10 +1,11 @@
-//! Proxies, TLS settings and address families are carried over for destinations, jobs and token servers.
+//! Checks that proxies, TLS settings and address families are converted for destinations, jobs and token servers.
 
 use convert::{Converted, Input, SourceFormat, convert};
 
 /// Converts a text, and expects each of `wanted` in the result, which is compared without quotes and line breaks.
 fn converted(format: SourceFormat, text: &str, wanted: &[&str]) -> Converted {
-    let done = convert(format, vec![Input { name: "in.yml".into(), text: text.into() }]).expect("readable");
+    let done =
+        convert(format, vec![Input { name: "in.yml".into(), text: text.into() }]).expect("the input should be valid");
     let flat = done.yaml.replace('"', "").split_whitespace().collect::<Vec<_>>().join(" ");
     wanted.iter().for_each(|wanted| assert!(flat.contains(wanted), "no `{wanted}` in\n{}", done.yaml));
     done

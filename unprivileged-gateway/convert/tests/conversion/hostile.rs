@@ -1,6 +1,6 @@
 //! Pathological inputs, and secrets in every possible position.
 
-use super::{alloy, folder};
+use super::{alloy, tests_dir};
 use convert::{Input, SourceFormat, convert};
 use proptest::prelude::*;
 use std::time::{Duration, Instant};
@@ -64,31 +64,47 @@ fn a_secret_is_never_copied_nor_quoted() {
 
 #[test]
 fn expanding_references_take_bounded_time() {
-    let begun = Instant::now();
-    let mut doubling = "prometheus.remote_write \"w\" {\nendpoint {\nurl = \"http://a/\"\n}\n}\nprometheus.scrape \"s\" {\ntargets = discovery.relabel.r0.output\nforward_to = [prometheus.remote_write.w.receiver]\n}\n".to_owned();
+    let start = Instant::now();
+    let mut doubling = "prometheus.remote_write \"w\" {\nendpoint {\nurl = \"http://a/\"\n}\n}\n\
+        prometheus.scrape \"s\" {\ntargets = discovery.relabel.r0.output\n\
+        forward_to = [prometheus.remote_write.w.receiver]\n}\n"
+        .to_owned();
     for at in 0..40 {
         let next = at + 1;
-        doubling.push_str(&format!("discovery.relabel \"r{at}\" {{\ntargets = concat(discovery.relabel.r{next}.output, discovery.relabel.r{next}.output)\nrule {{\ntarget_label = \"a\"\n}}\n}}\n"));
+        doubling.push_str(&format!(
+            "discovery.relabel \"r{at}\" {{\n\
+            targets = concat(discovery.relabel.r{next}.output, discovery.relabel.r{next}.output)\nrule {{\n\
+            target_label = \"a\"\n}}\n}}\n"
+        ));
     }
     assert!(any(doubling).contains("too many"));
-    assert!(any("a = ".to_owned() + &"[".repeat(100_000)).contains("nested more than"));
-    assert!(any("a = ".to_owned() + &"-".repeat(100_000) + "1").contains("nested more than"));
+    assert!(any("a = ".to_owned() + &"[".repeat(100_000)).contains("nesting is deeper than"));
+    assert!(any("a = ".to_owned() + &"-".repeat(100_000) + "1").contains("nesting is deeper than"));
     assert!(any("a = [".to_owned() + &"1,".repeat(100_000) + "]").contains("there are more than"));
-    let circle = "prometheus.relabel \"a\" {\nforward_to = [prometheus.relabel.b.receiver]\n}\nprometheus.relabel \"b\" {\nforward_to = [prometheus.relabel.a.receiver]\n}\n";
-    assert!(any(circle.to_owned()).contains("left out"));
+    let circle = "prometheus.relabel \"a\" {\nforward_to = [prometheus.relabel.b.receiver]\n}\n\
+        prometheus.relabel \"b\" {\nforward_to = [prometheus.relabel.a.receiver]\n}\n";
+    assert!(any(circle.to_owned()).contains("it was skipped"));
     // Every step leads to every destination, with many rules in each.
     let ends: String = (0..400)
         .map(|n| format!("prometheus.remote_write \"w{n}\" {{\nendpoint {{\nurl = \"http://a/{n}\"\n}}\n}}\n"))
         .collect();
     let all: String = (0..400).map(|n| format!("prometheus.remote_write.w{n}.receiver,")).collect();
     let rules = "rule {\ntarget_label = \"a\"\n}\n".repeat(500);
-    let steps: String = (0..20).map(|n| format!("prometheus.relabel \"r{n}\" {{\nforward_to = [{all}]\n{rules}}}\nprometheus.scrape \"s{n}\" {{\ntargets = []\nforward_to = [prometheus.relabel.r{n}.receiver]\n}}\n")).collect();
+    let steps: String = (0..20)
+        .map(|n| {
+            format!(
+                "prometheus.relabel \"r{n}\" {{\nforward_to = [{all}]\n{rules}}}\n\
+        prometheus.scrape \"s{n}\" {{\ntargets = []\nforward_to = [prometheus.relabel.r{n}.receiver]\n}}\n"
+            )
+        })
+        .collect();
     assert!(any(format!("{ends}{steps}")).len() < 16 << 20);
-    // Many of everything that can be repeated.
+    // Every element that can be repeated is repeated many times.
     let many = |count: usize, one: &dyn Fn(usize) -> String| (0..count).map(one).collect::<String>();
     let sent = |settings: String, targets: String| {
         format!(
-            "prometheus.scrape \"s\" {{\ntargets = [{targets}]\nforward_to = [prometheus.remote_write.w.receiver]\n}}\nprometheus.remote_write \"w\" {{\n{settings}}}\n"
+            "prometheus.scrape \"s\" {{\ntargets = [{targets}]\nforward_to = [prometheus.remote_write.w.receiver]\n\
+             }}\nprometheus.remote_write \"w\" {{\n{settings}}}\n"
         )
     };
     let labels = many(10_000, &|n| format!("l{n} = 1,"));
@@ -103,8 +119,8 @@ fn expanding_references_take_bounded_time() {
     );
     let targets = many(3_000, &|n| format!("{{ __address__ = \"a:1\", l = \"{n}\" }},"));
     assert!(any(sent("endpoint {\nurl = \"http://a/\"\n}\n".to_owned(), targets)).contains("s-2999"));
-    // Far above the actual time, far below that of following every path.
-    assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", begun.elapsed());
+    // The limit is far above the actual time, and far below the time to follow every path.
+    assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
 }
 
 /// Every format other than Alloy's.
@@ -128,7 +144,7 @@ fn nested_aliases_are_bounded() {
 
 proptest! {
     #[test]
-    fn no_text_makes_it_panic(text in "[\\PC\n\"`{}\\[\\]=.,()]{0,200}") {
+    fn arbitrary_text_does_not_panic(text in "[\\PC\n\"`{}\\[\\]=.,()]{0,200}") {
         for (from, _) in OTHERS {
             let _ = convert(from, vec![Input { name: "a.yml".into(), text: text.clone() }]);
         }
@@ -136,20 +152,22 @@ proptest! {
     }
 
     #[test]
-    fn no_damaged_document_makes_it_panic(from in 0_usize..2_000, length in 0_usize..100, which in 0_usize..3) {
+    fn damaged_yaml_does_not_panic(from in 0_usize..2_000, length in 0_usize..100, which in 0_usize..3) {
         let (kind, name) = OTHERS[which];
-        let mut text = std::fs::read_to_string(folder().join(name)).expect("a file of ours");
+        let mut text = std::fs::read_to_string(tests_dir().join(name)).expect("failed to read the test file");
         let from = from % text.len();
         let piece = text.get(from..(from + length).min(text.len())).unwrap_or_default().len();
         text.replace_range(from..from + piece, "");
         let _ = convert(kind, vec![Input { name: "a.yml".into(), text }]);
     }
 
-    /// Valid files with a piece cut out, doubled or moved.
+    /// The inputs are valid files with a piece cut out, doubled or moved.
     #[test]
-    fn no_damaged_file_makes_it_panic(from in 0_usize..8_000, length in 0_usize..400, to in 0_usize..8_000, which in 0_usize..2) {
+    fn damaged_alloy_file_does_not_panic(
+        from in 0_usize..8_000, length in 0_usize..400, to in 0_usize..8_000, which in 0_usize..2
+    ) {
         let name = ["alloy/gateway.alloy", "alloy/collector.alloy"][which];
-        let text = std::fs::read_to_string(folder().join(name)).expect("a file of ours");
+        let text = std::fs::read_to_string(tests_dir().join(name)).expect("failed to read the test file");
         let (from, to) = (from % text.len(), to % text.len());
         let piece = text.get(from..(from + length).min(text.len())).unwrap_or_default().to_owned();
         let mut damaged = text.clone();

@@ -1,4 +1,4 @@
-//! Discovery and the metadata of pods mean the same after a conversion, or the difference is a loss.
+//! Checks that discovery and pod metadata keep their meaning in a conversion, or that the difference is reported.
 
 use super::meaning::{LOKI, MIMIR, OTLP, OUT, check, collector};
 
@@ -102,7 +102,7 @@ fn components_for_one_kind_of_object_are_joined_or_reported() {
         match_expression {\nkey = \"k\"\noperator = \"NotIn\"\nvalues = [\"x\", \"y\"]\n}\n}";
     check(&two("namespaces = [\"a\"]", "namespaces = [\"b\", \"a\"]"), &["probes: namespaces: [ a, b ] interval"], &[]);
     check(&two("namespaces = [\"a\"]", ""), &["probes: interval"], &[]);
-    check(&two(selector, ""), &["probes: selector: team=${T},k notin (x,y) interval"], &["exists once"]);
+    check(&two(selector, ""), &["probes: selector: team=${T},k notin (x,y) interval"], &["there is only one"]);
     check(&two("selector {\nmatch_labels = some.function()\n}", ""), &[], &["`match_labels` comes from"]);
 }
 
@@ -150,10 +150,10 @@ fn logs_of_other_namespaces_are_dropped_first() {
 fn rules_for_pod_logs_that_cannot_be_followed_are_losses() {
     for (rule, loss) in [
         ("action: labelmap, regex: '~pod_label_(.+)'", "not copied by the pattern"),
-        ("source_labels: [ ~pod_label_a ], regex: 'x-(.*)', target_label: t", "`t` is not taken"),
-        ("source_labels: [ ~pod_label_a, ~pod_label_b ], target_label: t", "`t` is not taken"),
+        ("source_labels: [ ~pod_label_a ], regex: 'x-(.*)', target_label: t", "`t` is not copied"),
+        ("source_labels: [ ~pod_label_a, ~pod_label_b ], target_label: t", "`t` is not copied"),
         ("source_labels: [ ~pod_label_a ], target_label: instance", "reserved"),
-        ("source_labels: [ ~pod_label_a ], target_label: __tenant_id__", "`__tenant_id__` is not taken"),
+        ("source_labels: [ ~pod_label_a ], target_label: __tenant_id__", "`__tenant_id__` is not copied"),
     ] {
         assert!(!check(&promtail("", &[rule], ""), &[], &[loss]).contains("metadata"), "{rule}");
     }
@@ -179,7 +179,7 @@ fn k8sattributes_adds_the_same_values_to_the_same_records() {
     for (extract, loss) in [
         ("labels: [ key_regex: 'a.*' ]", "by the expression `a.*`"),
         ("labels: [ { key: a, regex: 'v=(?P<value>.+)' } ]", "by `regex`"),
-        ("annotations: [ { key: a, from: deployment } ]", "no annotation of a deployment"),
+        ("annotations: [ { key: a, from: deployment } ]", "annotations of a deployment are not supported"),
         ("metadata: [ k8s.pod.name, k8s.cluster.uid ]", "`k8s.cluster.uid`"),
         ("otel_annotations: true", "resource.opentelemetry.io"),
     ] {

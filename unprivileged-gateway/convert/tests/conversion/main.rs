@@ -1,7 +1,7 @@
 #![forbid(unsafe_code)]
 //! Guarantees of the conversion: known files give known results, secrets are never copied, and no input causes a panic.
 //!
-//! Expected results are next to their inputs; run with `BULKHEAD_REGENERATE=1` after a change and read the difference.
+//! Expected results are next to their inputs; run with `BULKHEAD_REGENERATE=1` after a change and review the diff.
 
 mod azure;
 mod connections;
@@ -15,7 +15,7 @@ mod scraping;
 use convert::{Converted, Input, SourceFormat, convert};
 use std::path::{Path, PathBuf};
 
-fn folder() -> PathBuf {
+fn tests_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests")
 }
 
@@ -24,13 +24,13 @@ fn alloy(text: &str) -> Converted {
     convert(SourceFormat::Alloy, vec![input]).unwrap_or_else(|unreadable| panic!("{unreadable}"))
 }
 
-/// Compares with what is in the file, or writes it.
+/// Compares a text with the content of a file, or regenerates the file.
 fn assert_same(path: &Path, text: &str) {
     if std::env::var_os("BULKHEAD_REGENERATE").is_some() {
-        std::fs::write(path, text).expect("a file of ours");
+        std::fs::write(path, text).expect("failed to write the expected output");
     }
     let kept = std::fs::read_to_string(path).unwrap_or_default();
-    assert_eq!(kept, text, "{} is not current: run with BULKHEAD_REGENERATE=1 and read the difference", path.display());
+    assert_eq!(kept, text, "{} is out of date; run with BULKHEAD_REGENERATE=1 and review the diff", path.display());
 }
 
 #[test]
@@ -48,9 +48,9 @@ fn whole_deployments_match_their_golden_files() {
         (SourceFormat::Alloy, "others/agent.yml", 0),
     ];
     for (from, file, losses) in all {
-        let path = folder().join(file);
-        let text = std::fs::read_to_string(&path).expect("a file of ours");
-        let name = path.file_name().expect("a file").to_string_lossy().into_owned();
+        let path = tests_dir().join(file);
+        let text = std::fs::read_to_string(&path).expect("failed to read the test file");
+        let name = path.file_name().expect("the path should have a file name").to_string_lossy().into_owned();
         let result = convert(from, vec![Input { name, text }]).unwrap_or_else(|unreadable| panic!("{unreadable}"));
         assert_eq!(result.losses.len(), losses, "{:#?}", result.losses);
         assert_same(&path.with_extension("gateway.yaml"), &result.yaml);
@@ -58,17 +58,17 @@ fn whole_deployments_match_their_golden_files() {
     }
 }
 
-/// The block of `docs/moving-from-alloy.md` that begins with this fence, and where its text is.
+/// Returns the code block of `docs/moving-from-alloy.md` that begins with this fence, and its range.
 fn block<'a>(page: &'a str, fence: &str) -> (&'a str, std::ops::Range<usize>) {
-    let from = page.find(fence).expect("a block of this kind") + fence.len();
-    let to = from + page[from..].find("```").expect("its end");
+    let from = page.find(fence).expect("the guide should have a code block of this kind") + fence.len();
+    let to = from + page[from..].find("```").expect("the code block should be closed");
     (&page[from..to], from..to)
 }
 
 #[test]
 fn example_of_the_guide_matches_the_actual_output() {
-    let path = folder().join("../../../docs/moving-from-alloy.md");
-    let page = std::fs::read_to_string(&path).expect("the guide");
+    let path = tests_dir().join("../../../docs/moving-from-alloy.md");
+    let page = std::fs::read_to_string(&path).expect("failed to read the guide");
     let done = alloy(block(&page, "```alloy\n").0);
     assert_eq!(done.losses, [""; 0]);
     let mut current = page.clone();

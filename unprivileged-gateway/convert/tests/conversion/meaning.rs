@@ -1,9 +1,10 @@
-//! No port loses its authentication and no meaning changes silently: each setting is converted, or reported as lost with the consequence.
+//! Checks that no port loses its authentication, and that each setting is either converted or reported as lost.
 
 use super::parts::assert_in;
 use convert::{Input, SourceFormat, convert_in};
 
-/// Converts a file of any kind. `yaml` must be in the result, which is read without line ends; each of `losses` is one loss.
+/// Converts a file of any format. The result, without its line ends, must contain each of `yaml`, and must have exactly
+/// these `losses`.
 #[track_caller]
 pub(crate) fn check(text: &str, yaml: &[&str], losses: &[&str]) -> String {
     let input = Input { name: "old/file".into(), text: text.into() };
@@ -16,11 +17,12 @@ pub(crate) fn check(text: &str, yaml: &[&str], losses: &[&str]) -> String {
     result
 }
 
-/// A collector with one pipeline of logs; each part is `NAME: SETTINGS`.
+/// Returns a Collector configuration with one logs pipeline. Each argument is `NAME: SETTINGS`.
 pub(crate) fn collector(receiver: &str, processor: &str, exporter: &str, extension: &str) -> String {
     let [r, p, e] = [receiver, processor, exporter].map(|part| part.split(':').next().unwrap_or_default());
     format!(
-        "receivers: {{ {receiver} }}\nprocessors: {{ {processor} }}\nexporters: {{ {exporter} }}\nextensions: {{ {extension} }}\n\
+        "receivers: {{ {receiver} }}\nprocessors: {{ {processor} }}\nexporters: {{ {exporter} }}\n\
+         extensions: {{ {extension} }}\n\
          service: {{ pipelines: {{ logs: {{ receivers: [{r}], processors: [{p}], exporters: [{e}] }} }} }}\n"
     )
 }
@@ -51,10 +53,11 @@ fn authenticated_port_stays_authenticated() {
     check(
         &guarded("tls: { cert_file: /c, key_pem: x }", ""),
         &["tls: cert_file: /c key_file: /etc"],
-        &["`key` is not in a file"],
+        &["`key` is not stored in a file"],
     );
     let alloy = "otelcol.auth.basic \"a\" {\nusername = \"u\"\npassword = sys.env(\"P\")\n}\n\
-        otelcol.receiver.otlp \"in\" {\nhttp { auth = otelcol.auth.basic.a.handler }\ngrpc { }\noutput { traces = [otelcol.exporter.otlphttp.o.input] }\n}\n\
+        otelcol.receiver.otlp \"in\" {\nhttp { auth = otelcol.auth.basic.a.handler }\ngrpc { }\n\
+        output { traces = [otelcol.exporter.otlphttp.o.input] }\n}\n\
         otelcol.exporter.otlphttp \"o\" {\nclient { endpoint = sys.env(\"URL\") }\n}\n\
         loki.source.journal \"j\" { forward_to = [loki.write.l.receiver] }\n";
     let result = check(
@@ -67,7 +70,8 @@ fn authenticated_port_stays_authenticated() {
 
 #[test]
 fn tenants_credentials_and_addresses_of_exporters_are_carried_over() {
-    let exporter = "otlphttp: { logs_endpoint: 'https://o/x/v1/logs', headers: { X-Scope-OrgID: shop }, auth: { authenticator: oauth2client } }";
+    let exporter = "otlphttp: { logs_endpoint: 'https://o/x/v1/logs', headers: { X-Scope-OrgID: shop }, auth: { \
+        authenticator: oauth2client } }";
     let oauth2 = "oauth2client: { client_id: c, client_secret: '${env:S}', token_url: 'https://t' }";
     let wanted = ["endpoint: https://o/x ", "headers: X-Scope-OrgID: shop", "oauth2: client_id: c client_secret: ${S}"];
     check(&collector(OTLP, "", exporter, oauth2), &wanted, &[]);
@@ -103,21 +107,27 @@ fn renames_priorities_and_dollars_of_the_collector_mean_the_same() {
         &["drop: level: debug|info "],
         &["`grep`"],
     );
-    let scrape = "prometheus: { config: { scrape_configs: [ { static_configs: [ { targets: [a] } ], relabel_configs: [ { replacement: '$$1$${2}' } ] } ] } }";
+    let scrape = "prometheus: { config: { scrape_configs: [ { static_configs: [ { targets: [a] } ], relabel_configs: \
+        [ { replacement: '$$1$${2}' } ] } ] } }";
     check(&collector(scrape, "", OUT, ""), &["replacement: $1${2}"], &[]);
 }
 
 #[test]
 fn a_file_of_prometheus_is_read_as_prometheus_reads_it() {
-    let text = "global: { scrape_timeout: 30s, external_labels: { a: '${A}', b: 'x-$B', c: '$$C' } }\nremote_write: [ { url: 'http://m' } ]\n\
-        scrape_configs:\n- &usual { job_name: a, honor_labels: yes, honor_timestamps: False, track_timestamps_staleness: on,\n    \
-        static_configs: [ { targets: [t], labels: { __scheme__: https, x_file: y } } ] }\n\
+    let text = "global: { scrape_timeout: 30s, external_labels: { a: '${A}', b: 'x-$B', c: '$$C' } }\n\
+        remote_write: [ { url: 'http://m' } ]\n\
+        scrape_configs:\n- &usual { job_name: a, honor_labels: yes, honor_timestamps: False, \
+        track_timestamps_staleness: on,\n    static_configs: [ { targets: [t], labels: { __scheme__: https, x_file: y \
+        } } ] }\n\
         - { <<: *usual, job_name: b, scrape_interval: 5s, file_sd_configs: [ { files: [ t/*.yml ] } ] }\n";
-    let job = "b: targets: [ t ] interval: 5s timeout: 5s names: utf8 honor_labels: true honor_timestamps: false track_timestamps_staleness: true scheme: https";
+    let job = "b: targets: [ t ] interval: 5s timeout: 5s names: utf8 honor_labels: true honor_timestamps: false \
+        track_timestamps_staleness: true scheme: https";
     check(text, &[job, "x_file: y", "paths: [ /etc/old/t/*.yml ]", "a: ${A:-} b: x-${B:-} c: $C"], &[]);
     let copied = Input { name: "p.yml".into(), text: "global:\n  scrape_interval:\u{a0}5s\n".into() };
     assert_in(
-        &convert::convert(SourceFormat::Prometheus, vec![copied]).expect_err("it is no blank").to_string(),
+        &convert::convert(SourceFormat::Prometheus, vec![copied])
+            .expect_err("a no-break space should be an error")
+            .to_string(),
         &["no-break space", "p.yml:2:19"],
     );
 }
@@ -126,7 +136,8 @@ fn a_file_of_prometheus_is_read_as_prometheus_reads_it() {
 fn files_that_are_read_differently_are_reported_as_losses() {
     let promtail = |labels: &str, more: &str| {
         format!(
-            "clients: [ {{ url: 'http://l' }} ]\nscrape_configs: [ {{ static_configs: [ {{ labels: {{ {labels} }} }} ], {more} }} ]\n"
+            "clients: [ {{ url: 'http://l' }} ]\nscrape_configs: [ {{ static_configs: [ {{ labels: {{ {labels} }} }} \
+             ], {more} }} ]\n"
         )
     };
     check(&promtail("__path__: /var/log/pods/*/*/*.log", "pipeline_stages: [ cri: {} ]"), &["pods: {}"], &[]);
@@ -136,10 +147,11 @@ fn files_that_are_read_differently_are_reported_as_losses() {
         &["encoding: gbk"],
         &["__path_exclude__"],
     );
-    check(&promtail("__path__: /a/*", "pipeline_stages: [ docker: {} ]"), &[], &["the stage `docker`"]);
+    check(&promtail("__path__: /a/*", "pipeline_stages: [ docker: {} ]"), &[], &["the stage `docker` is not applied"]);
     let journal = |unit| {
         format!(
-            "loki.source.journal \"{unit}\" {{\nmatches = \"_SYSTEMD_UNIT={unit}\"\nforward_to = [loki.write.l.receiver]\n}}\n"
+            "loki.source.journal \"{unit}\" {{\nmatches = \"_SYSTEMD_UNIT={unit}\"\n\
+             forward_to = [loki.write.l.receiver]\n}}\n"
         )
     };
     check(&[&journal("a"), &journal("b"), LOKI].concat(), &["units: [ a, b ]"], &[]);
@@ -149,8 +161,10 @@ fn files_that_are_read_differently_are_reported_as_losses() {
 fn rules_and_labels_of_alloy_apply_to_the_same_series() {
     let scrape = |targets: &str, more: &str| {
         format!(
-            "prometheus.scrape \"s\" {{\ntargets = {targets}\nparams = {{ a = [\"b\"] }}\nforward_to = [prometheus.relabel.r.receiver]\n}}\n\
-             prometheus.relabel \"r\" {{\nrule {{ action = \"labelkeep\" }}\nforward_to = [prometheus.remote_write.m.receiver]\n}}\n{MIMIR}{more}"
+            "prometheus.scrape \"s\" {{\ntargets = {targets}\nparams = {{ a = [\"b\"] }}\n\
+             forward_to = [prometheus.relabel.r.receiver]\n}}\n\
+             prometheus.relabel \"r\" {{\nrule {{ action = \"labelkeep\" }}\n\
+             forward_to = [prometheus.remote_write.m.receiver]\n}}\n{MIMIR}{more}"
         )
     };
     let listed = "[{ __address__ = \"t:1\", __param_c = \"d\", instance = constants.hostname }]";
@@ -190,7 +204,9 @@ fn other_line_ends_are_read_and_broken_yaml_is_reported_as_yaml() {
     assert_in(&super::alloy(&text.replace('\n', "\r")).yaml, &["journal:", "http://l/push"]);
     let input = Input { name: "p.yml".into(), text: "global:\n\tscrape_interval: 5s\n".into() };
     assert_in(
-        &convert::convert(SourceFormat::Alloy, vec![input]).expect_err("a tab").to_string(),
+        &convert::convert(SourceFormat::Alloy, vec![input])
+            .expect_err("a tab in the indentation should be an error")
+            .to_string(),
         &["YAML", "p.yml:2"],
     );
 }

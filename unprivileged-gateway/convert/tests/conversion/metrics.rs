@@ -1,9 +1,9 @@
-//! Series that were sent as OTLP still are, and resource attributes that were labels stay labels.
+//! Checks that series that were sent as OTLP still are, and that resource attributes that were labels stay labels.
 
 use super::meaning::{MIMIR, check};
 
 #[test]
-fn an_otlp_exporter_asks_for_series_only_if_it_got_them() {
+fn an_otlp_exporter_sends_series_only_if_it_received_them() {
     let alloy = r#"
         prometheus.scrape "shop" {
           targets = [{ "__address__" = "shop:80" }]

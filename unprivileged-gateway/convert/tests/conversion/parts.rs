@@ -1,8 +1,8 @@
-//! One part at a time: what it becomes, and what is reported when it cannot.
+//! Checks the conversion of single components, and the report for those that cannot be converted.
 
 use super::alloy;
 
-/// A scrape job with these settings, to one Prometheus.
+/// Converts a scrape job with these settings that sends to one Prometheus.
 fn scraped(settings: &str, more: &str) -> convert::Converted {
     alloy(&format!(
         "prometheus.scrape \"j\" {{\nforward_to = [prometheus.remote_write.p.receiver]\n{settings}\n}}\n{more}\n\
@@ -16,8 +16,11 @@ pub(crate) fn assert_in(text: &str, all: &[&str]) {
 
 #[test]
 fn listed_targets_keep_their_labels_and_settings_by_group() {
-    let targets = "targets = concat([\n{ __address__ = \"a:1\", env = \"x\" },\n{ \"__address__\" = sys.env(\"B\") + \":2\", env = \"x\" },\n], [{ __address__ = \"c:3\", __metrics_path__ = \"/m\" }])\n\
-        scrape_timeout = \"5s\"\nsample_limit = 100\nhonor_labels = true\nbearer_token_file = \"/t\"\nbody_size_limit = \"1MB\"\n";
+    let targets = "targets = concat([\n{ __address__ = \"a:1\", env = \"x\" },\n\
+        { \"__address__\" = sys.env(\"B\") + \":2\", env = \"x\" },\n\
+        ], [{ __address__ = \"c:3\", __metrics_path__ = \"/m\" }])\n\
+        scrape_timeout = \"5s\"\nsample_limit = 100\nhonor_labels = true\nbearer_token_file = \"/t\"\n\
+        body_size_limit = \"1MB\"\n";
     let done = scraped(targets, "");
     let wanted = [
         "targets:\n        - a:1\n        - ${B}:2\n",
@@ -37,10 +40,12 @@ fn listed_targets_keep_their_labels_and_settings_by_group() {
 }
 
 #[test]
-fn files_names_the_host_and_the_gateway_itself_are_scraped() {
-    let more = "discovery.file \"f\" {\nfiles = [\"/t/*.yaml\"]\n}\ndiscovery.dns \"d\" {\nnames = [\"x.y\"]\ntype = \"A\"\nport = 80\n}\n\
+fn file_dns_host_and_self_targets_are_converted() {
+    let more = "discovery.file \"f\" {\nfiles = [\"/t/*.yaml\"]\n}\ndiscovery.dns \"d\" {\nnames = [\"x.y\"]\n\
+        type = \"A\"\nport = 80\n}\n\
         prometheus.exporter.unix \"u\" { }\nprometheus.exporter.self \"s\" { }\n";
-    let targets = "targets = array.concat(discovery.file.f.targets, discovery.dns.d.targets, prometheus.exporter.unix.u.targets, prometheus.exporter.self.s.targets)";
+    let targets = "targets = array.concat(discovery.file.f.targets, discovery.dns.d.targets, \
+        prometheus.exporter.unix.u.targets, prometheus.exporter.self.s.targets)";
     let done = scraped(targets, more);
     assert_in(
         &done.yaml,
@@ -58,13 +63,15 @@ fn files_names_the_host_and_the_gateway_itself_are_scraped() {
 fn rules_move_to_the_job_or_destination_with_the_same_effect() {
     let rule = |id: &str, to: &str| {
         format!(
-            "prometheus.relabel \"{id}\" {{\nforward_to = [{to}]\nrule {{\nsource_labels = [\"__name__\"]\nregex = \"{id}_.*\"\naction = \"drop\"\n}}\n}}\n"
+            "prometheus.relabel \"{id}\" {{\nforward_to = [{to}]\nrule {{\nsource_labels = [\"__name__\"]\n\
+             regex = \"{id}_.*\"\naction = \"drop\"\n}}\n}}\n"
         )
     };
     let scrape = |id: &str, to: &str| {
         format!("prometheus.scrape \"{id}\" {{\ntargets = [{{ __address__ = \"{id}:1\" }}]\nforward_to = [{to}]\n}}\n")
     };
-    let end = "prometheus.remote_write \"p\" {\nendpoint {\nurl = \"http://p/w\"\nwrite_relabel_config {\nregex = \"own\"\naction = \"labeldrop\"\n}\n}\n}\n";
+    let end = "prometheus.remote_write \"p\" {\nendpoint {\nurl = \"http://p/w\"\nwrite_relabel_config {\n\
+        regex = \"own\"\naction = \"labeldrop\"\n}\n}\n}\n";
     let text = [
         scrape("a", "prometheus.relabel.one.receiver"),
         rule("one", "prometheus.relabel.all.receiver"),
@@ -75,32 +82,33 @@ fn rules_move_to_the_job_or_destination_with_the_same_effect() {
     .concat();
     let done = alloy(&text);
     assert_eq!(done.losses, [""; 0]);
-    let (jobs, send) = done.yaml.split_once("send:").expect("a destination");
+    let (jobs, send) = done.yaml.split_once("send:").expect("the output should have a destination");
     assert_in(
         jobs,
-        &[
-            "metric_relabel:\n        - source_labels: [ __name__ ]\n          regex: \"one_.*\"\n          action: drop\n",
-        ],
+        &["metric_relabel:\n        - source_labels: [ __name__ ]\n          regex: \"one_.*\"\n          action: \
+             drop\n"],
     );
     assert!(!jobs.contains("all_") && !send.contains("one_"), "{}", done.yaml);
     assert!(
         send.find("all_") < send.find("own") && send.contains("all_"),
-        "rules of the way come before the destination's own:\n{send}"
+        "the rules of `prometheus.relabel` should come before the destination's own:\n{send}"
     );
-    // Two of three jobs: the rules fit neither jobs nor destination, but the series can be distinguished by `job`.
+    // The rules apply to two of three jobs, so they fit neither a job nor the destination. `job` identifies their
+    // series.
     let part = alloy(&(text.clone() + &scrape("c", "prometheus.remote_write.p.receiver")));
     assert_eq!(part.losses, [""; 0]);
     assert_in(
         &part.yaml,
         &["where:\n      job: \"prometheus\\\\.scrape\\\\.a|prometheus\\\\.scrape\\\\.b\"\n    relabel:\n", "all_.*"],
     );
-    let honest = scrape("c", "prometheus.remote_write.p.receiver").replace("targets", "honor_labels = true\ntargets");
+    let with_honor_labels =
+        scrape("c", "prometheus.remote_write.p.receiver").replace("targets", "honor_labels = true\ntargets");
     let part = alloy(
         &(text.replace("targets = [{ __address__ = \"b", "honor_labels = true\ntargets = [{ __address__ = \"b")
-            + &honest),
+            + &with_honor_labels),
     );
     assert!(
-        part.losses.iter().any(|loss| loss.contains("prometheus.relabel.all: it changes only a part")),
+        part.losses.iter().any(|loss| loss.contains("prometheus.relabel.all: it applies to only some")),
         "{:?}",
         part.losses
     );
@@ -147,14 +155,18 @@ fn stages_of_one_branch_do_not_affect_other_branches() {
     let both = beside_otlp(drop, "loki.process.p.receiver");
     assert!(!both.yaml.contains("where:"), "{}", both.yaml);
     assert_in(&both.report, &["without the JSON around it"]);
-    let otlp = "otelcol.processor.attributes \"a\" {\naction {\nkey = \"env\"\nvalue = \"prod\"\naction = \"upsert\"\n}\noutput {\nlogs = [otelcol.exporter.loki.e.input]\n}\n}\n";
+    let otlp = "otelcol.processor.attributes \"a\" {\naction {\nkey = \"env\"\nvalue = \"prod\"\naction = \"upsert\"\n\
+        }\noutput {\nlogs = [otelcol.exporter.loki.e.input]\n}\n}\n";
     let text =
         BESIDE_OTLP.replace("logs = [otelcol.exporter.loki.e.input]", "logs = [otelcol.processor.attributes.a.input]");
     let done = alloy(&format!("{}{otlp}", text.replace("STAGES", "").replace("TO", "loki.write.w.receiver")));
     assert_in(&done.yaml, &["where:\n      filename: \"\"\n    set:\n      env: prod\n"]);
     // Labels belong to the file, `stream` to the line.
     let labels = beside_otlp("stage.label_drop {\nvalues = [\"pod\"]\n}", "loki.write.w.receiver");
-    assert_in(&labels.losses[0], &["the stage `label_drop`: labels cannot be changed for some lines of a file"]);
+    assert_in(
+        &labels.losses[0],
+        &["the stage `label_drop` was not converted: labels cannot be changed for only the lines of a file"],
+    );
 }
 
 #[test]
@@ -163,7 +175,8 @@ fn data_that_reaches_additional_destinations_is_reported() {
         |id: &str| format!("loki.write \"{id}\" {{\nendpoint {{\nurl = \"http://{id}/loki/api/v1/push\"\n}}\n}}\n");
     let file = |id: &str, to: &str| {
         format!(
-            "loki.source.file \"{id}\" {{\ntargets = [{{ __path__ = \"/var/log/{id}.log\", job = \"{id}\" }}]\nforward_to = [loki.write.{to}.receiver]\n}}\n"
+            "loki.source.file \"{id}\" {{\ntargets = [{{ __path__ = \"/var/log/{id}.log\", job = \"{id}\" }}]\n\
+             forward_to = [loki.write.{to}.receiver]\n}}\n"
         )
     };
     let done = alloy(&[write("x"), write("y"), file("a", "x"), file("b", "y")].concat());
@@ -174,16 +187,18 @@ fn data_that_reaches_additional_destinations_is_reported() {
 }
 
 #[test]
-fn unconnected_parts_are_left_out_and_unknown_parts_are_lost() {
+fn unconnected_components_are_skipped_and_unknown_ones_are_lost() {
     let done = scraped(
         "targets = some.new_function(1)",
-        "loki.write \"used\" {\nendpoint {\nurl = \"http://x/\"\n}\n}\nloki.write \"alone\" {\nendpoint {\nurl = \"http://x/\"\n}\n}\ndiscovery.kubernetes \"k\" {\nrole = \"pod\"\n}\nloki.source.syslog \"s\" {\nforward_to = [loki.write.used.receiver]\n}\n",
+        "loki.write \"used\" {\nendpoint {\nurl = \"http://x/\"\n}\n}\nloki.write \"alone\" {\nendpoint {\n\
+         url = \"http://x/\"\n}\n}\ndiscovery.kubernetes \"k\" {\nrole = \"pod\"\n}\nloki.source.syslog \"s\" {\n\
+         forward_to = [loki.write.used.receiver]\n}\n",
     );
     assert!(!done.yaml.contains("alone"), "{}", done.yaml);
     assert_in(&done.report, &["## Not connected", "`loki.write.alone`", "`discovery.kubernetes.k`"]);
     assert_eq!(done.losses.len(), 2, "{:#?}", done.losses);
     assert_in(&done.losses[0], &["config.alloy:3", "the function `some.new_function`"]);
-    assert_in(&done.losses[1], &["`loki.source.syslog` has no counterpart"]);
+    assert_in(&done.losses[1], &["`loki.source.syslog` is not supported"]);
 }
 
 #[test]
@@ -192,7 +207,9 @@ fn credentials_move_to_files_and_variables_stay() {
         "local.file \"key\" {\nfilename = \"/run/key\"\nis_secret = true\n}\n\
          otelcol.auth.basic \"b\" {\nusername = \"u\"\npassword = local.file.key.content\n}\n\
          otelcol.receiver.otlp \"in\" {\nhttp { }\noutput {\nlogs = [otelcol.exporter.otlphttp.out.input]\n}\n}\n\
-         otelcol.exporter.otlphttp \"out\" {\nclient {\nendpoint = \"https://o/otlp\"\nauth = otelcol.auth.basic.b.handler\ntls {\nca_file = \"/ca\"\n}\nheaders = {\n\"X-Scope-OrgID\" = \"t\",\nx = sys.env(\"X\"),\n}\n}\n}\n",
+         otelcol.exporter.otlphttp \"out\" {\nclient {\nendpoint = \"https://o/otlp\"\n\
+         auth = otelcol.auth.basic.b.handler\ntls {\nca_file = \"/ca\"\n}\nheaders = {\n\"X-Scope-OrgID\" = \"t\",\n\
+         x = sys.env(\"X\"),\n}\n}\n}\n",
     );
     assert_in(
         &done.yaml,
@@ -204,8 +221,10 @@ fn credentials_move_to_files_and_variables_stay() {
 #[test]
 fn labels_that_streams_have_themselves_are_not_replaced() {
     let done = alloy(
-        "loki.source.file \"f\" {\ntargets = [{ __path__ = \"/var/log/*.log\" }]\nforward_to = [loki.write.w.receiver]\n}\n\
-         loki.write \"w\" {\nendpoint {\nurl = \"http://l/loki/api/v1/push\"\n}\nexternal_labels = { job = \"x\", site = \"cellar\" }\n}\n",
+        "loki.source.file \"f\" {\ntargets = [{ __path__ = \"/var/log/*.log\" }]\n\
+         forward_to = [loki.write.w.receiver]\n}\n\
+         loki.write \"w\" {\nendpoint {\nurl = \"http://l/loki/api/v1/push\"\n}\n\
+         external_labels = { job = \"x\", site = \"cellar\" }\n}\n",
     );
     assert_in(&done.yaml, &["external_labels:\n        site: cellar\n"]);
     assert_eq!(done.losses.len(), 1);
@@ -221,7 +240,7 @@ fn exporter_fed_only_by_connectors_is_not_a_destination() {
     );
     assert!(!done.yaml.contains("send:"), "{}", done.yaml);
     assert!(
-        done.losses.iter().any(|loss| loss.contains("otelcol.exporter.otlp.out: it got only")),
+        done.losses.iter().any(|loss| loss.contains("otelcol.exporter.otlp.out: it only received")),
         "{:?}",
         done.losses
     );
@@ -229,20 +248,22 @@ fn exporter_fed_only_by_connectors_is_not_a_destination() {
 }
 
 #[test]
-fn a_step_that_nothing_feeds_keeps_no_destination() {
+fn a_step_without_input_creates_no_destination() {
     let done = alloy(
         "otelcol.exporter.loki \"dry\" {\nforward_to = [loki.write.dry.receiver]\n}\n\
          loki.write \"dry\" {\nendpoint {\nurl = \"http://l/loki/api/v1/push\"\n}\n}\n",
     );
     assert!(!done.yaml.contains("send:"), "{}", done.yaml);
-    let (_, idle) = done.report.split_once("## Not connected").expect("a section of what is dry");
+    let (_, idle) = done.report.split_once("## Not connected").expect("the report should list unconnected components");
     assert_in(idle, &["`otelcol.exporter.loki.dry`", "`loki.write.dry`"]);
 }
 
 #[test]
 fn promtail_stages_convert_like_those_of_alloy() {
-    let text = "scrape_configs:\n  - job_name: pods\n    kubernetes_sd_configs: [ { role: pod } ]\n    pipeline_stages:\n\
-        \x20     - labeldrop: [ pod, nothing ]\n      - labelallow: [ namespace, app, stream ]\n      - sampling: { rate: 0.1 }\n      - sampling: { rate: 0.5 }\n\
+    let text = "scrape_configs:\n  - job_name: pods\n    kubernetes_sd_configs: [ { role: pod } ]\n    \
+        pipeline_stages:\n\
+        \x20     - labeldrop: [ pod, nothing ]\n      - labelallow: [ namespace, app, stream ]\n      - sampling: { \
+        rate: 0.1 }\n      - sampling: { rate: 0.5 }\n\
         \x20     - match: { selector: '{app=~\"a|b\"}', stages: [ { static_labels: { team: x } } ] }\n\
         \x20     - match: { selector: '{app=\"c\"} != \"d\"', action: drop }\n      - drop: { longer_than: 8kb }\n";
     let input = convert::Input { name: "promtail.yml".to_owned(), text: text.to_owned() };
@@ -256,20 +277,28 @@ fn promtail_stages_convert_like_those_of_alloy() {
     ];
     assert_in(&done.yaml, &stages);
     assert!(!done.yaml.contains("drop:") && !done.yaml.contains("stream: \"stdout"), "{}", done.yaml);
-    assert_in(&done.report, &["what passes two of them keeps the smaller share"]);
+    assert_in(&done.report, &["two of them together keep the smaller percentage"]);
     assert_eq!(done.losses.len(), 2, "{:#?}", done.losses);
     assert_in(&done.losses[0], &["its selector specifies what a line must not contain"]);
-    assert_in(&done.losses[1], &["lines are not chosen by their length"]);
+    assert_in(&done.losses[1], &["lines cannot be selected by their length"]);
 }
 
 #[test]
 fn processors_are_reported_for_the_signals_that_they_change() {
     let way = |processor: &str| {
-        alloy(&format!(
-            "otelcol.receiver.otlp \"in\" {{\ngrpc {{ }}\noutput {{\ntraces = [otelcol.processor.X.input]\nlogs = [otelcol.processor.X.input]\n}}\n}}\n{processor}\n\
-             loki.source.journal \"j\" {{\nforward_to = [loki.write.w.receiver]\n}}\nloki.write \"w\" {{\nendpoint {{\nurl = \"http://l/loki/api/v1/push\"\n}}\n}}\n\
+        alloy(
+            &format!(
+                "otelcol.receiver.otlp \"in\" {{\ngrpc {{ }}\noutput {{\ntraces = [otelcol.processor.X.input]\n\
+             logs = [otelcol.processor.X.input]\n}}\n}}\n{processor}\n\
+             loki.source.journal \"j\" {{\nforward_to = [loki.write.w.receiver]\n}}\nloki.write \"w\" {{\n\
+             endpoint {{\nurl = \"http://l/loki/api/v1/push\"\n}}\n}}\n\
              otelcol.exporter.otlp \"out\" {{\nclient {{\nendpoint = \"http://o:4317\"\n}}\n}}\n"
-        ).replace("processor.X", if processor.contains("filter") { "processor.filter.x" } else { "processor.transform.x" }))
+            )
+            .replace(
+                "processor.X",
+                if processor.contains("filter") { "processor.filter.x" } else { "processor.transform.x" },
+            ),
+        )
     };
     let output = "output {\ntraces = [otelcol.exporter.otlp.out.input]\nlogs = [otelcol.exporter.otlp.out.input]\n}\n}";
     let traces =
@@ -278,12 +307,13 @@ fn processors_are_reported_for_the_signals_that_they_change() {
     assert_in(&traces.yaml, &["    signal: traces\n    drop:\n      name: a\n"]);
     let later = way(&format!("otelcol.processor.filter \"x\" {{\ntrace_conditions = [\"true\"]\n{output}"));
     assert!(
-        later.losses.iter().any(|loss| loss.contains("below `trace_conditions` are not understood")),
+        later.losses.iter().any(|loss| loss.contains("below `trace_conditions` are not supported")),
         "{:#?}",
         later.losses
     );
     let later = way(&format!(
-        "otelcol.processor.transform \"x\" {{\nstatements {{\ntrace = [\"delete_key(span.attributes, \\\"a\\\")\"]\n}}\n{output}"
+        "otelcol.processor.transform \"x\" {{\nstatements {{\ntrace = [\"delete_key(span.attributes, \\\"a\\\")\"]\n\
+         }}\n{output}"
     ));
     assert_in(&later.yaml, &["    signal: traces\n    delete: [ a ]\n"]);
 }

@@ -7,9 +7,11 @@ use convert::{Converted, Input, SourceFormat, convert};
 fn prometheus(global: &str, job: &str, labels: &str) -> Converted {
     let text = format!(
         "global: {{ {global} }}\nremote_write: [ {{ url: 'http://p/w' }} ]\n\
-         scrape_configs: [ {{ job_name: j, static_configs: [ {{ targets: [ a ], labels: {{ {labels} }} }} ], {job} }} ]\n"
+         scrape_configs: [ {{ job_name: j, static_configs: [ {{ targets: [ a ], labels: {{ {labels} }} }} ], {job} }} \
+         ]\n"
     );
-    convert(SourceFormat::Prometheus, vec![Input { name: "prometheus.yml".into(), text }]).expect("YAML")
+    convert(SourceFormat::Prometheus, vec![Input { name: "prometheus.yml".into(), text }])
+        .expect("the input should be valid YAML")
 }
 
 #[test]
@@ -43,7 +45,7 @@ fn names_follow_the_job_then_the_global_settings_then_the_default_of_prometheus_
     ];
     for (global, job, names) in table {
         let done = prometheus(&global, &job, "");
-        let (scrape, send) = done.yaml.split_once("\nsend:").expect("a destination");
+        let (scrape, send) = done.yaml.split_once("\nsend:").expect("the output should have a destination");
         assert_eq!(scrape.lines().find_map(|line| line.trim().strip_prefix("names: ")), names, "{global}; {job}");
         assert_eq!(send.contains("names: utf8"), !global.contains("legacy"));
         assert_eq!(done.losses, [""; 0]);
@@ -51,7 +53,7 @@ fn names_follow_the_job_then_the_global_settings_then_the_default_of_prometheus_
 }
 
 #[test]
-fn alloy_escapes_names_unless_it_is_told_otherwise() {
+fn alloy_escapes_names_by_default() {
     let job = |setting: &str| {
         alloy(&format!(
             "prometheus.scrape \"j\" {{\ntargets = [{{ __address__ = \"a:1\" }}]\n{setting}\n\
