@@ -1,7 +1,7 @@
-//! Builds the BPF programs of `ebpf/programs` with clang; the probe embeds the objects.
+//! Compiles the BPF programs in `ebpf/programs` with clang. The probe embeds the objects.
 //!
-//! Needs clang and libbpf's headers; the error names a missing package. Debug information is stripped where `llvm-strip` exists; BTF,
-//! which the loader needs, stays.
+//! The build requires clang and libbpf's headers. If `llvm-strip` is installed, it removes the debug information and
+//! keeps the BTF, which the loader needs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +16,7 @@ fn main() {
     for name in PROGRAMS {
         let object = out.join(format!("{name}.bpf.o"));
         compile(&root.join(format!("{name}.bpf.c")), &object);
-        // Without the tool the object is only larger.
+        // Stripping is optional: it only makes the object smaller.
         let strip = std::env::var("LLVM_STRIP").unwrap_or_else(|_| "llvm-strip".into());
         let _ = Command::new(strip).arg("-g").arg(&object).status();
     }
@@ -28,10 +28,10 @@ fn env(name: &str) -> String {
 
 fn compile(source: &Path, object: &Path) {
     let clang = std::env::var("CLANG").unwrap_or_else(|_| "clang".into());
-    let (folder, file) = (source.parent().unwrap_or(Path::new(".")), source.file_name().unwrap_or_default());
-    // BTF keeps the name of the source as clang was given it: from its own folder it is the same on every machine.
+    let (dir, file) = (source.parent().unwrap_or(Path::new(".")), source.file_name().unwrap_or_default());
+    // BTF records the source path as it was passed to clang. A bare file name keeps the build reproducible.
     let run = Command::new(&clang)
-        .current_dir(folder)
+        .current_dir(dir)
         .args(["-target", "bpf", "-mcpu=v3", "-g", "-fdebug-compilation-dir=.", "-O2", "-Wall", "-Werror", "-c"])
         .arg(file)
         .arg("-o")
@@ -39,17 +39,17 @@ fn compile(source: &Path, object: &Path) {
         .output();
     match run {
         Err(e) => fail(&format!(
-            "{clang} cannot be run ({e}); it builds the BPF programs. Debian: apt-get install clang libbpf-dev"
+            "cannot run {clang} to compile the BPF programs: {e}; on Debian, run `apt-get install clang libbpf-dev`"
         )),
-        Ok(done) if done.status.success() => {}
-        Ok(done) => {
-            let reported = String::from_utf8_lossy(&done.stderr);
-            let fix = if reported.contains("bpf/bpf_helpers.h") || reported.contains("bpf/bpf_core_read.h") {
-                "libbpf's headers are missing. Debian: apt-get install libbpf-dev"
+        Ok(output) if output.status.success() => {}
+        Ok(output) => {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let fix = if stderr.contains("bpf/bpf_helpers.h") || stderr.contains("bpf/bpf_core_read.h") {
+                "libbpf's headers are missing; on Debian, run `apt-get install libbpf-dev`"
             } else {
-                "clang 14 or later with the bpf target is needed. Debian: apt-get install clang libbpf-dev"
+                "clang 14 or later with the bpf target is required; on Debian, run `apt-get install clang libbpf-dev`"
             };
-            fail(&format!("{} does not compile: {fix}\n{reported}", source.display()))
+            fail(&format!("failed to compile {}: {fix}\n{stderr}", source.display()))
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Samples all processes for a while and prints, by program, how many stacks are complete.
 //!
-//! `cargo run -p privileged-probe --example completeness -- --seconds 120 [--hz 97] [--no-tables] [--keep-caps]`; as root. Like the real probe it
-//! loads first, gives up every capability but SYS_PTRACE, and only then looks at any process. Windows of a second are decoded as the gateway would;
-//! the first is shown apart, because a process's first samples precede its table.
+//! Run it as root with `cargo run -p privileged-probe --example completeness -- --seconds 120 [--hz 97] [--no-tables]
+//! [--keep-caps]`. Like the probe, it loads the BPF program and drops every capability except SYS_PTRACE before it
+//! inspects any process. Windows last one second and are decoded as in the gateway. The first window is shown
+//! separately, because a process's first samples are taken before its table exists.
 
 use clap::Parser;
 use ipc::stacks::{Kind, Table, UnwindEnd};
@@ -17,10 +18,10 @@ use std::time::{Duration, Instant};
 
 #[derive(Parser)]
 struct Args {
-    /// How long to sample.
+    /// Sampling duration in seconds.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Samples a second and CPU.
+    /// Samples per second on each CPU.
     #[arg(long, default_value_t = 97)]
     hz: u32,
     /// Follow frame pointers only.
@@ -29,7 +30,7 @@ struct Args {
     /// Keep all capabilities.
     #[arg(long)]
     keep_caps: bool,
-    /// Show the commonest stack of programs with this name, and where the others break off.
+    /// Show the most common stack of the program with this name, and where its incomplete stacks end.
     #[arg(long)]
     show: Option<String>,
 }
@@ -42,7 +43,7 @@ struct Row {
     named: u64,
     ends: BTreeMap<&'static str, u64>,
     stacks: BTreeMap<Vec<String>, u64>,
-    /// Where incomplete stacks end: reason and outermost function.
+    /// The number of incomplete stacks by end reason and outermost function.
     cut: BTreeMap<(&'static str, String), u64>,
 }
 
@@ -51,13 +52,13 @@ fn main() -> ExitCode {
     let args = Args::parse();
     let sandbox = match ParserSandbox::start() {
         Ok(sandbox) => Arc::new(sandbox),
-        Err(e) => return fail(&format!("parser sandbox: {e}")),
+        Err(e) => return fail(&format!("failed to start the parser sandbox: {e}")),
     };
     let options =
         Options { hz: args.hz, tables: !args.no_tables, window: Duration::from_secs(1), ..Options::default() };
     let profiler = match Profiler::load(&options, sandbox) {
         Ok(profiler) => profiler,
-        Err(off) => return fail(&format!("{} is off: {off}", off.feature)),
+        Err(off) => return fail(&format!("{} is disabled: {off}", off.feature)),
     };
     for f in profiler.features() {
         println!("{}: {}", f.name, if f.on { "on" } else { &f.reason });
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
     {
         return fail(&e);
     }
-    let Ok(outbox) = Outbox::new() else { return fail("no outbox") };
+    let Ok(outbox) = Outbox::new() else { return fail("failed to create the outbox") };
     let threads: Vec<_> = profiler
         .jobs()
         .into_iter()
@@ -82,7 +83,7 @@ fn main() -> ExitCode {
     while begun.elapsed() < Duration::from_secs(args.seconds) {
         let _ = nix::poll::poll(&mut [], PollTimeout::from(200u16));
         for (stacks, bulk) in outbox.take_stacks() {
-            let Ok(table) = Table::decode(&bulk) else { return fail("a table that does not decode") };
+            let Ok(table) = Table::decode(&bulk) else { return fail("failed to decode a stack table") };
             let first = *first.get_or_insert(stacks.to_ns) == stacks.to_ns;
             add(&mut rows, &stacks, &table, first);
         }
@@ -93,14 +94,14 @@ fn main() -> ExitCode {
     let status = outbox.snapshot();
     let seconds = begun.elapsed().as_secs_f64();
     for c in &status.cpus {
-        println!("cpu {}: {} samples, {:.1} a second", c.cpu, c.samples, c.samples as f64 / seconds);
+        println!("cpu {}: {} samples, {:.1} per second", c.cpu, c.samples, c.samples as f64 / seconds);
     }
     let list = |counts: &[ipc::Count]| {
         counts.iter().filter(|c| c.value > 0).map(|c| format!("{} {}", c.name, c.value)).collect::<Vec<_>>().join(", ")
     };
     println!("lost: {}", if list(&status.lost).is_empty() { "0".into() } else { list(&status.lost) });
     println!("ends: {}", list(&status.ends));
-    println!("not looked at: {}", list(&status.files_refused));
+    println!("skipped files: {}", list(&status.files_refused));
     println!(
         "rows {} of {}, processes {}, parsers {} run, {} failed, {} killed",
         status.rows_used,
@@ -176,7 +177,7 @@ fn print(rows: &BTreeMap<(String, bool), Row>, show: Option<&str>) {
             println!("    x{n}: {}", stack.join(" < "));
             let mut cut: Vec<_> = row.cut.iter().collect();
             cut.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
-            cut.iter().take(8).for_each(|((end, at), n)| println!("    x{n} broke off ({end}) in {at}"));
+            cut.iter().take(8).for_each(|((end, at), n)| println!("    x{n} truncated ({end}) in {at}"));
         }
     }
 }

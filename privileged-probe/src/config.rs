@@ -1,6 +1,7 @@
 //! The probe's settings, from `probe.yaml` and from flags, which override it.
 //!
-//! Unknown keys are refused with their position. Limitation: no reload; a probe is started again instead, which loses no log byte.
+//! Unknown keys are rejected with their line and column. The configuration cannot be reloaded; restarting the probe
+//! loses no log data.
 
 use crate::cli::{self, Flags};
 pub use crate::profiler::Options as Cpu;
@@ -12,64 +13,53 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
 
-/// Where the gateway looks for the socket.
+/// The default path of the probe socket.
 pub const SOCKET: &str = "/run/bulkhead/probe.sock";
-/// Default folder for positions.
+/// The default directory for read positions.
 pub const STATE: &str = "/var/lib/bulkhead-probe";
-/// Where Kubernetes keeps pod logs.
+/// The directory in which Kubernetes stores pod logs.
 pub const LOG_ROOT: &str = "/var/log/pods";
-/// Samples a second and CPU; a prime, so that sampling does not align with periodic timers.
+/// The default number of samples per second on each CPU. It is prime, so sampling does not align with periodic timers.
 pub const HZ: u32 = 97;
-/// Largest configuration file, bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The effective settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The socket.
     pub socket: PathBuf,
-    /// Folder for positions.
+    /// The directory that stores the read positions of log files.
     pub state: PathBuf,
-    /// Peers that may connect.
+    /// The user and group that may connect to the socket.
     pub peer: PeerPolicy,
-    /// CPU profiles, unless off.
+    /// The profiler's settings, or `None` if profiling is disabled.
     pub cpu: Option<Cpu>,
-    /// Log files, unless off.
+    /// The log files to read, or `None` if reading is disabled.
     pub logs: Option<Logs>,
 }
 
-/// Log files.
+/// The log files that the probe reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logs {
-    /// Folders of pod logs.
+    /// The directories that contain pod logs.
     pub roots: Vec<PathBuf>,
-    /// Plain files: name and glob.
+    /// The name and glob of each set of plain log files.
     pub files: Vec<(String, String)>,
 }
 
-/// Why there is no configuration: exit code 78.
+/// An error in the configuration. The probe exits with code 78.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("{path}: cannot be read: {why}")]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        why: std::io::Error,
-    },
-    /// The file is larger than 1 MiB.
-    #[error("{0}: larger than 1 MiB; this is not the probe's configuration")]
+    #[error("cannot read {path}: {why}")]
+    Read { path: PathBuf, why: std::io::Error },
+    #[error("{0}: the file is larger than 1 MiB; check that it is the probe's configuration file")]
     Size(PathBuf),
-    /// The file has an unknown key.
+    /// The file is not valid YAML, or has an unknown key or a value of the wrong type.
     #[error("{path}: {why}")]
     Yaml {
-        /// The file.
         path: PathBuf,
-        /// Line, column, excerpt.
+        /// The parser's message, with line, column and excerpt.
         why: String,
     },
-    /// An invalid value.
     #[error("{0}")]
     Value(String),
 }
@@ -138,7 +128,7 @@ enum Globs {
     Many(Vec<String>),
 }
 
-/// Reads the file, if one is named, and applies the flags over it.
+/// Reads the configuration file, if there is one, and overrides its values with the flags.
 pub fn load(flags: &Flags) -> Result<Options, ConfigError> {
     let file = match &flags.config {
         None => File::default(),
@@ -148,15 +138,15 @@ pub fn load(flags: &Flags) -> Result<Options, ConfigError> {
 }
 
 fn read(path: &Path) -> Result<File, ConfigError> {
-    let cannot = |why| ConfigError::Read { path: path.to_owned(), why };
-    if std::fs::metadata(path).map_err(cannot)?.len() > FILE_BYTES_MAX {
+    let read_error = |why| ConfigError::Read { path: path.to_owned(), why };
+    if std::fs::metadata(path).map_err(read_error)?.len() > FILE_BYTES_MAX {
         return Err(ConfigError::Size(path.to_owned()));
     }
-    let bytes = std::fs::read(path).map_err(cannot)?;
-    // A byte order mark makes it UTF-16.
+    let bytes = std::fs::read(path).map_err(read_error)?;
+    // `decode` switches to UTF-16 if the file begins with that byte order mark.
     let (text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
     if has_errors || text.contains('\0') {
-        return Err(cannot(std::io::Error::other("it is not UTF-8 text; save it as UTF-8")));
+        return Err(read_error(std::io::Error::other("the file is not UTF-8 text; save it as UTF-8")));
     }
     if text.lines().all(|l| l.trim().is_empty() || l.trim_start().starts_with('#')) {
         return Ok(File::default());
@@ -167,19 +157,19 @@ fn read(path: &Path) -> Result<File, ConfigError> {
 fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     let group = flags.peer_group.as_ref().or(file.peer.group.as_ref()).map(|g| group_id(g)).transpose()?;
     let uid = flags.peer_uid.or(file.peer.uid);
-    // Without a rule, the socket accepts the probe's own user.
-    let own = (uid.is_none() && group.is_none()).then(|| nix::unistd::geteuid().as_raw());
+    // If neither a user nor a group is configured, only the probe's own user may connect.
+    let own_uid = (uid.is_none() && group.is_none()).then(|| nix::unistd::geteuid().as_raw());
     let rows_mib = flags.rows_mib.unwrap_or(file.cpu.rows_mib);
     if !(1..=1024).contains(&rows_mib) {
-        return Err(ConfigError::Value(format!("cpu.rows_mib is {rows_mib}; wanted 1 to 1024")));
+        return Err(ConfigError::Value(format!("cpu.rows_mib is {rows_mib}; expected 1 to 1024")));
     }
     let hz = flags.hz.unwrap_or(file.cpu.hz);
     if !(1..=1000).contains(&hz) {
-        return Err(ConfigError::Value(format!("cpu.hz is {hz}; wanted 1 to 1000 samples a second and CPU")));
+        return Err(ConfigError::Value(format!("cpu.hz is {hz}; expected 1 to 1000 samples per second on each CPU")));
     }
-    let of_file = file.cpu.window.as_deref().map(cli::window).transpose();
-    let of_file = of_file.map_err(|why| ConfigError::Value(format!("cpu.window: {why}")))?;
-    let window = flags.window.or(of_file).unwrap_or(WINDOW);
+    let file_window = file.cpu.window.as_deref().map(cli::window).transpose();
+    let file_window = file_window.map_err(|why| ConfigError::Value(format!("cpu.window: {why}")))?;
+    let window = flags.window.or(file_window).unwrap_or(WINDOW);
     let mut files: Vec<(String, String)> = flags.files.clone();
     if files.is_empty() {
         for (name, globs) in file.logs.files {
@@ -191,7 +181,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
         }
     }
     if let Some((name, glob)) = files.iter().find(|(_, g)| !g.starts_with('/')) {
-        return Err(ConfigError::Value(format!("logs.files.{name} is {glob:?}; wanted an absolute path")));
+        return Err(ConfigError::Value(format!("logs.files.{name} is {glob:?}; expected an absolute path")));
     }
     let roots = match &flags.log_root[..] {
         [] => file.logs.roots.unwrap_or_else(|| vec![LOG_ROOT.into()]),
@@ -200,7 +190,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     Ok(Options {
         socket: flags.socket.clone().or(file.socket).unwrap_or_else(|| SOCKET.into()),
         state: flags.state.clone().or(file.state).unwrap_or_else(default_state),
-        peer: PeerPolicy { uid: uid.or(own), group },
+        peer: PeerPolicy { uid: uid.or(own_uid), group },
         cpu: (file.cpu.enabled && !flags.no_cpu).then_some(Cpu {
             hz,
             tables: file.cpu.tables && !flags.no_tables,
@@ -214,7 +204,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
 }
 
 fn default_state() -> PathBuf {
-    // systemd may name several folders, separated by colons; our unit declares one.
+    // systemd separates several directories with colons. The probe's unit declares only one.
     match std::env::var("STATE_DIRECTORY") {
         Ok(dirs) if !dirs.is_empty() => dirs.split(':').next().unwrap_or(STATE).into(),
         _ => STATE.into(),
@@ -228,7 +218,7 @@ fn group_id(name: &str) -> Result<u32, ConfigError> {
     match nix::unistd::Group::from_name(name) {
         Ok(Some(group)) => Ok(group.gid.as_raw()),
         _ => Err(ConfigError::Value(format!(
-            "there is no group {name:?}; make it (groupadd --system {name}) or name another"
+            "group {name:?} does not exist; create it with `groupadd --system {name}`, or specify another group"
         ))),
     }
 }
@@ -239,8 +229,8 @@ mod tests {
     use std::io::Write;
 
     fn with(yaml: &str, flags: Flags) -> Result<Options, ConfigError> {
-        let mut file = tempfile::NamedTempFile::new().expect("a file");
-        file.write_all(yaml.as_bytes()).expect("written");
+        let mut file = tempfile::NamedTempFile::new().expect("create a temporary file");
+        file.write_all(yaml.as_bytes()).expect("write the data");
         load(&Flags { config: Some(file.path().to_owned()), ..flags })
     }
 
@@ -248,12 +238,13 @@ mod tests {
     fn flags_win_over_the_file_and_the_file_over_defaults() {
         let yaml = "socket: /a\nstate: /s\npeer: { uid: 5, group: '0' }\ncpu: { hz: 19, tables: false, window: 5s }\n\
                     logs:\n  roots: [ /r ]\n  files: { syslog: [ /var/log/syslog, /var/log/syslog.1 ], x: /x }\n";
-        let got = with(yaml, Flags { socket: Some("/b".into()), hz: Some(49), ..Flags::default() }).expect("fine");
+        let got = with(yaml, Flags { socket: Some("/b".into()), hz: Some(49), ..Flags::default() })
+            .expect("load the configuration");
         assert_eq!(got.socket, Path::new("/b"));
         assert_eq!(got.state, Path::new("/s"));
         assert_eq!(got.peer, PeerPolicy { uid: Some(5), group: Some(0) });
         assert_eq!(got.cpu, Some(Cpu { hz: 49, tables: false, window: Duration::from_secs(5), ..Cpu::default() }));
-        let logs = got.logs.expect("on");
+        let logs = got.logs.expect("logs should be enabled");
         assert_eq!(logs.roots, [Path::new("/r")]);
         let pair = |n: &str, g: &str| (n.to_owned(), g.to_owned());
         assert_eq!(
@@ -264,23 +255,23 @@ mod tests {
 
     #[test]
     fn an_empty_file_is_the_same_as_none() {
-        let none = load(&Flags::default()).expect("fine");
-        assert_eq!(with("# nothing\n\n", Flags::default()).expect("fine"), none);
+        let none = load(&Flags::default()).expect("load the configuration");
+        assert_eq!(with("# nothing\n\n", Flags::default()).expect("load the configuration"), none);
         assert_eq!(none.socket, Path::new(SOCKET));
         assert_eq!(none.peer.uid, Some(nix::unistd::geteuid().as_raw()));
         assert_eq!(
             none.cpu,
             Some(Cpu { hz: 97, tables: true, window: WINDOW, languages: true, rows_mib: 32, off_cpu: None })
         );
-        assert_eq!(none.logs.expect("on").roots, [Path::new(LOG_ROOT)]);
+        assert_eq!(none.logs.expect("logs should be enabled").roots, [Path::new(LOG_ROOT)]);
     }
 
     #[test]
     fn errors_name_their_position() {
-        let why = |yaml: &str| with(yaml, Flags::default()).expect_err("refused").to_string();
+        let why = |yaml: &str| with(yaml, Flags::default()).expect_err("the input should be rejected").to_string();
         assert!(why("sokcet: /a\n").contains("sokcet"), "{}", why("sokcet: /a\n"));
         assert!(why("cpu: { hertz: 4 }\n").contains("hertz"));
-        assert!(why("cpu: { window: 15 }\n").contains("wanted 1s to 60s"));
+        assert!(why("cpu: { window: 15 }\n").contains("expected 1s to 60s"));
         assert!(why("cpu: { hz: 5000 }\n").contains("1 to 1000"));
         assert!(why("logs: { files: { a: b/c } }\n").contains("logs.files.a"));
         assert!(why("peer: { group: no-such-group-here }\n").contains("groupadd"));
@@ -289,7 +280,8 @@ mod tests {
 
     #[test]
     fn features_can_be_turned_off() {
-        let got = with("cpu: { enabled: false }\n", Flags { no_logs: true, ..Flags::default() }).expect("fine");
+        let got = with("cpu: { enabled: false }\n", Flags { no_logs: true, ..Flags::default() })
+            .expect("load the configuration");
         assert_eq!((got.cpu, got.logs), (None, None));
     }
 }

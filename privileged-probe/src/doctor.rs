@@ -1,8 +1,8 @@
 //! `probe doctor`: checks what the kernel and the user's rights allow, and prints the fix for what is missing.
 //!
-//! The same checks turn features off at startup, so the two never disagree. Started as user 0, it checks groups and
-//! folders as the probe's own user. Limitation: capabilities are those that it was started with, so run it the way the
-//! probe runs.
+//! The same checks explain at startup why profiling is disabled, so the two never disagree. When started as root, the
+//! command checks groups and directories as the probe's own user. It sees only the capabilities that it was started
+//! with, so run it the same way as the probe.
 
 use crate::config::{Logs, Options};
 use crate::privilege;
@@ -14,21 +14,20 @@ use std::fmt::Write;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
-/// Highest `perf_event_paranoid` at which PERFMON is enough.
+/// The highest `perf_event_paranoid` at which CAP_PERFMON is sufficient.
 const PARANOID_MAX: i32 = 2;
 
-/// One row.
+/// The result of one check, shown as one row of the table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CheckResult {
-    /// The name of the check.
+    /// The name of the check, which identifies the row in the JSON output.
     pub check: &'static str,
     /// The observed value.
     pub found: String,
     /// The required value.
     pub needed: &'static str,
-    /// How to meet the requirement; empty when it is met.
+    /// How to meet the requirement. Empty if it is met.
     pub fix: String,
-    /// Whether the requirement is met.
     pub ok: bool,
 }
 
@@ -42,15 +41,15 @@ fn text(path: &str) -> Option<String> {
     std::fs::read_to_string(path).ok().map(|t| t.trim().to_owned())
 }
 
-/// Says how to lower `kernel.perf_event_paranoid`, which a pod cannot do itself.
+/// Returns instructions for lowering `kernel.perf_event_paranoid`, which a pod cannot do itself.
 pub(crate) fn paranoid_fix() -> &'static str {
     match std::env::var_os("KUBERNETES_SERVICE_HOST") {
-        Some(_) => "set the chart's value collector.perfEventParanoid to 2, or lower the setting on the node",
+        Some(_) => "set the Helm value collector.perfEventParanoid to 2, or lower the setting on the node",
         None => "sysctl -w kernel.perf_event_paranoid=2",
     }
 }
 
-/// Returns all rows. Started as user 0, the process changes its user on the way, as the probe does.
+/// Runs all checks. If the process runs as root, it switches to another user first, as the probe does.
 pub fn examine(options: &Options) -> Vec<CheckResult> {
     let mut rows = machine();
     rows.extend(capabilities());
@@ -59,19 +58,20 @@ pub fn examine(options: &Options) -> Vec<CheckResult> {
     rows
 }
 
-/// Leaves user 0, so that the checks of folders give the results that the probe gets.
+/// Switches from root to the probe's user, so that the directory checks see the probe's permissions.
 fn user(options: &Options) -> CheckResult {
-    const NEEDED: &str = "not 0, or SETUID and SETGID to leave it";
+    const NEEDED: &str = "a non-root user, or root with SETUID and SETGID";
     if !geteuid().is_root() {
         return CheckResult::new("user", true, geteuid().to_string(), NEEDED, "");
     }
-    // An administrator's shell is not how an installed service starts: that has a user of its own, which owns its state.
+    // If an administrator runs this next to an installed service, check as the service's user, which owns the state
+    // directory.
     let is_installed = privilege::holds(Capability::CAP_DAC_OVERRIDE) && is_socket(&options.socket);
-    let owner = std::fs::metadata(&options.state).map(|folder| folder.uid()).ok();
+    let owner = std::fs::metadata(&options.state).map(|metadata| metadata.uid()).ok();
     let uid = owner.filter(|uid| is_installed && *uid != 0).unwrap_or(privilege::PROBE_UID);
     let has_changed = privilege::leave_root(uid).is_ok();
-    let found = if has_changed { format!("0, then {uid}") } else { "0".to_owned() };
-    let fix = "start it under a user of its own, or add SETUID, SETGID and SETPCAP";
+    let found = if has_changed { format!("0, switched to {uid}") } else { "0".to_owned() };
+    let fix = "run the probe as a non-root user, or add the capabilities SETUID, SETGID and SETPCAP";
     CheckResult::new("user", has_changed, found, NEEDED, fix)
 }
 
@@ -81,18 +81,18 @@ fn is_socket(path: &Path) -> bool {
 
 /// Returns the rows that depend on the user and the groups.
 fn access_rights(options: &Options) -> Vec<CheckResult> {
-    const SOCKET: &str = "from systemd, or a folder this user may write";
+    const SOCKET: &str = "socket activation by systemd, or a writable directory";
     let mut rows = vec![groups()];
     if let Some(logs) = &options.logs {
-        rows.extend(log_folders(logs));
+        rows.extend(log_roots(logs));
     }
-    rows.push(folder("state folder", &options.state, "a folder this user may write"));
+    rows.push(writable_dir("state folder", &options.state, "a writable directory"));
     rows.push(match std::env::var_os("LISTEN_FDS") {
-        Some(_) => CheckResult::new("socket", true, "from systemd", SOCKET, ""),
+        Some(_) => CheckResult::new("socket", true, "passed by systemd", SOCKET, ""),
         None if is_socket(&options.socket) => {
             CheckResult::new("socket", true, options.socket.display().to_string(), SOCKET, "")
         }
-        None => folder("socket", options.socket.parent().unwrap_or(Path::new("/")), SOCKET),
+        None => writable_dir("socket", options.socket.parent().unwrap_or(Path::new("/")), SOCKET),
     });
     rows
 }
@@ -108,46 +108,46 @@ fn machine() -> Vec<CheckResult> {
             "kernel",
             version(&release).is_some_and(|v| v >= KERNEL_MIN),
             match version(&release) {
-                Some(found) if found >= KERNEL_NAMES => format!("{release}: whole stacks, with kernel names"),
-                Some(found) if found >= KERNEL_MIN => format!("{release}: whole stacks; kernel names need 5.13"),
+                Some(found) if found >= KERNEL_NAMES => format!("{release}: full stacks with kernel symbols"),
+                Some(found) if found >= KERNEL_MIN => format!("{release}: full stacks; kernel symbols require 5.13"),
                 _ => release,
             },
             "5.8 or newer",
-            "boot a newer kernel; log files work on this one",
+            "upgrade the kernel to enable profiling; log files can be read without it",
         ),
         CheckResult::new(
             "cpu architecture",
             cfg!(target_arch = "x86_64"),
             std::env::consts::ARCH,
             "x86_64 for profiles",
-            "none; log files work on this one",
+            "use an x86_64 machine for profiling; log files can be read on any architecture",
         ),
         CheckResult::new(
             "kernel type information (BTF)",
             btf,
-            if btf { "/sys/kernel/btf/vmlinux" } else { "no /sys/kernel/btf/vmlinux" },
+            if btf { "/sys/kernel/btf/vmlinux" } else { "not found" },
             "/sys/kernel/btf/vmlinux",
-            "boot a kernel built with CONFIG_DEBUG_INFO_BTF=y (every distribution's is)",
+            "boot a kernel built with CONFIG_DEBUG_INFO_BTF=y (the default in most distributions)",
         ),
         CheckResult::new(
             "perf_event_paranoid",
             level.is_some_and(|l| l <= PARANOID_MAX),
-            paranoid.unwrap_or_else(|| "no perf events in this kernel".into()),
+            paranoid.unwrap_or_else(|| "the kernel does not support perf events".into()),
             "2 or lower",
             paranoid_fix(),
         ),
         CheckResult::new(
             "processes",
             true,
-            if pid_namespace().is_some() { "those of this PID namespace" } else { "all of the machine" },
-            "the node's PID namespace (hostPID in a pod) for all its profiles",
+            if pid_namespace().is_some() { "only this PID namespace" } else { "all processes on this machine" },
+            "the node's PID namespace (hostPID in a pod) to profile all processes",
             "",
         ),
         CheckResult::new(
             "seccomp",
             actions.split(' ').any(|a| a == "errno"),
-            if actions.is_empty() { "no filters in this kernel".into() } else { actions },
-            "filters with errno",
+            if actions.is_empty() { "the kernel does not support seccomp filters".into() } else { actions },
+            "filters with the errno action",
             "boot a kernel built with CONFIG_SECCOMP_FILTER=y",
         ),
     ]
@@ -159,15 +159,16 @@ fn version(release: &str) -> Option<(u32, u32)> {
 }
 
 fn capabilities() -> Vec<CheckResult> {
-    const HOW: &str = "systemd: AmbientCapabilities=CAP_BPF CAP_PERFMON CAP_SYS_PTRACE; shell: setpriv --inh-caps and --ambient-caps \
-                       +bpf,+perfmon,+sys_ptrace; container: add BPF PERFMON SYS_PTRACE SETUID SETGID SETPCAP";
+    const HOW: &str = "with systemd, set AmbientCapabilities=CAP_BPF CAP_PERFMON CAP_SYS_PTRACE; in a shell, use \
+        setpriv with --inh-caps and --ambient-caps +bpf,+perfmon,+sys_ptrace; in a container, add BPF, PERFMON, \
+        SYS_PTRACE, SETUID, SETGID and SETPCAP";
     let row = |name, capability: Capability, needed| {
         let held = caps::has_cap(None, CapSet::Permitted, capability).unwrap_or(false);
-        CheckResult::new(name, held, if held { "held" } else { "not held" }, needed, HOW)
+        CheckResult::new(name, held, if held { "permitted" } else { "not permitted" }, needed, HOW)
     };
     vec![
-        row("capability BPF", Capability::CAP_BPF, "to load programs; dropped after the start"),
-        row("capability PERFMON", Capability::CAP_PERFMON, "to sample all processes; dropped after the start"),
+        row("capability BPF", Capability::CAP_BPF, "to load BPF programs; dropped after startup"),
+        row("capability PERFMON", Capability::CAP_PERFMON, "to sample all processes; dropped after startup"),
         row("capability SYS_PTRACE", Capability::CAP_SYS_PTRACE, "to open executables of other users"),
     ]
 }
@@ -184,20 +185,27 @@ fn groups() -> CheckResult {
         "groups",
         ok,
         found,
-        "0 (and adm) to read log files",
-        "setpriv --groups 0,adm; systemd: SupplementaryGroups=root adm",
+        "group 0 or adm, to read log files",
+        "in a shell, use setpriv --groups 0,adm; with systemd, set SupplementaryGroups=root adm",
     )
 }
 
-fn log_folders(logs: &Logs) -> Vec<CheckResult> {
-    logs.roots.iter().map(|root| log_folder(root)).collect()
+fn log_roots(logs: &Logs) -> Vec<CheckResult> {
+    logs.roots.iter().map(|root| log_root_check(root)).collect()
 }
 
-fn log_folder(root: &Path) -> CheckResult {
-    const NEEDED: &str = "a folder this user may read";
-    // Optional: a machine without pods has none, and one that comes later is found.
+fn log_root_check(root: &Path) -> CheckResult {
+    const NEEDED: &str = "a readable directory";
+    // The default root is optional: a machine without pods does not have it, and the probe finds it if it appears
+    // later.
     if root == Path::new(crate::config::LOG_ROOT) && !root.exists() {
-        return CheckResult::new("log folder", true, format!("no {} (no pods here)", root.display()), NEEDED, "");
+        return CheckResult::new(
+            "log folder",
+            true,
+            format!("{} does not exist (no pods)", root.display()),
+            NEEDED,
+            "",
+        );
     }
     let readable = access(root, AccessFlags::R_OK | AccessFlags::X_OK);
     let found = match readable {
@@ -209,32 +217,32 @@ fn log_folder(root: &Path) -> CheckResult {
         readable.is_ok(),
         found,
         NEEDED,
-        "give the probe group 0, or name another folder with --log-root",
+        "add the probe's user to group 0, or specify another directory with --log-root",
     )
 }
 
-/// A folder that exists and is writable, or whose nearest existing ancestor is.
-fn folder(check: &'static str, path: &Path, needed: &'static str) -> CheckResult {
-    let there = path.ancestors().find(|p| p.exists()).unwrap_or(Path::new("/"));
-    let ok = access(there, AccessFlags::W_OK | AccessFlags::X_OK).is_ok();
-    let found = match (ok, there == path) {
+/// Checks that `path` is writable or, if it does not exist, that its nearest existing ancestor is.
+fn writable_dir(check: &'static str, path: &Path, needed: &'static str) -> CheckResult {
+    let existing = path.ancestors().find(|p| p.exists()).unwrap_or(Path::new("/"));
+    let ok = access(existing, AccessFlags::W_OK | AccessFlags::X_OK).is_ok();
+    let found = match (ok, existing == path) {
         (true, true) => path.display().to_string(),
-        (true, false) => format!("{} (will be made)", path.display()),
-        (false, _) => format!("{}: not writable", there.display()),
+        (true, false) => format!("{} (will be created)", path.display()),
+        (false, _) => format!("{}: not writable", existing.display()),
     };
     let fix = format!("install -d -m 0755 -o {} {}", geteuid(), path.display());
     CheckResult::new(check, ok, found, needed, &fix)
 }
 
-/// Why CPU profiles cannot work here: the rows that report it, with their fixes; empty if they can.
+/// Returns the failed checks that prevent CPU profiling, with their fixes, or an empty string if there are none.
 pub fn cpu_profiling_blockers() -> String {
     const FOR_CPU: [&str; 5] =
         ["kernel", "kernel type information (BTF)", "perf_event_paranoid", "capability BPF", "capability PERFMON"];
     let rows = machine().into_iter().chain(capabilities()).filter(|c| !c.ok && FOR_CPU.contains(&c.check));
-    rows.map(|c| format!("{}: {} (needed: {}): {}", c.check, c.found, c.needed, c.fix)).collect::<Vec<_>>().join("; ")
+    rows.map(|c| format!("{}: {} (required: {}): {}", c.check, c.found, c.needed, c.fix)).collect::<Vec<_>>().join("; ")
 }
 
-/// The table for users.
+/// Formats the results as a table.
 pub fn table(rows: &[CheckResult]) -> String {
     let mut out = String::new();
     let width = |f: fn(&CheckResult) -> usize| rows.iter().map(f).max().unwrap_or(0).min(48);
@@ -254,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kernel_releases_are_read_as_numbers() {
+    fn kernel_releases_are_parsed_as_major_and_minor_version() {
         assert_eq!(version("6.1.0-18-amd64"), Some((6, 1)));
         assert_eq!(version("5.17"), Some((5, 17)));
         assert_eq!(version("linux"), None);
@@ -268,7 +276,7 @@ mod tests {
             log_root: vec!["/nowhere".into()],
             ..Default::default()
         })
-        .expect("fine");
+        .expect("load the configuration");
         let rows = [machine(), capabilities(), access_rights(&options)].concat();
         let names: Vec<_> = rows.iter().map(|c| c.check).collect();
         for want in

@@ -1,7 +1,9 @@
-//! Decompression of rotated log files. [`serve`] runs in a sandboxed process that holds one file and one pipe ([`crate::parser_sandbox`]).
+//! Decompresses rotated log files. [`serve`] runs in a sandboxed process that has only the file and one pipe open
+//! ([`crate::parser_sandbox`]).
 //!
-//! Offsets count decompressed bytes behind the file's leading NUL bytes, as for a plain file, so that both forms have the same positions.
-//! A file that is cut or corrupt gives the bytes before the damage. At most [`CONTENT_BYTES_MAX`] are decompressed.
+//! Offsets count decompressed bytes after any leading NUL bytes, as they do for a plain file, so both forms of a file
+//! have the same positions. A truncated or corrupt file yields the bytes before the damage. At most
+//! [`CONTENT_BYTES_MAX`] bytes are decompressed.
 
 use crate::pod_log::identity::{HEAD_BYTES, TAIL_BYTES, Tail, leading_nuls};
 use flate2::read::MultiGzDecoder;
@@ -12,37 +14,37 @@ use std::os::unix::fs::FileExt;
 
 /// Content beyond this size counts as damaged.
 const CONTENT_BYTES_MAX: u64 = 16 << 30;
-/// Offsets of one [`Request::Survey`].
+/// The maximum number of offsets in one [`Request::Survey`].
 pub(crate) const OFFSETS_MAX: usize = 128;
-/// Longest answer to [`Request::Head`] and [`Request::Survey`].
-pub(crate) const ANSWER_BYTES_MAX: usize = 8 << 10;
+/// The maximum size of a reply to [`Request::Head`] or [`Request::Survey`].
+pub(crate) const REPLY_BYTES_MAX: usize = 8 << 10;
 const BLOCK_BYTES: usize = 64 << 10;
-/// Last byte of those answers: a process that was killed has not written it.
+/// The last byte of a reply to [`Request::Head`] or [`Request::Survey`]. It is missing if the process was killed.
 pub(crate) const COMPLETE: u8 = 0xff;
 
-/// What to do with a file.
+/// A request about a compressed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// The first [`HEAD_BYTES`].
+    /// Returns the first [`HEAD_BYTES`] of the content.
     Head,
-    /// A [`Survey`] with tails at these offsets.
+    /// Returns a [`Survey`] with the tail hashes at these offsets.
     Survey(Vec<u64>),
-    /// The content from this offset on.
+    /// Returns the content from this offset on.
     Read(u64),
 }
 
-/// Starts [`serve`] where a hostile file can do no harm.
+/// Runs [`serve`] in isolation, so that a malicious file can do no harm.
 pub trait Sandbox: Send + Sync {
-    /// Returns the reading end of a pipe, non-blocking, into which the answer is written.
+    /// Returns the non-blocking read end of the pipe to which the reply is written.
     fn gunzip(&self, file: &File, request: &Request) -> io::Result<File>;
 }
 
-/// What distinguishes a file's content from another.
+/// The size and hashes that identify a file's content.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Survey {
     pub(crate) size: u64,
     pub(crate) is_damaged: bool,
-    /// Hash of the [`Tail`] at `size` and at each requested offset below it.
+    /// The hash of the [`Tail`] at `size` and at each requested offset below it.
     pub(crate) tails: BTreeMap<u64, u64>,
 }
 
@@ -87,10 +89,10 @@ impl Survey {
     }
 }
 
-/// Answers one request. Errors: writing to `out` failed.
+/// Handles one request. Fails only if writing to `out` fails.
 pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result<()> {
     let mut blocks = Blocks::new(file);
-    let mut answer = match request {
+    let mut reply = match request {
         Request::Head => {
             let mut head = Vec::new();
             while head.len() < HEAD_BYTES
@@ -111,8 +113,8 @@ pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result
             return Ok(());
         }
     };
-    answer.push(COMPLETE);
-    out.write_all(&answer)
+    reply.push(COMPLETE);
+    out.write_all(&reply)
 }
 
 fn survey(mut blocks: Blocks<'_>, offsets: &[u64]) -> Survey {
@@ -120,9 +122,9 @@ fn survey(mut blocks: Blocks<'_>, offsets: &[u64]) -> Survey {
     while let Some(block) = blocks.next() {
         let range = size..size + block.len() as u64;
         for offset in offsets.iter().filter(|offset| range.contains(offset)) {
-            let mut there = tail.clone();
-            there.extend(&block[..(offset - size) as usize]);
-            tails.insert(*offset, there.hash());
+            let mut tail_at_offset = tail.clone();
+            tail_at_offset.extend(&block[..(offset - size) as usize]);
+            tails.insert(*offset, tail_at_offset.hash());
         }
         tail.extend(block);
         size = range.end;
@@ -131,7 +133,7 @@ fn survey(mut blocks: Blocks<'_>, offsets: &[u64]) -> Survey {
     Survey { size, is_damaged: blocks.is_damaged, tails }
 }
 
-/// The content of a file, in blocks that are the same at every reading.
+/// Yields the content of a file in blocks. The block boundaries are the same every time the file is read.
 struct Blocks<'a> {
     decoder: MultiGzDecoder<Positioned<'a>>,
     block: Vec<u8>,
@@ -161,7 +163,7 @@ impl Blocks<'_> {
         self.is_damaged |= self.decompressed >= CONTENT_BYTES_MAX;
         let mut len = 0;
         while len < BLOCK_BYTES && !self.is_damaged {
-            // In small steps: the output of the step that meets corrupt data is lost.
+            // Read in small steps, because the output of the step that hits corrupt data is lost.
             match self.decoder.read(&mut self.block[len..BLOCK_BYTES.min(len + 4 * TAIL_BYTES)]) {
                 Ok(0) => break,
                 Ok(read) => len += read,
@@ -174,7 +176,7 @@ impl Blocks<'_> {
     }
 }
 
-/// Reads with `pread`, the only way that the sandbox allows.
+/// Reads with `pread`, because the sandbox does not allow `read`.
 struct Positioned<'a> {
     file: &'a File,
     offset: u64,

@@ -1,8 +1,10 @@
-//! The probe: the privileged process that samples stacks and reads log files, and parses no untrusted file itself.
+//! The probe is the privileged process that samples stacks and reads log files. It does not parse untrusted files
+//! itself.
 //!
-//! [`profiler`] and [`pod_log`] collect, [`outbox`] buffers, [`serve`] sends to the gateway. It uses threads and `poll`, no runtime. It
-//! drops capabilities ([`privilege`]) and installs a filter ([`seccomp`]) before it reads untrusted bytes.
-//! The types to know are [`config::Options`], [`outbox::Outbox`] and [`parser_sandbox::ParserSandbox`].
+//! [`profiler`] and [`pod_log`] collect data, [`outbox`] buffers it, and [`serve`] sends it to the gateway. The probe
+//! uses threads and `poll` instead of an async runtime. It drops capabilities ([`privilege`]) and installs a seccomp
+//! filter ([`seccomp`]) before it reads untrusted bytes. The main types are [`config::Options`], [`outbox::Outbox`] and
+//! [`parser_sandbox::ParserSandbox`].
 
 pub mod cli;
 pub mod config;

@@ -1,8 +1,9 @@
-//! Start and shutdown of the probe: change user, load BPF, open, drop capabilities, verify, install seccomp, serve.
+//! Starts and stops the probe. At startup it changes user, loads the BPF programs, opens the log directories, drops
+//! capabilities, verifies the drop and installs the seccomp filter.
 //!
-//! Invariant: steps that need a capability or a new thread come before the filter, steps that read untrusted bytes after it. The main
-//! thread then watches signals, CPUs and the other threads. Limitation: CPUs that come later cannot be sampled by a process that gave
-//! up PERFMON; it exits with 75 and is started again.
+//! Steps that need a capability or a new thread must come before the filter, and steps that read untrusted bytes after
+//! it. The main thread then watches signals, CPUs and the other threads. Without CAP_PERFMON the probe cannot sample a
+//! CPU that comes online later, so it exits with code 75 to be restarted.
 
 use crate::cli::LogFormat;
 use crate::config::Options;
@@ -26,32 +27,28 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use thiserror::Error;
 
-/// Threads have this long to end after SIGTERM; positions are written well within it.
-const END_WITHIN: Duration = Duration::from_secs(4);
-/// How often the list of CPUs is polled, milliseconds.
-const WATCH_EVERY_MS: u16 = 1000;
-/// The kernel's list of online CPUs.
+/// How long threads have to exit after SIGTERM. Saving the positions takes much less time.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
+/// The interval at which the list of online CPUs is checked.
+const WATCH_INTERVAL_MS: u16 = 1000;
 const CPUS_ONLINE: &str = "/sys/devices/system/cpu/online";
 
-/// Why the probe ended, as an exit code and a sentence.
+/// The error that makes the probe exit.
 #[derive(Debug, Error)]
 pub enum ExitReason {
-    /// 1.
     #[error("{0}")]
     Failed(String),
-    /// 69.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// 75: the probe should be restarted.
-    #[error("{0}; start the probe again (systemd: Restart=always does)")]
+    /// The probe has to be restarted.
+    #[error("{0}; restart the probe (systemd does this with Restart=always)")]
     Restart(String),
-    /// 77.
     #[error(transparent)]
     Privilege(#[from] PrivilegeError),
 }
 
 impl ExitReason {
-    /// The exit code: 1, 69, 75 or 77.
+    /// Returns the process exit code.
     pub fn code(&self) -> u8 {
         match self {
             ExitReason::Failed(_) => 1,
@@ -66,10 +63,10 @@ fn failed<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> ExitRea
     move |e| ExitReason::Failed(format!("{what}: {e}"))
 }
 
-/// Runs until SIGTERM or SIGINT (exit 0 within 5 s) or until something ends it.
+/// Runs the probe until it fails or receives SIGTERM or SIGINT. After a signal it exits with code 0 within 5 s.
 pub fn run(options: &Options, format: LogFormat) -> ExitCode {
     log(format);
-    // A thread that panics would leave a probe that samples or reads nothing and looks alive.
+    // Abort on panic. Otherwise the probe would look alive while one of its threads is no longer sampling or reading.
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         print(info);
@@ -96,9 +93,9 @@ fn log(format: LogFormat) {
 
 fn start(options: &Options) -> Result<(), ExitReason> {
     privilege::become_probe_user()?;
-    // Before there is a thread, a socket or a BPF program, so that the sandbox inherits none of them.
-    let sandbox = Arc::new(ParserSandbox::start().map_err(failed("starting the parser sandbox"))?);
-    let signals = signals().map_err(failed("taking signals"))?;
+    // Start the sandbox first, so that it inherits no thread, socket or BPF program.
+    let sandbox = Arc::new(ParserSandbox::start().map_err(failed("failed to start the parser sandbox"))?);
+    let signals = signals().map_err(failed("failed to set up signal handling"))?;
     let cpus = online_cpus();
     let mut features = Vec::new();
     let probe_socket = ListeningSocket::open(&options.socket, &options.peer)?;
@@ -109,10 +106,10 @@ fn start(options: &Options) -> Result<(), ExitReason> {
     let mut proofs = privilege::prove_drop();
     privilege::require_refused(&proofs)?;
 
-    let outbox = Outbox::new().map_err(failed("making the outbox"))?;
-    let hello = hello(options, features).map_err(failed("describing this machine"))?;
+    let outbox = Outbox::new().map_err(failed("failed to create the outbox"))?;
+    let hello = hello(options, features).map_err(failed("failed to generate the probe's start ID"))?;
     for f in hello.features.iter().filter(|f| !f.on) {
-        tracing::warn!("{} is off: {}", f.name, f.reason);
+        tracing::warn!("{} is disabled: {}", f.name, f.reason);
     }
     let serve = SocketServer { listener: probe_socket.listener, rule: options.peer, hello, limits: Limits::default() };
     let mut supervisor = Threads::new(&outbox);
@@ -133,22 +130,22 @@ fn start(options: &Options) -> Result<(), ExitReason> {
     }
 
     let systemd = systemd();
-    seccomp::apply().map_err(|why| PrivilegeError::Step { step: "locking in", why })?;
+    seccomp::apply().map_err(|why| PrivilegeError::Step { step: "failed to install the seccomp filter", why })?;
     proofs.extend(privilege::prove_filter());
     privilege::require_refused(&proofs)?;
     publish(&outbox, &proofs);
-    // A datagram that gets lost shows as a start that systemd times out.
+    // If the notification is lost, systemd reports a startup timeout.
     let _ = systemd.map(|s| s.send(b"READY=1"));
-    tracing::info!(socket = %options.socket.display(), proofs = proofs.len(), "ready: privileges dropped and proven");
+    tracing::info!(socket = %options.socket.display(), proofs = proofs.len(), "ready: privileges dropped and verified");
 
-    let watched = supervise(&signals, cpus.as_deref(), &supervisor, &sandbox);
+    let outcome = supervise(&signals, cpus.as_deref(), &supervisor, &sandbox);
     outbox.stop();
     supervisor.end();
     if let Some(path) = probe_socket.made {
-        // The folder may no longer be writable; a leftover socket is replaced at the next start.
+        // The directory may no longer be writable. A stale socket is replaced at the next start.
         let _ = std::fs::remove_file(path);
     }
-    watched
+    outcome
 }
 
 fn signals() -> nix::Result<SignalFd> {
@@ -164,17 +161,17 @@ fn online_cpus() -> Option<String> {
     std::fs::read_to_string(CPUS_ONLINE).ok()
 }
 
-/// Loads and attaches while that is allowed; gives the reason if it cannot be.
+/// Loads and attaches the profiler, which needs the startup capabilities. A failure is recorded in `features`.
 fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut Vec<Feature>) -> Option<Profiler> {
     let loaded = match &options.cpu {
         Some(cpu) => {
-            // The doctor's findings explain the failure better than the kernel's error.
+            // The checks of `probe doctor` explain the failure better than the kernel's error code.
             Profiler::load(cpu, sandbox).map_err(|off| match doctor::cpu_profiling_blockers() {
                 why if why.is_empty() => off.to_string(),
                 why => why,
             })
         }
-        None => Err("switched off by configuration".into()),
+        None => Err("turned off in the configuration".into()),
     };
     match loaded {
         Ok(profiler) => {
@@ -188,16 +185,16 @@ fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut 
     }
 }
 
-/// Opens log roots while that is allowed; gives the reason if there is nothing to read.
+/// Opens the log directories before privileges are dropped. If there is nothing to read, `features` records the reason.
 fn open_logs(
     options: &Options,
     sandbox: Arc<ParserSandbox>,
     features: &mut Vec<Feature>,
 ) -> Option<pod_log::LogTailer> {
     let opened = match &options.logs {
-        None => Err("switched off by configuration".into()),
+        None => Err("turned off in the configuration".into()),
         Some(logs) => {
-            // The default root is for nodes with pods; a machine without them needs no warning.
+            // A missing default root only means that the machine has no pods, which needs no warning.
             let requested = |root: &&PathBuf| root.as_os_str() != pod_log::PODS_ROOT || root.is_dir();
             let roots = logs.roots.iter().filter(requested).cloned().collect();
             let wanted = pod_log::Options { roots, files: logs.files.clone(), state: options.state.clone() };
@@ -232,7 +229,7 @@ fn publish(outbox: &Outbox, proofs: &[DropCheck]) {
     });
 }
 
-/// The threads, and a channel that closes when the last of them has ended.
+/// The worker threads. The channel closes when the last of them has exited.
 struct Threads {
     outbox: Outbox,
     send: Option<mpsc::Sender<(&'static str, Result<(), String>)>>,
@@ -251,26 +248,26 @@ impl Threads {
     {
         let (outbox, send) = (self.outbox.clone(), self.send.clone());
         let run = move || {
-            let how = work(&outbox);
+            let result = work(&outbox);
             if let Some(send) = send {
-                // The receiver is gone only when the process ends.
-                let _ = send.send((name, how));
+                // The receiver is dropped only when the process exits.
+                let _ = send.send((name, result));
             }
         };
-        std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(failed("starting a thread"))
+        std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(failed("failed to start a thread"))
     }
 
-    /// Waits until every thread has ended, or for [`END_WITHIN`].
+    /// Waits until every thread has exited, for at most [`SHUTDOWN_TIMEOUT`].
     fn end(mut self) {
         self.send = None;
-        let last = std::time::Instant::now() + END_WITHIN;
+        let deadline = std::time::Instant::now() + SHUTDOWN_TIMEOUT;
         loop {
-            match self.ended.recv_timeout(last.saturating_duration_since(std::time::Instant::now())) {
-                Ok((name, Err(e))) => tracing::error!("{name} ended with an error: {e}"),
+            match self.ended.recv_timeout(deadline.saturating_duration_since(std::time::Instant::now())) {
+                Ok((name, Err(e))) => tracing::error!("the {name} thread failed: {e}"),
                 Ok((_, Ok(()))) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => return,
                 Err(mpsc::RecvTimeoutError::Timeout) => {
-                    tracing::warn!("some threads did not end within {END_WITHIN:?}; leaving without them");
+                    tracing::warn!("some threads did not stop within {SHUTDOWN_TIMEOUT:?}; exiting anyway");
                     return;
                 }
             }
@@ -278,7 +275,7 @@ impl Threads {
     }
 }
 
-/// The main thread's loop after startup. `Ok`: a termination signal was received.
+/// Runs the main thread's loop after startup. Returns `Ok` when a termination signal is received.
 fn supervise(
     signals: &SignalFd,
     cpus: Option<&str>,
@@ -289,9 +286,9 @@ fn supervise(
         let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         // The sandbox writes nothing to this socket; `poll` always reports a hang-up.
         fds.push(PollFd::new(sandbox.exit_fd(), PollFlags::empty()));
-        match poll(&mut fds, PollTimeout::from(WATCH_EVERY_MS)) {
+        match poll(&mut fds, PollTimeout::from(WATCH_INTERVAL_MS)) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
-            Err(e) => return Err(failed("waiting")(e)),
+            Err(e) => return Err(failed("failed to poll for signals")(e)),
         }
         while let Ok(Some(signal)) = signals.read_signal() {
             // SIGHUP is ignored: the probe does not reload its configuration.
@@ -300,22 +297,23 @@ fn supervise(
                 return Ok(());
             }
         }
-        if let Ok((name, how)) = supervisor.ended.try_recv() {
+        if let Ok((name, result)) = supervisor.ended.try_recv() {
             return Err(ExitReason::Failed(format!(
-                "{name} ended: {}",
-                how.err().unwrap_or_else(|| "without a reason".into())
+                "the {name} thread exited unexpectedly: {}",
+                result.err().unwrap_or_else(|| "no error was reported".into())
             )));
         }
         if cpus.is_some() && online_cpus().as_deref() != cpus {
-            return Err(ExitReason::Restart("the list of CPUs changed".into()));
+            return Err(ExitReason::Restart("the set of online CPUs changed".into()));
         }
         if !sandbox.alive() {
-            return Err(ExitReason::Restart("the parser sandbox is gone".into()));
+            return Err(ExitReason::Restart("the parser sandbox has exited".into()));
         }
     }
 }
 
-/// A socket to systemd, if it started us with `Type=notify`: made before the filter, used after it.
+/// Connects to systemd's notification socket (`Type=notify`). Call it before the seccomp filter, which forbids new
+/// sockets.
 fn systemd() -> Option<UnixDatagram> {
     let path = std::env::var("NOTIFY_SOCKET").ok()?;
     let address = match path.strip_prefix('@') {
@@ -327,5 +325,5 @@ fn systemd() -> Option<UnixDatagram> {
         socket.connect_addr(&a)?;
         Ok(socket)
     });
-    connected.inspect_err(|e| tracing::warn!("systemd cannot be notified when the start is done: {e}")).ok()
+    connected.inspect_err(|e| tracing::warn!("cannot connect to systemd's notification socket: {e}")).ok()
 }

@@ -1,19 +1,17 @@
-//! `probe`: reads the command line and hands over to `probe::lifecycle`.
+//! The `probe` binary, which parses the command line and runs the chosen command.
 
 use clap::Parser;
 use probe::cli::{Cli, Command};
 use probe::{config, doctor, lifecycle, prepare};
 use std::process::ExitCode;
 
-/// Bad configuration.
 const EXIT_CONFIG: u8 = 78;
-/// A privilege is missing.
 const EXIT_PRIVILEGE: u8 = 77;
 
-fn prepare(wanted: &prepare::Prepare) -> ExitCode {
-    match prepare::run(wanted) {
-        Ok(reported) => {
-            print!("{reported}");
+fn prepare(args: &prepare::Prepare) -> ExitCode {
+    match prepare::run(args) {
+        Ok(output) => {
+            print!("{output}");
             ExitCode::SUCCESS
         }
         Err(e) => {
@@ -29,7 +27,7 @@ fn main() -> ExitCode {
         None => (cli.flags, None),
         Some(Command::Run(flags)) => (flags, None),
         Some(Command::Doctor { json, flags }) => (flags, Some(json)),
-        Some(Command::Prepare(wanted)) => return prepare(&wanted),
+        Some(Command::Prepare(args)) => return prepare(&args),
     };
     let options = match config::load(&flags) {
         Ok(options) => options,

@@ -1,8 +1,9 @@
-//! Drops the probe's capabilities and verifies that they are gone.
+//! Drops the probe's capabilities and verifies that they cannot be regained.
 //!
-//! The probe starts under its own uid with ambient capabilities (systemd, `setpriv`), or as user 0 with SETUID, SETGID and SETPCAP
-//! (Kubernetes) and then changes its uid first. BPF and PERFMON leave after the programs are attached; SYS_PTRACE stays. It allows
-//! opening files through `/proc/PID/root`, subject to their modes.
+//! The probe starts either under its own uid with ambient capabilities (systemd, `setpriv`), or as root with SETUID,
+//! SETGID and SETPCAP (Kubernetes), in which case it changes its uid first. BPF and PERFMON are dropped once the
+//! programs are attached. SYS_PTRACE is kept: it allows opening files through `/proc/PID/root`, subject to their
+//! permissions.
 
 use crate::sys;
 use caps::{CapSet, Capability, CapsHashSet};
@@ -12,45 +13,41 @@ use nix::unistd::{Gid, Uid, geteuid, getresuid, setgroups, setresgid, setresuid}
 use std::fs::File;
 use thiserror::Error;
 
-/// User id of the probe where it starts as user 0 and has to pick one (below the range of DynamicUser, above ordinary users').
+/// The uid that the probe switches to when it starts as root. It lies above the range of ordinary users.
 pub const PROBE_UID: u32 = 62_474;
 
-/// Needed until the programs are attached.
+/// The capabilities that are needed until the programs are attached.
 pub const STARTUP_CAPABILITIES: [Capability; 2] = [Capability::CAP_BPF, Capability::CAP_PERFMON];
-/// Needed for as long as the probe looks into `/proc/PID`.
+/// The capabilities that are kept, in order to read `/proc/PID`.
 pub const RUNTIME_CAPABILITIES: [Capability; 1] = [Capability::CAP_SYS_PTRACE];
-/// Needed to start as user 0 and change the user.
-const TO_CHANGE: [Capability; 2] = [Capability::CAP_SETUID, Capability::CAP_SETGID];
+/// The capabilities that are needed to switch from root to another user.
+const SWITCH_USER_CAPABILITIES: [Capability; 2] = [Capability::CAP_SETUID, Capability::CAP_SETGID];
 
-/// Why the probe will not run: exit code 77.
+/// A failure to drop privileges. The probe exits with code 77.
 #[derive(Debug, Error)]
 pub enum PrivilegeError {
-    /// User 0 without the capabilities to change the user.
     #[error(
-        "started as user 0 without {missing}, so it could not become user {PROBE_UID}: start it under a user of its own with ambient \
-         BPF, PERFMON and SYS_PTRACE (systemd: AmbientCapabilities=; shell: setpriv --reuid ... --ambient-caps \
-         +bpf,+perfmon,+sys_ptrace), or add SETUID, SETGID and SETPCAP to the container"
+        "the probe was started as root without {missing} and cannot switch to user {PROBE_UID}; run it as a non-root \
+         user with the ambient capabilities BPF, PERFMON and SYS_PTRACE (systemd: AmbientCapabilities=; shell: \
+         setpriv --reuid ... --ambient-caps +bpf,+perfmon,+sys_ptrace), or add SETUID, SETGID and SETPCAP to the \
+         container"
     )]
     Root {
-        /// Names of the capabilities.
+        /// The names of the missing capabilities.
         missing: String,
     },
-    /// A step failed.
-    #[error("{step}: {why}; the probe does not run with privileges it cannot give up")]
+    #[error("{step}: {why}; refusing to run without dropping privileges")]
     Step {
-        /// What was tried.
+        /// The step that failed, as the beginning of the message.
         step: &'static str,
-        /// The cause.
         why: String,
     },
-    /// After the drop, a forbidden operation was not refused.
-    #[error(
-        "after the drop, {what} was not refused ({answer}); the probe does not run with privileges it cannot give up"
-    )]
+    /// A forbidden operation was not refused after privileges were dropped.
+    #[error("privilege check failed: {what} was not refused ({answer}); refusing to run without dropping privileges")]
     Open {
-        /// What was tried.
+        /// The operation that was attempted.
         what: String,
-        /// The kernel's error.
+        /// The result of the operation.
         answer: String,
     },
 }
@@ -59,14 +56,14 @@ fn step<E: std::fmt::Display>(step: &'static str) -> impl FnOnce(E) -> Privilege
     move |e| PrivilegeError::Step { step, why: e.to_string() }
 }
 
-/// One thing that was tried after the drop.
+/// A forbidden operation that is attempted to verify that privileges were dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DropCheck {
-    /// What was tried.
+    /// The operation, as the status reports it.
     pub what: String,
     /// Whether the kernel refused it.
     pub refused: bool,
-    /// Its answer.
+    /// The result of the operation, for the error message.
     pub answer: String,
 }
 
@@ -78,75 +75,77 @@ impl DropCheck {
             (Ok(()), _) => false,
         };
         let answer = match answer {
-            Ok(()) => "done".to_owned(),
+            Ok(()) => "succeeded".to_owned(),
             Err(e) => e.to_string(),
         };
         DropCheck { what: what.to_owned(), refused, answer }
     }
 }
 
-/// Whether this thread may use a capability now.
+/// Returns whether a capability is in this thread's effective set.
 pub fn holds(capability: Capability) -> bool {
     caps::has_cap(None, CapSet::Effective, capability).unwrap_or(false)
 }
 
-/// The first step: changes from user 0 to an unprivileged user, and drops all capabilities that are not needed.
+/// Switches from root to an unprivileged user, and drops all capabilities that the probe does not need.
 ///
-/// Before any thread exists: capabilities are a thread's, and threads inherit them.
+/// Call it before any other thread exists: capabilities are per thread, and new threads inherit them.
 pub fn become_probe_user() -> Result<(), PrivilegeError> {
-    let permitted = caps::read(None, CapSet::Permitted).map_err(step("reading capabilities"))?;
+    let permitted = caps::read(None, CapSet::Permitted).map_err(step("failed to read capabilities"))?;
     let wanted: CapsHashSet =
         STARTUP_CAPABILITIES.into_iter().chain(RUNTIME_CAPABILITIES).filter(|c| permitted.contains(c)).collect();
-    // Nothing is ever executed again, so nothing has to survive an exec. Without SETPCAP this is left to the parent process.
+    // The probe never calls exec, so it needs no bounding set. Without SETPCAP only the parent process can clear it.
     if permitted.contains(&Capability::CAP_SETPCAP) {
-        caps::raise(None, CapSet::Effective, Capability::CAP_SETPCAP).map_err(step("raising SETPCAP"))?;
+        caps::raise(None, CapSet::Effective, Capability::CAP_SETPCAP).map_err(step("failed to raise SETPCAP"))?;
         for capability in caps::all() {
             if caps::has_cap(None, CapSet::Bounding, capability).unwrap_or(false) {
-                caps::drop(None, CapSet::Bounding, capability).map_err(step("cutting the bounding set"))?;
+                caps::drop(None, CapSet::Bounding, capability)
+                    .map_err(step("failed to clear the capability bounding set"))?;
             }
         }
     }
     if geteuid().is_root() {
         leave_root(PROBE_UID)?;
     }
-    caps::clear(None, CapSet::Ambient).map_err(step("clearing ambient capabilities"))?;
+    caps::clear(None, CapSet::Ambient).map_err(step("failed to clear ambient capabilities"))?;
     set_capabilities(&wanted)?;
-    prctl::set_no_new_privs().map_err(step("setting no_new_privs"))?;
-    // No core file with other processes' stacks in it, and no debugger under the same uid.
-    prctl::set_dumpable(false).map_err(step("closing the process to debuggers"))
+    prctl::set_no_new_privs().map_err(step("failed to set no_new_privs"))?;
+    // Prevent core dumps, which would contain other processes' stacks, and debuggers that run under the same uid.
+    prctl::set_dumpable(false).map_err(step("failed to make the process non-dumpable"))
 }
 
-/// Changes from user 0 to `uid`, with group 0 as the only group. Capabilities stay permitted, but not effective.
+/// Switches from root to `uid`, with group 0 as the only group. Capabilities stay permitted but not effective.
 pub(crate) fn leave_root(uid: u32) -> Result<(), PrivilegeError> {
-    let permitted = caps::read(None, CapSet::Permitted).map_err(step("reading capabilities"))?;
-    let missing: Vec<String> = TO_CHANGE.iter().filter(|c| !permitted.contains(c)).map(Capability::to_string).collect();
+    let permitted = caps::read(None, CapSet::Permitted).map_err(step("failed to read capabilities"))?;
+    let missing: Vec<String> =
+        SWITCH_USER_CAPABILITIES.iter().filter(|c| !permitted.contains(c)).map(Capability::to_string).collect();
     if !missing.is_empty() {
         return Err(PrivilegeError::Root { missing: missing.join(" and ") });
     }
-    for capability in TO_CHANGE {
-        caps::raise(None, CapSet::Effective, capability).map_err(step("raising SETUID and SETGID"))?;
+    for capability in SWITCH_USER_CAPABILITIES {
+        caps::raise(None, CapSet::Effective, capability).map_err(step("failed to raise SETUID and SETGID"))?;
     }
-    prctl::set_keepcaps(true).map_err(step("keeping capabilities over a change of user"))?;
+    prctl::set_keepcaps(true).map_err(step("failed to enable PR_SET_KEEPCAPS"))?;
     let (group, user) = (Gid::from_raw(0), Uid::from_raw(uid));
-    // Group 0 reads log files that are root's and 0640.
-    setgroups(&[group]).map_err(step("leaving all groups but 0"))?;
-    setresgid(group, group, group).map_err(step("taking group 0"))?;
-    setresuid(user, user, user).map_err(step("taking the probe's user id"))?;
-    prctl::set_keepcaps(false).map_err(step("ending the keeping of capabilities"))
+    // Group 0 can read log files that are owned by root and have mode 0640.
+    setgroups(&[group]).map_err(step("failed to drop supplementary groups"))?;
+    setresgid(group, group, group).map_err(step("failed to switch to group 0"))?;
+    setresuid(user, user, user).map_err(step("failed to switch to the probe's user"))?;
+    prctl::set_keepcaps(false).map_err(step("failed to disable PR_SET_KEEPCAPS"))
 }
 
-/// Holds exactly `wanted`.
+/// Sets the permitted and effective capabilities to exactly `wanted`, and clears the inheritable ones.
 fn set_capabilities(wanted: &CapsHashSet) -> Result<(), PrivilegeError> {
     let none = CapsHashSet::new();
-    caps::set(None, CapSet::Effective, &none).map_err(step("clearing effective capabilities"))?;
-    caps::set(None, CapSet::Inheritable, &none).map_err(step("clearing inheritable capabilities"))?;
-    caps::set(None, CapSet::Permitted, wanted).map_err(step("reducing permitted capabilities"))?;
-    caps::set(None, CapSet::Effective, wanted).map_err(step("reducing effective capabilities"))
+    caps::set(None, CapSet::Effective, &none).map_err(step("failed to clear effective capabilities"))?;
+    caps::set(None, CapSet::Inheritable, &none).map_err(step("failed to clear inheritable capabilities"))?;
+    caps::set(None, CapSet::Permitted, wanted).map_err(step("failed to reduce permitted capabilities"))?;
+    caps::set(None, CapSet::Effective, wanted).map_err(step("failed to reduce effective capabilities"))
 }
 
 /// Drops BPF and PERFMON. Call after everything is loaded and attached, and before any thread exists.
 pub fn drop_startup_capabilities() -> Result<(), PrivilegeError> {
-    let permitted = caps::read(None, CapSet::Permitted).map_err(step("reading capabilities"))?;
+    let permitted = caps::read(None, CapSet::Permitted).map_err(step("failed to read capabilities"))?;
     set_capabilities(&RUNTIME_CAPABILITIES.into_iter().filter(|c| permitted.contains(c)).collect())
 }
 
@@ -156,7 +155,7 @@ pub fn prove_drop() -> Vec<DropCheck> {
         .into_iter()
         .map(|c| {
             let refused = caps::raise(None, CapSet::Effective, c).is_err() && !holds(c);
-            let answer = if refused { "EPERM" } else { "done" }.to_owned();
+            let answer = if refused { "EPERM" } else { "succeeded" }.to_owned();
             DropCheck { what: format!("raising {c}"), refused, answer }
         })
         .collect();
@@ -164,9 +163,9 @@ pub fn prove_drop() -> Vec<DropCheck> {
     let root =
         |r: nix::Result<nix::unistd::ResUid>| r.map(|r| [r.real, r.effective, r.saved].iter().any(|u| u.is_root()));
     let is_root = root(getresuid()).unwrap_or(true);
-    let answer = if is_root { "it is" } else { "no" }.to_owned();
+    let answer = if is_root { "a user ID is 0" } else { "no user ID is 0" }.to_owned();
     proofs.push(DropCheck { what: "being user 0".into(), refused: !is_root, answer });
-    // Where pid 1 is this process (a pid namespace of our own), its memory is ours to read.
+    // In its own PID namespace the probe may be process 1, and it can always read its own memory.
     if std::process::id() != 1 {
         for path in ["/proc/1/mem", "/proc/1/root/etc/shadow"] {
             let answer = File::open(path).map(|_| ()).map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)));
@@ -176,7 +175,7 @@ pub fn prove_drop() -> Vec<DropCheck> {
     proofs
 }
 
-/// Tries what the filter must refuse, whatever the privileges.
+/// Tries operations that the seccomp filter must refuse regardless of capabilities.
 pub fn prove_filter() -> Vec<DropCheck> {
     vec![
         DropCheck::of("execve", sys::try_exec(), Some(Errno::EPERM)),
@@ -205,19 +204,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_counts_as_refused_only_with_the_error_that_reports_it() {
+    fn a_call_counts_as_refused_only_with_the_expected_errno() {
         assert!(DropCheck::of("x", Err(Errno::EPERM), Some(Errno::EPERM)).refused);
-        assert!(!DropCheck::of("x", Err(Errno::ENOENT), Some(Errno::EPERM)).refused, "exec of nothing proves nothing");
+        assert!(
+            !DropCheck::of("x", Err(Errno::ENOENT), Some(Errno::EPERM)).refused,
+            "ENOENT must not count as a refusal"
+        );
         assert!(DropCheck::of("x", Err(Errno::EACCES), None).refused);
         assert!(!DropCheck::of("x", Ok(()), None).refused);
     }
 
     #[test]
     fn one_operation_that_is_not_refused_fails_the_start_and_is_named() {
-        let shut = DropCheck { what: "a".into(), refused: true, answer: "EPERM".into() };
-        let open = DropCheck { what: "raising CAP_BPF".into(), refused: false, answer: "done".into() };
-        assert!(require_refused(std::slice::from_ref(&shut)).is_ok());
-        let why = require_refused(&[shut, open]).expect_err("not refused").to_string();
-        assert!(why.contains("raising CAP_BPF was not refused (done)"), "{why}");
+        let refused_check = DropCheck { what: "a".into(), refused: true, answer: "EPERM".into() };
+        let open = DropCheck { what: "raising CAP_BPF".into(), refused: false, answer: "succeeded".into() };
+        assert!(require_refused(std::slice::from_ref(&refused_check)).is_ok());
+        let why = require_refused(&[refused_check, open]).expect_err("the check should fail").to_string();
+        assert!(why.contains("raising CAP_BPF was not refused (succeeded)"), "{why}");
     }
 }

@@ -1,20 +1,20 @@
 //! The probe's privileges and resource use, as `/proc/self/status` reports them.
 //!
-//! That file shows the main thread; the others inherit its sets because they start after the drop.
+//! That file describes the main thread. The other threads start after the drop, so they inherit its capabilities.
 
 use ipc::{CapabilitySets, Status};
 use nix::time::{ClockId, clock_gettime};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Page size of every machine we build for.
+/// The page size of all supported targets.
 const PAGE_BYTES: u64 = 4096;
 
-/// Nanoseconds since 1970.
+/// Returns the current time in Unix nanoseconds.
 pub(crate) fn unix_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Brings the fields about the process up to date. What cannot be read keeps its last value.
+/// Updates the fields that describe the process. A field that cannot be read keeps its previous value.
 pub fn update(status: &mut Status) {
     if let Ok(text) = std::fs::read_to_string("/proc/self/status") {
         privileges(&text, status);
@@ -33,7 +33,7 @@ pub fn update(status: &mut Status) {
 fn privileges(text: &str, status: &mut Status) {
     let field = |name: &str| text.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':')).unwrap_or("").trim();
     let mask = |name: &str| u64::from_str_radix(field(name), 16).unwrap_or(u64::MAX);
-    // Real, effective, saved, filesystem: the effective one is what counts.
+    // The line lists the real, effective, saved and file system IDs. Report the effective one.
     let id = |name: &str| field(name).split_whitespace().nth(1).and_then(|n| n.parse().ok()).unwrap_or(0);
     status.caps = CapabilitySets {
         effective: mask("CapEff"),
@@ -53,10 +53,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_text_becomes_numbers() {
+    fn proc_status_is_parsed() {
         let mut status = Status::default();
-        let text = "Name:\tprobe\nUid:\t1\t62474\t3\t4\nGid:\t0\t0\t0\t0\nGroups:\t0 4 \nCapInh:\t0\nCapPrm:\t0000000000080000\n\
-                    CapEff:\t0000000000080000\nCapBnd:\t000000c000080000\nCapAmb:\t0\nNoNewPrivs:\t1\nSeccomp:\t2\nSeccomp_filters:\t1\n";
+        let text = "Name:\tprobe\nUid:\t1\t62474\t3\t4\nGid:\t0\t0\t0\t0\nGroups:\t0 4 \nCapInh:\t0\n\
+            CapPrm:\t0000000000080000\n\
+                    CapEff:\t0000000000080000\nCapBnd:\t000000c000080000\nCapAmb:\t0\nNoNewPrivs:\t1\nSeccomp:\t2\n\
+            Seccomp_filters:\t1\n";
         privileges(text, &mut status);
         assert_eq!((status.uid, status.gid, status.groups.as_slice()), (62_474, 0, &[0, 4][..]));
         assert_eq!((status.caps.effective, status.caps.bounding), (1 << 19, 0xc0_0008_0000));
@@ -65,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_that_cannot_be_read_counts_as_full() {
+    fn a_capability_set_that_cannot_be_read_counts_as_full() {
         let mut status = Status::default();
         privileges("nothing of the kind", &mut status);
         assert_eq!(status.caps.effective, u64::MAX);
@@ -73,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_a_size_and_a_cost() {
+    fn update_reports_memory_cpu_time_and_uid() {
         let mut status = Status::default();
         update(&mut status);
         assert!(status.rss_bytes > 100_000 && status.cpu_ns > 0);

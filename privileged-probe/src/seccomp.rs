@@ -1,7 +1,8 @@
 //! The probe's seccomp filter: the allowed system calls ([`CALLS`]), each with its reason.
 //!
-//! Others fail with EPERM, so a forgotten call is logged and does not kill the process. It covers all threads and forbids fork, exec,
-//! new threads, new sockets and executable memory. Access to files is decided by uid, groups and modes.
+//! Other calls fail with EPERM, so a call that is missing from the list is logged instead of killing the process. The
+//! filter covers all threads and forbids fork, exec, new threads, new sockets and executable memory. File access is
+//! controlled by uid, groups and permissions.
 
 use nix::libc::{self, c_long};
 use seccompiler::{
@@ -9,29 +10,26 @@ use seccompiler::{
 };
 use std::collections::BTreeMap;
 
-/// Which arguments of a call are allowed.
+/// A restriction on the arguments of a system call. The `u8` is the index of the argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArgFilter {
-    /// Any arguments.
     Any,
-    /// With one of these values in this argument (32 bits).
+    /// The lower 32 bits of the argument must equal one of these values.
     Arg(u8, &'static [u64]),
-    /// Without PROT_EXEC in this argument.
+    /// The argument must not contain `PROT_EXEC`.
     NoExec(u8),
-    /// With our own process id in this argument.
+    /// The argument must be the probe's own process ID.
     OwnPid(u8),
 }
 
-/// One line of the list.
+/// A system call that the filter allows.
 #[derive(Clone, Copy, Debug)]
 pub struct AllowedCall {
-    /// Number on this architecture.
+    /// The call's number on this architecture.
     pub number: c_long,
-    /// Name.
     pub name: &'static str,
-    /// The allowed arguments.
     pub only: ArgFilter,
-    /// What it is needed for.
+    /// The reason why the probe needs the call.
     pub why: &'static str,
 }
 
@@ -41,25 +39,24 @@ macro_rules! calls {
     };
 }
 
-/// `PROCMAP_QUERY`: one mapping of `/proc/PID/maps` with its build id, without text.
+/// Queries one mapping of `/proc/PID/maps` and its build ID in binary form.
 const PROCMAP_QUERY: u64 = 0xc068_6611;
-/// `PERF_EVENT_IOC_PERIOD`: changes the sampling rate.
+/// Changes the sampling rate.
 const PERF_EVENT_IOC_PERIOD: u64 = 0x4008_2404;
-/// `PERF_EVENT_IOC_ENABLE` and `_DISABLE`.
 const PERF_EVENT_IOC_ENABLE: u64 = 0x2400;
 const PERF_EVENT_IOC_DISABLE: u64 = 0x2401;
-/// `FIONBIO`: how the standard library makes a socket non-blocking.
+/// The standard library uses this to make a socket non-blocking.
 const FIONBIO: u64 = 0x5421;
 
-/// `BPF_OBJ_GET_INFO_BY_FD`. Maps are used through shared memory.
+/// `BPF_OBJ_GET_INFO_BY_FD` is the only command needed, because maps are accessed through shared memory.
 const BPF_INFO: &[u64] = &[15];
 const IOCTLS: &[u64] = &[PROCMAP_QUERY, PERF_EVENT_IOC_PERIOD, PERF_EVENT_IOC_ENABLE, PERF_EVENT_IOC_DISABLE, FIONBIO];
-/// `PR_SET_NAME` and `PR_SET_VMA`: a thread that has just started names itself, the allocator names its memory.
+/// `PR_SET_NAME` and `PR_SET_VMA`, with which new threads name themselves and the allocator names its mappings.
 const PRCTLS: &[u64] = &[15, 0x5356_4d41];
 
 use ArgFilter::{Any, Arg, NoExec, OwnPid};
 
-/// The list for every architecture.
+/// The system calls that are allowed on every architecture.
 pub const CALLS: &[AllowedCall] = calls! {
     SYS_read Any, "files, eventfd, signalfd, inotify";
     SYS_readv Any, "files";
@@ -69,22 +66,22 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_pwrite64 Any, "positions";
     SYS_sendto Any, "the socket; requests to the parser sandbox";
     SYS_sendmsg Any, "the socket; a read-only descriptor to the parser sandbox";
-    SYS_recvfrom Any, "answers of the parser sandbox";
-    SYS_recvmsg Any, "durable numbers, with room for no descriptor";
-    SYS_accept4 Any, "the gateway";
-    SYS_getsockopt Any, "who the gateway is";
-    SYS_getsockname Any, "who the gateway is";
+    SYS_recvfrom Any, "replies from the parser sandbox";
+    SYS_recvmsg Any, "acknowledgements, without a buffer for descriptors";
+    SYS_accept4 Any, "connections from the gateway";
+    SYS_getsockopt Any, "the gateway's credentials";
+    SYS_getsockname Any, "the gateway's credentials";
     SYS_shutdown Any, "the socket";
-    SYS_close Any, "everything that was opened";
-    SYS_pipe2 Any, "one for each question to a parser";
-    SYS_openat Any, "/proc/PID, log folders, positions";
+    SYS_close Any, "descriptors";
+    SYS_pipe2 Any, "the reply pipe of each parser request";
+    SYS_openat Any, "/proc/PID, log directories, positions";
     SYS_openat2 Any, "log files, beneath their root only";
     SYS_newfstatat Any, "log files";
     SYS_fstat Any, "log files, executables";
     SYS_statx Any, "log files: birth time";
     SYS_readlinkat Any, "/proc/PID/exe, ns";
     SYS_faccessat Any, "/proc/PID";
-    SYS_getdents64 Any, "log folders, /proc";
+    SYS_getdents64 Any, "log directories, /proc";
     SYS_lseek Any, "files";
     SYS_fcntl Any, "descriptors";
     SYS_dup Any, "descriptors";
@@ -94,20 +91,20 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_renameat Any, "positions";
     SYS_renameat2 Any, "positions";
     SYS_unlinkat Any, "positions";
-    SYS_flock Any, "the state folder";
-    SYS_inotify_add_watch Any, "log folders";
-    SYS_inotify_rm_watch Any, "log folders";
-    SYS_ppoll Any, "every thread waits in it";
+    SYS_flock Any, "the state directory";
+    SYS_inotify_add_watch Any, "log directories";
+    SYS_inotify_rm_watch Any, "log directories";
+    SYS_ppoll Any, "the event loop of every thread";
     SYS_epoll_ctl Any, "ring buffers";
     SYS_epoll_pwait Any, "ring buffers";
     SYS_futex Any, "locks";
     SYS_nanosleep Any, "waiting";
     SYS_clock_nanosleep Any, "waiting";
-    SYS_clock_gettime Any, "time, where the vDSO does not answer";
+    SYS_clock_gettime Any, "time, if the vDSO falls back to a system call";
     SYS_clock_getres Any, "time";
-    SYS_gettimeofday Any, "time, where the vDSO does not answer";
+    SYS_gettimeofday Any, "time, if the vDSO falls back to a system call";
     SYS_sched_yield Any, "locks";
-    SYS_sched_getaffinity Any, "number of CPUs; a thread that has just started";
+    SYS_sched_getaffinity Any, "number of CPUs; thread startup";
     SYS_getrandom Any, "hash seeds";
     SYS_brk Any, "memory";
     SYS_mmap NoExec(2), "memory, ring buffers, row tables; never executable";
@@ -115,7 +112,7 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_munmap Any, "memory";
     SYS_mremap Any, "memory";
     SYS_madvise Any, "memory";
-    SYS_bpf Arg(0, BPF_INFO), "the run time of our program; no new map, no new program";
+    SYS_bpf Arg(0, BPF_INFO), "the run time of the BPF program; maps and programs cannot be created";
     SYS_ioctl Arg(1, IOCTLS), "one mapping of a process; the sampling rate; non-blocking sockets";
     SYS_prctl Arg(0, PRCTLS), "names of threads and memory";
     SYS_capget Any, "own capabilities, for Status";
@@ -128,27 +125,27 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_getgroups Any, "Status";
     SYS_uname Any, "Hello";
     SYS_sysinfo Any, "memory";
-    SYS_getrusage Any, "own cost, for Status";
-    SYS_wait4 Any, "the parser sandbox's end";
-    SYS_waitid Any, "the parser sandbox's end";
-    SYS_pidfd_open Any, "whether a process is still the same";
+    SYS_getrusage Any, "own resource use, for Status";
+    SYS_wait4 Any, "the exit of the parser sandbox";
+    SYS_waitid Any, "the exit of the parser sandbox";
+    SYS_pidfd_open Any, "detecting reuse of a process ID";
     SYS_rt_sigaction Any, "signals";
     SYS_rt_sigprocmask Any, "signals";
     SYS_rt_sigreturn Any, "signals";
     SYS_rt_sigtimedwait Any, "signals";
-    SYS_sigaltstack Any, "a thread that has just started, or ends";
-    SYS_set_robust_list Any, "a thread that has just started";
-    SYS_rseq Any, "a thread that has just started";
+    SYS_sigaltstack Any, "thread startup and exit";
+    SYS_set_robust_list Any, "thread startup";
+    SYS_rseq Any, "thread startup";
     SYS_restart_syscall Any, "waits that a signal interrupted";
     SYS_tgkill OwnPid(0), "abort";
-    SYS_exit Any, "a thread's end";
-    SYS_exit_group Any, "the end";
+    SYS_exit Any, "thread exit";
+    SYS_exit_group Any, "process exit";
 };
 
-/// Calls that only this architecture has.
+/// The additional system calls that are allowed on this architecture.
 #[cfg(target_arch = "x86_64")]
 pub const CALLS_OF_ARCH: &[AllowedCall] = calls! {
-    SYS_poll Any, "every thread waits in it";
+    SYS_poll Any, "the event loop of every thread";
     SYS_epoll_wait Any, "ring buffers";
     SYS_open Any, "older C libraries";
     SYS_stat Any, "older C libraries";
@@ -157,10 +154,10 @@ pub const CALLS_OF_ARCH: &[AllowedCall] = calls! {
     SYS_access Any, "/proc/PID";
     SYS_rename Any, "positions";
     SYS_unlink Any, "positions";
-    SYS_time Any, "time, where the vDSO does not answer";
+    SYS_time Any, "time, if the vDSO falls back to a system call";
 };
 
-/// Calls that only this architecture has.
+/// The additional system calls that are allowed on this architecture.
 #[cfg(not(target_arch = "x86_64"))]
 pub const CALLS_OF_ARCH: &[AllowedCall] = &[];
 
@@ -177,7 +174,7 @@ fn rules(call: &AllowedCall) -> Result<Vec<SeccompRule>, seccompiler::BackendErr
     }
 }
 
-/// The list as a BPF program for this machine.
+/// Compiles the allowlist into a BPF program for this architecture.
 fn program() -> Result<BpfProgram, seccompiler::BackendError> {
     let mut all: BTreeMap<i64, Vec<SeccompRule>> = BTreeMap::new();
     for call in CALLS.iter().chain(CALLS_OF_ARCH) {
@@ -189,8 +186,8 @@ fn program() -> Result<BpfProgram, seccompiler::BackendError> {
 
 /// Installs the filter on every thread of this process, permanently. Requires `no_new_privs`.
 pub fn apply() -> Result<(), String> {
-    let program = program().map_err(|e| format!("the list of calls does not compile: {e}"))?;
-    seccompiler::apply_filter_all_threads(&program).map_err(|e| format!("the kernel does not take the filter: {e}"))
+    let program = program().map_err(|e| format!("cannot compile the system call allowlist: {e}"))?;
+    seccompiler::apply_filter_all_threads(&program).map_err(|e| format!("the kernel rejected the filter: {e}"))
 }
 
 #[cfg(test)]
@@ -204,12 +201,12 @@ mod tests {
         let numbers: BTreeSet<c_long> = all.iter().map(|c| c.number).collect();
         assert_eq!(numbers.len(), all.len());
         assert!(all.iter().all(|c| !c.why.is_empty() && c.name.starts_with("SYS_")));
-        let program = program().expect("compiles");
+        let program = program().expect("compile the filter");
         assert!(program.len() < 1000, "{} instructions", program.len());
     }
 
     #[test]
-    fn calls_that_start_load_or_reach_something_new_are_not_on_the_list() {
+    fn dangerous_calls_are_not_allowed() {
         let numbers: BTreeSet<c_long> = CALLS.iter().chain(CALLS_OF_ARCH).map(|c| c.number).collect();
         for forbidden in [
             libc::SYS_execve,
@@ -239,7 +236,7 @@ mod tests {
             libc::SYS_init_module,
             libc::SYS_pkey_mprotect,
         ] {
-            assert!(!numbers.contains(&forbidden), "call {forbidden}");
+            assert!(!numbers.contains(&forbidden), "system call {forbidden} must not be allowed");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Paths that lead outside their root or would block the reader: each is refused with its own reason and not read.
+//! Tests that paths which lead outside their root or would block the reader are refused, each with its own reason.
 
 mod common;
 
@@ -17,7 +17,7 @@ const SECRET: &str = "root:secret\n";
 fn nothing_leaks(gateway: &FakeGateway) {
     gateway.with(|held| {
         for stream in held.streams.values() {
-            assert!(!stream.windows(6).any(|w| w == b"secret"), "the secret crossed");
+            assert!(!stream.windows(6).any(|w| w == b"secret"), "the secret was sent to the gateway");
         }
     });
 }
@@ -27,29 +27,29 @@ fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let secret = node.path("secret");
     append(&secret, SECRET);
-    let folder = node.container();
-    symlink(&secret, folder.join("1.log")).expect("a link");
-    symlink("../../../secret", folder.join("2.log")).expect("a relative link");
-    symlink("/proc/self/fd/0", folder.join("3.log")).expect("a magic link");
-    symlink("0.log", folder.join("4.log")).expect("a link beside it");
-    symlink("nowhere", folder.join("5.log")).expect("a dangling link");
-    mkfifo(&folder.join("6.log"), Mode::S_IRUSR).expect("a fifo");
-    let _listener = UnixListener::bind(folder.join("7.log")).expect("a socket");
-    fs::create_dir(folder.join("8.log")).expect("a directory");
-    fs::hard_link(&secret, folder.join("9.log")).expect("a hard link");
+    let dir = node.container();
+    symlink(&secret, dir.join("1.log")).expect("create the symlink");
+    symlink("../../../secret", dir.join("2.log")).expect("create the symlink");
+    symlink("/proc/self/fd/0", dir.join("3.log")).expect("create the symlink");
+    symlink("0.log", dir.join("4.log")).expect("create the symlink");
+    symlink("nowhere", dir.join("5.log")).expect("create the symlink");
+    mkfifo(&dir.join("6.log"), Mode::S_IRUSR).expect("create the FIFO");
+    let _listener = UnixListener::bind(dir.join("7.log")).expect("bind the socket");
+    fs::create_dir(dir.join("8.log")).expect("create the directory");
+    fs::hard_link(&secret, dir.join("9.log")).expect("create the hard link");
     let elsewhere = node.path("elsewhere");
-    fs::create_dir_all(elsewhere.join("c")).expect("a tree");
+    fs::create_dir_all(elsewhere.join("c")).expect("create the directory");
     append(&elsewhere.join("c/0.log"), SECRET);
-    symlink(&elsewhere, node.path("pods/linked-pod")).expect("a linked pod");
-    symlink(elsewhere.join("c"), node.path("pods").join(common::POD).join("linked")).expect("a linked container");
-    let devices = match mknod(&folder.join("10.log"), SFlag::S_IFCHR, Mode::S_IRUSR, nix::sys::stat::makedev(1, 5)) {
+    symlink(&elsewhere, node.path("pods/linked-pod")).expect("create the symlink");
+    symlink(elsewhere.join("c"), node.path("pods").join(common::POD).join("linked")).expect("create the symlink");
+    let devices = match mknod(&dir.join("10.log"), SFlag::S_IFCHR, Mode::S_IRUSR, nix::sys::stat::makedev(1, 5)) {
         Ok(()) => 1,
         Err(e) => {
             println!("skipped: a device as a log file: mknod failed with {e}: root with CAP_MKNOD");
             0
         }
     };
-    append(&folder.join("0.log"), "honest\n");
+    append(&dir.join("0.log"), "honest\n");
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_text(&node.shown("0.log"), "honest\n");
     for (reason, count) in [("link", 7), ("fifo", 1), ("socket", 1), ("directory", 1), ("hard_link", 1)] {
@@ -64,13 +64,13 @@ fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
 }
 
 #[test]
-fn plain_files_are_opened_beneath_the_fixed_folder_of_their_pattern() {
+fn plain_files_are_opened_beneath_the_fixed_directory_of_their_pattern() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     append(&node.path("secret"), SECRET);
     let plain = node.path("plain");
-    symlink(node.path("secret"), plain.join("a.log")).expect("a link");
-    mkfifo(&plain.join("b.log"), Mode::S_IRUSR).expect("a fifo");
-    fs::create_dir(plain.join("c.log")).expect("a folder");
+    symlink(node.path("secret"), plain.join("a.log")).expect("create the symlink");
+    mkfifo(&plain.join("b.log"), Mode::S_IRUSR).expect("create the FIFO");
+    fs::create_dir(plain.join("c.log")).expect("create the directory");
     append(&plain.join("d.log"), "honest\n");
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_text(&plain.join("d.log").display().to_string(), "honest\n");
@@ -78,20 +78,20 @@ fn plain_files_are_opened_beneath_the_fixed_folder_of_their_pattern() {
     gateway.until_refused("fifo", 1);
     reader.stop();
     nothing_leaks(&gateway);
-    assert_eq!(gateway.refused("directory"), 0, "a folder that fits a pattern means nothing");
+    assert_eq!(gateway.refused("directory"), 0, "a directory that matches a pattern should not count as refused");
 }
 
-/// Puts things in the place of a file, as fast as it can, while it is being opened.
+/// Replaces `path` with a file, a symlink and a FIFO in turn, as fast as possible, until `stop` is set.
 fn swap(path: &Path, secret: &Path, stop: &AtomicBool) -> u64 {
     let (good, link, fifo) = (path.with_extension("g"), path.with_extension("l"), path.with_extension("f"));
     let mut swaps = 0;
     while !stop.load(Ordering::Relaxed) {
-        fs::write(&good, "honest\n").expect("a file");
-        fs::rename(&good, path).expect("in its place");
-        symlink(secret, &link).expect("a link");
-        fs::rename(&link, path).expect("in its place");
-        mkfifo(&fifo, Mode::S_IRUSR).expect("a fifo");
-        fs::rename(&fifo, path).expect("in its place");
+        fs::write(&good, "honest\n").expect("write the file");
+        fs::rename(&good, path).expect("rename the file");
+        symlink(secret, &link).expect("create the symlink");
+        fs::rename(&link, path).expect("rename the file");
+        mkfifo(&fifo, Mode::S_IRUSR).expect("create the FIFO");
+        fs::rename(&fifo, path).expect("rename the file");
         swaps += 3;
     }
     swaps
@@ -107,39 +107,39 @@ fn a_swap_between_check_and_open_is_caught_by_the_second_check() {
         let swapper = scope.spawn(|| swap(&path, &node.path("secret"), &stop));
         let counted = probe::pod_log::race_open(&node.path("pods"), node.shown("0.log").as_bytes(), 200_000);
         stop.store(true, Ordering::Relaxed);
-        assert!(swapper.join().expect("it swaps") > 100);
+        assert!(swapper.join().expect("the thread should not panic") > 100);
         counted
     });
-    assert!(opened > 0 && refused > 0, "both were met: {opened} opened, {refused} refused");
+    assert!(opened > 0 && refused > 0, "expected both outcomes: {opened} opened, {refused} refused");
 }
 
 #[test]
-fn a_swapped_folder_leads_nowhere() {
+fn a_directory_swapped_for_a_symlink_is_not_followed() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let elsewhere = node.path("elsewhere");
-    fs::create_dir_all(elsewhere.join("web")).expect("a tree");
+    fs::create_dir_all(elsewhere.join("web")).expect("create the directory");
     append(&elsewhere.join("web/0.log"), SECRET);
     append(&node.container().join("0.log"), "honest\n");
     let reader = Reader::start(&gateway, &node.options());
     let pod = node.path("pods").join(common::POD);
     for _ in 0..300 {
-        fs::rename(&pod, node.path("aside")).expect("moved away");
-        symlink(&elsewhere, &pod).expect("a link in its place");
-        fs::remove_file(&pod).expect("removed");
-        fs::rename(node.path("aside"), &pod).expect("moved back");
+        fs::rename(&pod, node.path("aside")).expect("rename the file");
+        symlink(&elsewhere, &pod).expect("create the symlink");
+        fs::remove_file(&pod).expect("remove the file");
+        fs::rename(node.path("aside"), &pod).expect("rename the file");
     }
     append(&node.container().join("0.log"), "still here\n");
-    gateway.until("the honest file", |held| held.streams.values().any(|s| s.ends_with(b"still here\n")));
+    gateway.until("the regular file", |held| held.streams.values().any(|s| s.ends_with(b"still here\n")));
     reader.stop();
     nothing_leaks(&gateway);
 }
 
 #[test]
-fn folders_beyond_the_limit_are_refused_and_counted() {
+fn directories_beyond_the_limit_are_refused_and_counted() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     append(&node.container().join("0.log"), "honest\n");
     for i in 0..66_000 {
-        fs::create_dir(node.path("pods").join(format!("zz-{i}"))).expect("a folder");
+        fs::create_dir(node.path("pods").join(format!("zz-{i}"))).expect("create the directory");
     }
     let reader = Reader::start(&gateway, &node.options());
     gateway.until("the refusal", |held| held.status.files_refused.iter().any(|count| count.name == "too_many"));

@@ -1,7 +1,8 @@
-//! Scenario: a simulated kubelet writes logs, the probe's code reads them and the gateway's joins them. Guarantee: every line once, whole, in order.
+//! Tests that every line arrives once, complete and in order, when a simulated kubelet writes logs, the probe's code
+//! reads them and the gateway's code joins them.
 //!
-//! The writer (`kubelet.py`) is a separate program, independent of the reader: numbered lines, pieces, rotations (two in quick succession too),
-//! restarts, deleted pods. The whole path from the file to the line is tested, kills included.
+//! The writer, `kubelet.py`, is independent of the reader. It produces numbered lines, partial records, rotations (also
+//! two in quick succession), restarts and deleted pods. One test also kills the reader.
 
 mod common;
 
@@ -12,25 +13,25 @@ use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Starts the writer. None: there is no python3, and that has been reported.
+/// Starts the writer. If python3 is missing, prints SKIP and returns `None`.
 fn writer(node: &Node, seconds: u32, seed: u32, rotate_bytes: &str, flags: &[&str]) -> Option<Child> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubelet.py");
     let args = [&node.path("pods").display().to_string(), &seconds.to_string(), &seed.to_string(), rotate_bytes];
     match Command::new("python3").arg(script).args(args).args(flags).stdout(Stdio::piped()).spawn() {
         Ok(child) => Some(child),
         Err(e) => {
-            println!("SKIP kubelet: python3 does not start ({e}): Debian's python3");
+            println!("SKIP kubelet: cannot start python3 ({e}): apt-get install python3");
             None
         }
     }
 }
 
-/// Lines by writer, each with its number, as the gateway would make them of the chunks.
+/// Joins the chunks into lines as the gateway does, and returns the line numbers of each writer.
 fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
-    let mut joiner = LineAssembler::new(1 << 20, 64 << 20);
+    let mut assembler = LineAssembler::new(1 << 20, 64 << 20);
     let mut out: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     let mut paths = BTreeMap::new();
-    // What came of each container, for a test that failed.
+    // The events of each container, for the failure message.
     let mut history: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (seq, event) in events.iter().enumerate() {
         let (key, offset, raw, end) = match event {
@@ -50,8 +51,8 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
             end,
             ..FileRef::default()
         };
-        let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let recent = history.entry(folder.to_owned()).or_default();
+        let dir = file.path.rsplit_once('/').map_or("", |(dir, _)| dir);
+        let recent = history.entry(dir.to_owned()).or_default();
         recent.push(format!(
             "{seq}: {} {:x?}/{} {offset}+{} {end:?}",
             file.path,
@@ -61,19 +62,19 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
             end = file.end
         ));
         let piece = FileChunk { seq: seq as u64, received_at: 1, clock_id: 0, file: &file, enrichment: &[], raw };
-        let mut walk = joiner.begin(&piece);
-        while let Some(line) = joiner.next(&piece, &mut walk) {
+        let mut walk = assembler.begin(&piece);
+        while let Some(line) = assembler.next(&piece, &mut walk) {
             assert!(line.source.pod.is_some(), "{:?}", line.source);
-            let text = String::from_utf8(line.text.into_owned()).expect("the writer writes text");
-            if let Some((who, number)) = check(&text, line.stream.map(|s| s.name()), recent) {
-                out.entry(who).or_default().push(number);
+            let text = String::from_utf8(line.text.into_owned()).expect("the output should be UTF-8");
+            if let Some((writer_id, number)) = check(&text, line.stream.map(|s| s.name()), recent) {
+                out.entry(writer_id).or_default().push(number);
             }
         }
     }
     out
 }
 
-/// The writer and number of a line; panics if it is not whole. None: one of the lines without a number.
+/// Returns the writer and number of a line, or `None` for an unnumbered line. Panics if the line is corrupt.
 fn check(text: &str, stream: Option<&str>, recent: &[String]) -> Option<(String, u64)> {
     if text == "between two rotations" || text == "written to the renamed file" {
         return None;
@@ -81,10 +82,10 @@ fn check(text: &str, stream: Option<&str>, recent: &[String]) -> Option<(String,
     let words: Vec<&str> = text.splitn(6, ' ').collect();
     let [pod, container, restart, reported, number, rest] = words[..] else {
         let recent = recent[recent.len().saturating_sub(40)..].join("\n");
-        panic!("not a line of ours: {text:.100} ({} bytes, {stream:?}) after\n{recent}", text.len())
+        panic!("unexpected line: {text:.100} ({} bytes, {stream:?}) after\n{recent}", text.len())
     };
-    let number: u64 = number.parse().expect("a number");
-    // The last line of a container that ended in the middle of it.
+    let number: u64 = number.parse().expect("parse the number");
+    // This is the last line of a container that exited while writing it.
     let Some((filler, size)) = rest.rsplit_once('|').filter(|(f, s)| s.parse() == Ok(f.len())) else {
         return Some((format!("{pod}/{container}/{restart}/{reported}/torn"), number));
     };
@@ -96,39 +97,44 @@ fn check(text: &str, stream: Option<&str>, recent: &[String]) -> Option<(String,
     Some((format!("{pod}/{container}/{restart}/{reported}"), number))
 }
 
-/// Compares with what the writer reports it wrote.
-fn prove(gateway: &FakeGateway, child: Child, what: &str) {
-    let out = child.wait_with_output().expect("the writer ends");
+/// Asserts that the received lines match the counts that the writer reports.
+fn assert_all_lines_arrive(gateway: &FakeGateway, child: Child, what: &str) {
+    let out = child.wait_with_output().expect("wait for the writer");
     assert!(out.status.success(), "the writer failed");
-    let written: BTreeMap<String, u64> = serde_json::from_slice(&out.stdout).expect("its counts");
+    let written: BTreeMap<String, u64> = serde_json::from_slice(&out.stdout).expect("parse the JSON output");
     let total: u64 = written.values().sum();
-    assert!(total > 500 && written.len() > 8, "the writer had enough to do: {total} lines of {}", written.len());
+    assert!(
+        total > 500 && written.len() > 8,
+        "the writer wrote too little: {total} lines to {} outputs",
+        written.len()
+    );
     let (mut events, mut last_event) = (0, Instant::now());
     loop {
-        // Joining takes the processor from the reader, so it waits until no event comes; the result does not depend on the pause.
+        // Joining competes with the reader for CPU, so wait until no more events arrive. The result does not depend on
+        // the delay.
         std::thread::sleep(Duration::from_millis(200));
         let received = gateway.with(|held| held.events.len());
         if received > events {
             (events, last_event) = (received, Instant::now());
             continue;
         }
-        // Of a copy: joining takes seconds, and the reader needs the lock.
+        // Join a copy, because joining takes seconds and the reader needs the lock.
         let found = lines(&gateway.with(|held| held.events.clone()));
-        let count: u64 = written.keys().filter_map(|who| found.get(who)).map(|n| n.len() as u64).sum();
+        let count: u64 = written.keys().filter_map(|writer_id| found.get(writer_id)).map(|n| n.len() as u64).sum();
         if count >= total || last_event.elapsed() > common::TIMEOUT {
-            for (who, count) in &written {
-                let numbers = found.get(who).cloned().unwrap_or_default();
+            for (writer_id, count) in &written {
+                let numbers = found.get(writer_id).cloned().unwrap_or_default();
                 let expected: Vec<u64> = (0..*count).collect();
                 let missing = expected.iter().filter(|n| !numbers.contains(n)).count();
                 assert_eq!(
                     numbers,
                     expected,
-                    "{what}: {who}: {missing} missing, {} came, {count} written",
+                    "{what}: {writer_id}: {missing} missing, {} received, {count} written",
                     numbers.len()
                 );
             }
-            let torn = found.keys().filter(|who| who.ends_with("/torn")).count();
-            println!("{what}: {total} lines of {} outputs, {torn} cut by their container's end", written.len());
+            let torn = found.keys().filter(|writer_id| writer_id.ends_with("/torn")).count();
+            println!("{what}: {total} lines of {} outputs, {torn} truncated by a container exit", written.len());
             break;
         }
     }
@@ -139,30 +145,30 @@ fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let Some(child) = writer(&node, 8, 1, "500000", &[]) else { return };
     let reader = Reader::start(&gateway, &node.options());
-    prove(&gateway, child, "undisturbed");
+    assert_all_lines_arrive(&gateway, child, "undisturbed");
     reader.stop();
     gateway.with(|held| {
         let rotated = held.closed().iter().filter(|(_, reason)| reason == "rotated").count();
-        assert!(rotated > 5, "there were rotations: {rotated}");
+        assert!(rotated > 5, "too few rotations: {rotated}");
     });
 }
 
 #[test]
-fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_and_doubles_none() {
+fn kills_and_lost_positions_neither_lose_nor_duplicate_lines() {
     let (node, mut gateway) = (Node::new(), FakeGateway::new());
-    // Small files, so that rotations meet scans.
+    // Use small files, so that rotations coincide with scans.
     let Some(mut child) = writer(&node, 10, 2, "150000", &["--keep"]) else { return };
     let mut kills = 0;
-    while child.try_wait().expect("the writer can be polled").is_none() {
+    while child.try_wait().expect("poll the child process").is_none() {
         let positions = node.path("state/positions");
         let before = std::fs::read(&positions).ok();
         let reader = Reader::start(&gateway, &node.options());
-        // A moment of reading, so that the stop happens anywhere; no result depends on its length.
+        // Read briefly, so that the stop happens at an arbitrary point. No result depends on the duration.
         std::thread::sleep(Duration::from_millis(700));
         reader.stop();
         // As after `kill -9`: the positions saved at shutdown are lost.
         match before {
-            Some(bytes) if kills % 4 != 3 => std::fs::write(&positions, bytes).expect("put back"),
+            Some(bytes) if kills % 4 != 3 => std::fs::write(&positions, bytes).expect("write the file"),
             _ => drop(std::fs::remove_file(&positions)),
         }
         gateway = gateway.reconnect();
@@ -170,7 +176,7 @@ fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_an
     }
     assert!(kills > 3, "{kills}");
     let reader = Reader::start(&gateway, &node.options());
-    prove(&gateway, child, &format!("{kills} kills"));
+    assert_all_lines_arrive(&gateway, child, &format!("{kills} kills"));
     reader.stop();
-    gateway.with(|held| assert!(held.trimmed > 0, "something was read twice and trimmed"));
+    gateway.with(|held| assert!(held.trimmed > 0, "some bytes should have been read twice and trimmed"));
 }

@@ -1,18 +1,20 @@
-//! The queue of log messages, in the order in which they were handed over.
+//! The FIFO queue of log messages.
 //!
-//! Acknowledged entries leave at the front. A new connection gets the files that are open at the front, then the whole queue.
-//! [`Closed`] has no sequence number: it stays until later bytes are acknowledged, so it may be sent twice and is never lost.
+//! Acknowledged entries are removed from the front. A new connection first receives the files that are open at the
+//! front, then the whole queue. [`Closed`] has no sequence number and stays queued until later bytes are acknowledged,
+//! so it may be sent twice but is never lost.
 
 use super::{LOG_BYTES_MAX, OutgoingFrame};
 use ipc::{Closed, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, encode_head};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Limit of queued [`Opened`] and [`Closed`] entries; beyond it the oldest are dropped, unless bytes precede them.
+/// The maximum number of queued [`Opened`] and [`Closed`] entries. Beyond it the oldest are dropped, unless bytes
+/// precede them.
 pub(super) const EVENTS_MAX: usize = 4096;
 
 #[derive(Debug)]
-enum Entry {
+enum QueuedMessage {
     Opened(Opened),
     Bytes { seq: u64, file: u32, offset: u64, bytes: Arc<Vec<u8>> },
     Closed(Closed),
@@ -20,38 +22,38 @@ enum Entry {
 
 #[derive(Debug, Default)]
 pub(super) struct LogQueue {
-    /// Files that are open at the front of the queue, each with the position from which its bytes follow.
+    /// The files that are open at the front of the queue, each with the offset of its next bytes.
     open_at_front: BTreeMap<u32, Opened>,
-    entries: VecDeque<Entry>,
-    /// Files of `open_at_front` that are still to be announced on this connection.
+    entries: VecDeque<QueuedMessage>,
+    /// The files in `open_at_front` that have not been announced on this connection yet.
     announce: VecDeque<u32>,
-    /// Entries that were sent on this connection.
+    /// The number of entries that were sent on this connection.
     sent_count: usize,
     connected: bool,
-    /// Entries that are not bytes.
+    /// The number of [`Opened`] and [`Closed`] entries.
     events: usize,
     last_seq: u64,
     waiting: usize,
     sent: u64,
-    safe: u64,
+    durable_bytes: u64,
     durable: Vec<(u32, u64)>,
 }
 
 impl LogQueue {
     pub(super) fn opened(&mut self, opened: Opened) {
-        self.event(Entry::Opened(opened));
+        self.event(QueuedMessage::Opened(opened));
     }
 
     pub(super) fn closed(&mut self, closed: Closed) {
-        self.event(Entry::Closed(closed));
+        self.event(QueuedMessage::Closed(closed));
     }
 
-    fn event(&mut self, entry: Entry) {
+    fn event(&mut self, entry: QueuedMessage) {
         self.entries.push_back(entry);
         self.events += 1;
         // Files that open and close without a byte would otherwise grow the queue without bound.
         while self.events > EVENTS_MAX
-            && !matches!(self.entries.front(), Some(Entry::Bytes { .. }) | None)
+            && !matches!(self.entries.front(), Some(QueuedMessage::Bytes { .. }) | None)
             && (self.sent_count > 0 || !self.connected)
         {
             self.drop_front();
@@ -67,17 +69,17 @@ impl LogQueue {
         let mut offset = offset;
         let mut rest = bytes;
         while rest.len() > LOG_BULK_BYTES_MAX {
-            let behind = rest.split_off(LOG_BULK_BYTES_MAX);
+            let remainder = rest.split_off(LOG_BULK_BYTES_MAX);
             self.push_chunk(file, offset, rest);
             offset += LOG_BULK_BYTES_MAX as u64;
-            rest = behind;
+            rest = remainder;
         }
         self.push_chunk(file, offset, rest);
     }
 
     fn push_chunk(&mut self, file: u32, offset: u64, bytes: Vec<u8>) {
         self.last_seq += 1;
-        self.entries.push_back(Entry::Bytes { seq: self.last_seq, file, offset, bytes: Arc::new(bytes) });
+        self.entries.push_back(QueuedMessage::Bytes { seq: self.last_seq, file, offset, bytes: Arc::new(bytes) });
     }
 
     pub(super) fn connected(&mut self) {
@@ -104,9 +106,9 @@ impl LogQueue {
         while let Some(entry) = self.entries.get(self.sent_count) {
             self.sent_count += 1;
             let item = match entry {
-                Entry::Opened(o) => item(0, &Message::Opened(o.clone()), None),
-                Entry::Closed(c) => item(0, &Message::Closed(c.clone()), None),
-                Entry::Bytes { seq, file, offset, bytes } => {
+                QueuedMessage::Opened(o) => item(0, &Message::Opened(o.clone()), None),
+                QueuedMessage::Closed(c) => item(0, &Message::Closed(c.clone()), None),
+                QueuedMessage::Bytes { seq, file, offset, bytes } => {
                     self.sent += bytes.len() as u64;
                     let message = Message::LogBytes(LogBytes { file: *file, offset: *offset });
                     item(*seq, &message, Some(bytes))
@@ -121,7 +123,8 @@ impl LogQueue {
 
     /// Removes all entries up to `seq`. Returns whether bytes became durable.
     pub(super) fn durable(&mut self, seq: u64) -> bool {
-        let Some(last) = self.entries.iter().rposition(|e| matches!(e, Entry::Bytes { seq: s, .. } if *s <= seq))
+        let Some(last) =
+            self.entries.iter().rposition(|e| matches!(e, QueuedMessage::Bytes { seq: s, .. } if *s <= seq))
         else {
             return false;
         };
@@ -135,18 +138,18 @@ impl LogQueue {
         self.sent_count = self.sent_count.saturating_sub(1);
         match self.entries.pop_front() {
             None => {}
-            Some(Entry::Opened(o)) => {
+            Some(QueuedMessage::Opened(o)) => {
                 self.events -= 1;
                 self.open_at_front.insert(o.file, o);
             }
-            Some(Entry::Closed(c)) => {
+            Some(QueuedMessage::Closed(c)) => {
                 self.events -= 1;
                 self.open_at_front.remove(&c.file);
             }
-            Some(Entry::Bytes { file, offset, bytes, .. }) => {
+            Some(QueuedMessage::Bytes { file, offset, bytes, .. }) => {
                 let end = offset + bytes.len() as u64;
                 self.waiting -= bytes.len();
-                self.safe += bytes.len() as u64;
+                self.durable_bytes += bytes.len() as u64;
                 if let Some(o) = self.open_at_front.get_mut(&file) {
                     o.position = end;
                 }
@@ -163,17 +166,18 @@ impl LogQueue {
     }
 
     pub(super) fn count(&self, counts: &mut LogCounts) {
-        (counts.sent, counts.durable, counts.waiting) = (self.sent, self.safe, self.waiting as u64);
+        (counts.sent, counts.durable, counts.waiting) = (self.sent, self.durable_bytes, self.waiting as u64);
     }
 }
 
-/// `None`: the message exceeds the protocol's limits. A path that long cannot be opened in one call, so this does not occur.
+/// Encodes a frame. Returns `None` if the message exceeds the protocol's limits, which would need a path too long to
+/// open.
 fn item(seq: u64, message: &Message, bulk: Option<&Arc<Vec<u8>>>) -> Option<OutgoingFrame> {
     let bulk = bulk.cloned().unwrap_or_default();
     match encode_head(seq, message, bulk.len()) {
         Ok(head) => Some(OutgoingFrame { head, bulk, number: message.stream().map(|index| (index, seq)) }),
         Err(e) => {
-            tracing::error!("a message for the gateway was left out: {e}; please report this");
+            tracing::error!("failed to encode a message for the gateway and skipped it: {e}; please report this bug");
             None
         }
     }

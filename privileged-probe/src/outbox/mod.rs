@@ -1,7 +1,7 @@
 //! Buffers log bytes, stacks and the status until the gateway acknowledges them.
 //!
-//! At 4 MiB of log bytes the reader blocks. At 8 MiB of stacks the oldest are dropped and counted. A new connection gets all
-//! unacknowledged entries again. If the process dies, logs are read again and stacks are lost.
+//! At 4 MiB of log bytes the reader blocks. At 8 MiB of stacks the oldest are dropped and counted. All unacknowledged
+//! entries are resent on a new connection. If the process crashes, logs are read again and stacks are lost.
 
 mod logs;
 mod profiles;
@@ -15,23 +15,23 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Unacknowledged log bytes held in memory before [`Outbox::log_bytes`] waits.
+/// The number of unacknowledged log bytes at which [`Outbox::log_bytes`] blocks.
 pub const LOG_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes of the stacks ring.
+/// The maximum size of the queued stacks.
 pub const RING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// One frame on its way out.
+/// An encoded frame that is ready to be sent.
 #[derive(Clone, Debug)]
 pub(crate) struct OutgoingFrame {
-    /// Header and control part.
+    /// The header and the control part.
     pub(crate) head: Vec<u8>,
-    /// The bulk part, shared with the queue that keeps it.
+    /// The bulk part, which is shared with the queue.
     pub(crate) bulk: Arc<Vec<u8>>,
-    /// Stream and number, for numbered kinds.
+    /// The stream and sequence number, if the message has them.
     pub(crate) number: Option<(StreamId, u64)>,
 }
 
-/// Shared by the producers (pod logs, profiler) and the socket that sends. Cloning shares.
+/// The buffer between the producers (log reader and profiler) and the socket thread. Clones share the same buffer.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     shared: Arc<Shared>,
@@ -40,13 +40,13 @@ pub struct Outbox {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Signalled when the log queue has space, or on stop.
+    /// Signalled when there is space for log data, or on stop.
     space_available: Condvar,
-    /// Readable: something became durable.
+    /// Readable when log bytes were acknowledged.
     durable: EventFd,
-    /// Readable: there is something to send.
+    /// Readable when there is something to send.
     work: EventFd,
-    /// Readable for ever once stopping.
+    /// Permanently readable after [`Outbox::stop`].
     stop: EventFd,
     stopping: AtomicBool,
 }
@@ -56,12 +56,11 @@ struct State {
     logs: LogQueue,
     ring: Ring,
     status: Status,
-    /// Which queue is polled first, so that neither starves.
+    /// Alternates the queue that is polled first, so that neither starves.
     logs_first: bool,
 }
 
 impl Outbox {
-    /// An empty outbox.
     pub fn new() -> io::Result<Outbox> {
         let event = || EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC);
         Ok(Outbox {
@@ -80,22 +79,23 @@ impl Outbox {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Announces a file; kept, and announced again on every new connection, until it is closed.
+    /// Announces a file. The announcement is repeated on every new connection until the file is closed.
     ///
-    /// A file number is used once per probe start: its durable end can return long after [`Outbox::closed`].
+    /// A file number must not be reused while the probe runs, because acknowledgements can arrive long after
+    /// [`Outbox::closed`].
     pub fn opened(&self, opened: Opened) {
         self.lock().logs.opened(opened);
         self.wake();
     }
 
-    /// Records that all bytes of a file were given to [`Outbox::log_bytes`] and no more will come.
+    /// Records that all bytes of a file were passed to [`Outbox::log_bytes`].
     pub fn closed(&self, closed: Closed) {
         self.lock().logs.closed(closed);
         self.wake();
     }
 
-    /// Hands over bytes of an announced file, from `offset` on. Waits while [`LOG_BYTES_MAX`] bytes are unacknowledged.
-    /// Bytes that exceed a frame are split into several. `false`: stopping, the bytes were not taken.
+    /// Queues the bytes at `offset` of an announced file, split into frames. Blocks while [`LOG_BYTES_MAX`] bytes are
+    /// unacknowledged. Returns `false` without queueing them if the outbox is stopping.
     pub fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
         let mut state = self.lock();
         while !self.stopping() && !state.logs.has_capacity(bytes.len()) {
@@ -110,7 +110,7 @@ impl Outbox {
         true
     }
 
-    /// File numbers and end offsets that became durable since the last call, in order.
+    /// Returns the file numbers and end offsets that became durable since the last call, in order.
     pub fn take_durable(&self) -> Vec<(u32, u64)> {
         let mut state = self.lock();
         // Reset under the lock: a later acknowledgement makes the descriptor readable again.
@@ -118,24 +118,25 @@ impl Outbox {
         state.logs.take_durable()
     }
 
-    /// Readable when [`Outbox::take_durable`] has something to give.
+    /// Returns a descriptor that is readable when [`Outbox::take_durable`] has new results.
     pub fn durable_fd(&self) -> BorrowedFd<'_> {
         self.shared.durable.as_fd()
     }
 
-    /// Queues one window's stacks. Never waits: when the ring is full the oldest are dropped, counted in samples.
+    /// Queues the stacks of one window without blocking. If the ring is full, the oldest are dropped and their samples
+    /// counted.
     pub fn stacks(&self, stacks: Stacks, bulk: Vec<u8>) {
         self.lock().ring.push(stacks, bulk);
         self.wake();
     }
 
-    /// How full the stacks ring is, 0 to 1: the profiler lowers its rate accordingly.
+    /// Returns the fill ratio of the stacks ring, from 0 to 1. The profiler lowers its rate as the ring fills.
     pub fn stacks_fill(&self) -> f64 {
         self.lock().ring.fill()
     }
 
-    /// Updates the status that is sent each second. Fields that the outbox counts itself (log bytes sent, durable and waiting; the ring) are
-    /// overwritten at sending.
+    /// Updates the status that is sent every second. The outbox overwrites the fields that it counts itself: sent,
+    /// durable and waiting log bytes, and the ring's figures.
     pub fn status(&self, change: impl FnOnce(&mut Status)) {
         change(&mut self.lock().status);
     }
@@ -145,9 +146,9 @@ impl Outbox {
         self.shared.stopping.load(Ordering::Acquire)
     }
 
-    /// Ends all waiting. Final.
+    /// Stops the outbox permanently and wakes all waiting threads.
     pub fn stop(&self) {
-        // Under the lock, so that no wake-up is lost between the check and the wait.
+        // Hold the lock, so that no wake-up is lost between a waiter's check and its wait.
         let state = self.lock();
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.space_available.notify_all();
@@ -156,17 +157,17 @@ impl Outbox {
         self.wake();
     }
 
-    /// Readable for ever once stopping.
+    /// Returns a descriptor that is permanently readable after [`Outbox::stop`].
     pub fn stop_fd(&self) -> BorrowedFd<'_> {
         self.shared.stop.as_fd()
     }
 
     fn wake(&self) {
-        // The only error is a counter that is full, which is readable as well.
+        // The write fails only if the counter is full, and then the descriptor is already readable.
         let _ = self.shared.work.write(1);
     }
 
-    /// Readable when there may be something to send; [`Outbox::next`] after [`Outbox::idle`] decides.
+    /// Returns a descriptor that is readable when [`Outbox::next`] may have a frame.
     pub(crate) fn work_fd(&self) -> BorrowedFd<'_> {
         self.shared.work.as_fd()
     }
@@ -176,21 +177,21 @@ impl Outbox {
         let _ = self.shared.work.read();
     }
 
-    /// A client connected and acknowledged what it has stored: [`Outbox::next`] resumes after that.
+    /// Records that a client has connected and sent its first acknowledgements. [`Outbox::next`] resumes after them.
     pub(crate) fn connected(&self) {
         let mut state = self.lock();
         state.logs.connected();
         state.ring.connected();
     }
 
-    /// The client disconnected: [`Outbox::next`] returns nothing until the next one connects.
+    /// Records that the client has disconnected. [`Outbox::next`] returns `None` until another one connects.
     pub(crate) fn disconnected(&self) {
         let mut state = self.lock();
         state.logs.disconnected();
         state.ring.disconnected();
     }
 
-    /// The gateway has synced stream `index` up to `seq`.
+    /// Records that the gateway has synced stream `index` up to `seq`.
     pub(crate) fn durable(&self, index: StreamId, seq: u64) {
         let mut state = self.lock();
         match index {
@@ -204,7 +205,7 @@ impl Outbox {
         }
     }
 
-    /// The next frame for the current connection; given once per connection.
+    /// Returns the next frame that has not been sent on the current connection.
     pub(crate) fn next(&self) -> Option<OutgoingFrame> {
         let mut state = self.lock();
         let State { logs, ring, logs_first, .. } = &mut *state;
@@ -212,7 +213,7 @@ impl Outbox {
         if *logs_first { logs.next().or_else(|| ring.next()) } else { ring.next().or_else(|| logs.next()) }
     }
 
-    /// Takes all queued stacks, as a gateway that acknowledges immediately would; for tools and tests.
+    /// Removes and returns all queued stacks as if a gateway had acknowledged them. Used by tools and tests.
     pub fn take_stacks(&self) -> Vec<(Stacks, Vec<u8>)> {
         self.connected();
         let mut out = Vec::new();
@@ -230,7 +231,7 @@ impl Outbox {
         out
     }
 
-    /// The current counters.
+    /// Returns the current status with the outbox's own counters filled in.
     pub fn snapshot(&self) -> Status {
         let state = self.lock();
         let mut status = state.status.clone();
@@ -242,7 +243,7 @@ impl Outbox {
     }
 }
 
-/// Adds to a named count, creating it at zero; for lists in [`Status`].
+/// Adds to a named counter in a list of [`Status`], and creates the counter if it is missing.
 pub fn add(counts: &mut Vec<Count>, name: &str, more: u64) {
     match counts.iter_mut().find(|c| c.name == name) {
         Some(count) => count.value += more,

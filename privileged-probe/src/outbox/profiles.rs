@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 #[derive(Debug)]
-struct Entry {
+struct QueuedProfile {
     seq: u64,
     head: Vec<u8>,
     bulk: Arc<Vec<u8>>,
     samples: u64,
 }
 
-impl Entry {
+impl QueuedProfile {
     fn size(&self) -> usize {
         self.head.len() + self.bulk.len()
     }
@@ -23,11 +23,11 @@ impl Entry {
 
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<QueuedProfile>,
     bytes: usize,
     last_seq: u64,
-    /// Highest sequence number sent on this connection.
-    given: u64,
+    /// The highest sequence number sent on this connection.
+    last_sent_seq: u64,
     connected: bool,
     dropped: u64,
 }
@@ -39,13 +39,13 @@ impl Ring {
         let head = match encode_head(seq, &Message::Stacks(stacks), bulk.len()) {
             Ok(head) => head,
             Err(e) => {
-                tracing::warn!("{samples} samples of one window do not fit into a frame and are dropped: {e}");
+                tracing::warn!("dropping a profile that does not fit into a frame (samples: {samples}): {e}");
                 self.dropped += samples;
                 return;
             }
         };
         self.last_seq = seq;
-        let entry = Entry { seq, head, bulk: Arc::new(bulk), samples };
+        let entry = QueuedProfile { seq, head, bulk: Arc::new(bulk), samples };
         while self.bytes + entry.size() > RING_BYTES_MAX {
             match self.pop() {
                 Some(old) => self.dropped += old.samples,
@@ -56,7 +56,7 @@ impl Ring {
         self.entries.push_back(entry);
     }
 
-    fn pop(&mut self) -> Option<Entry> {
+    fn pop(&mut self) -> Option<QueuedProfile> {
         let entry = self.entries.pop_front()?;
         self.bytes -= entry.size();
         Some(entry)
@@ -64,7 +64,7 @@ impl Ring {
 
     pub(super) fn connected(&mut self) {
         self.connected = true;
-        self.given = 0;
+        self.last_sent_seq = 0;
     }
 
     pub(super) fn disconnected(&mut self) {
@@ -75,9 +75,9 @@ impl Ring {
         if !self.connected {
             return None;
         }
-        let at = self.entries.partition_point(|e| e.seq <= self.given);
+        let at = self.entries.partition_point(|e| e.seq <= self.last_sent_seq);
         let e = self.entries.get(at)?;
-        self.given = e.seq;
+        self.last_sent_seq = e.seq;
         Some(OutgoingFrame { head: e.head.clone(), bulk: e.bulk.clone(), number: Some((StreamId::Profiles, e.seq)) })
     }
 

@@ -1,4 +1,5 @@
-//! The outbox against a model of its reader: whatever breaks, every byte arrives, in order, and once after trimming.
+//! Tests the outbox against a model of the gateway. Across disconnects, every byte arrives in order, and exactly once
+//! after duplicates are trimmed.
 
 use super::*;
 use ipc::{Decoder, Frame, Message, Root};
@@ -28,10 +29,10 @@ fn closed(file: u32, end: u64) -> Closed {
 fn frame(item: &OutgoingFrame) -> Frame {
     let bytes = [&item.head[..], &item.bulk[..]].concat();
     let mut rest = &bytes[..];
-    Decoder::new().feed(&mut rest).expect("own frames are well formed").expect("and whole")
+    Decoder::new().feed(&mut rest).expect("decode the frame").expect("the frame should be complete")
 }
 
-/// All that is there to send, as text.
+/// Takes all pending frames and describes each as text.
 fn drain(outbox: &Outbox) -> Vec<String> {
     std::iter::from_fn(|| outbox.next())
         .map(|p| {
@@ -49,12 +50,12 @@ fn drain(outbox: &Outbox) -> Vec<String> {
 
 fn readable(fd: BorrowedFd<'_>) -> bool {
     use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-    poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO).expect("poll") > 0
+    poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO).expect("poll the descriptor") > 0
 }
 
 #[test]
-fn nothing_leaves_before_a_client_reported_what_it_holds() {
-    let outbox = Outbox::new().expect("eventfd");
+fn nothing_is_sent_before_a_client_connects() {
+    let outbox = Outbox::new().expect("create the outbox");
     outbox.opened(opened(1));
     outbox.stacks(Stacks { samples: 3, ..Stacks::default() }, vec![]);
     assert!(drain(&outbox).is_empty());
@@ -64,7 +65,7 @@ fn nothing_leaves_before_a_client_reported_what_it_holds() {
 
 #[test]
 fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
-    let outbox = Outbox::new().expect("eventfd");
+    let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     outbox.opened(opened(1));
     assert!(outbox.log_bytes(1, 0, vec![b'a'; 10]));
@@ -73,10 +74,18 @@ fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
     assert_eq!(drain(&outbox), ["open 1 at 0", "1: 0+10 of 1", "2: 10+5 of 1", "close 1 at 15"]);
     outbox.durable(StreamId::Logs, 1);
     outbox.connected();
-    assert_eq!(drain(&outbox), ["open 1 at 10", "2: 10+5 of 1", "close 1 at 15"], "the position follows what is safe");
+    assert_eq!(
+        drain(&outbox),
+        ["open 1 at 10", "2: 10+5 of 1", "close 1 at 15"],
+        "the position should be the acknowledged offset"
+    );
     outbox.durable(StreamId::Logs, 2);
     outbox.connected();
-    assert_eq!(drain(&outbox), ["open 1 at 15", "close 1 at 15"], "an end is kept until bytes behind it are safe");
+    assert_eq!(
+        drain(&outbox),
+        ["open 1 at 15", "close 1 at 15"],
+        "Closed should be kept until later bytes are acknowledged"
+    );
     outbox.opened(opened(2));
     assert!(outbox.log_bytes(2, 0, vec![b'c']));
     assert_eq!(drain(&outbox), ["open 2 at 0", "3: 0+1 of 2"]);
@@ -86,8 +95,8 @@ fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
 }
 
 #[test]
-fn durable_ends_are_given_once_and_announced_by_a_descriptor() {
-    let outbox = Outbox::new().expect("eventfd");
+fn durable_offsets_are_returned_once_and_signalled_by_a_descriptor() {
+    let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     outbox.opened(opened(1));
     outbox.log_bytes(1, 0, vec![0; 10]);
@@ -95,7 +104,7 @@ fn durable_ends_are_given_once_and_announced_by_a_descriptor() {
     drain(&outbox);
     assert!(!readable(outbox.durable_fd()));
     outbox.durable(StreamId::Logs, 0);
-    assert!(!readable(outbox.durable_fd()), "zero acknowledges nothing");
+    assert!(!readable(outbox.durable_fd()), "sequence number 0 should acknowledge nothing");
     outbox.durable(StreamId::Logs, 2);
     assert!(readable(outbox.durable_fd()));
     assert_eq!(outbox.take_durable(), [(1, 20)]);
@@ -107,30 +116,30 @@ fn durable_ends_are_given_once_and_announced_by_a_descriptor() {
 
 #[test]
 fn a_full_log_queue_blocks_its_reader_until_an_acknowledgement() {
-    let outbox = Outbox::new().expect("eventfd");
+    let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     outbox.opened(opened(1));
-    assert!(outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]), "larger than a frame: cut, not refused");
+    assert!(outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]), "bytes that exceed a frame should be split, not refused");
     let (sender, received) = std::sync::mpsc::channel();
     let (other, reader) = (outbox.clone(), sender.clone());
     let thread = std::thread::spawn(move || {
-        reader.send("began").expect("received");
+        reader.send("began").expect("send to the channel");
         let taken = other.log_bytes(1, LOG_BYTES_MAX as u64, vec![0; 1]);
-        reader.send(if taken { "taken" } else { "refused" }).expect("received");
+        reader.send(if taken { "taken" } else { "refused" }).expect("send to the channel");
     });
     assert_eq!(received.recv(), Ok("began"));
-    sender.send("acknowledging").expect("received");
+    sender.send("acknowledging").expect("send to the channel");
     assert_eq!(drain(&outbox).len(), 1 + LOG_BYTES_MAX / ipc::LOG_BULK_BYTES_MAX);
-    assert_eq!(outbox.snapshot().log.waiting, LOG_BYTES_MAX as u64, "the byte that waits is not in");
+    assert_eq!(outbox.snapshot().log.waiting, LOG_BYTES_MAX as u64, "the blocked byte should not be counted");
     outbox.durable(StreamId::Logs, 1);
     assert_eq!(received.recv(), Ok("acknowledging"));
     assert_eq!(received.recv(), Ok("taken"));
-    thread.join().expect("no panic");
+    thread.join().expect("the thread should not panic");
 }
 
 #[test]
-fn stopping_ends_the_wait_and_takes_nothing_more() {
-    let outbox = Outbox::new().expect("eventfd");
+fn stopping_unblocks_the_reader_and_refuses_further_bytes() {
+    let outbox = Outbox::new().expect("create the outbox");
     outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]);
     let other = outbox.clone();
     let thread = std::thread::spawn(move || other.log_bytes(1, LOG_BYTES_MAX as u64, vec![0; 1]));
@@ -143,26 +152,26 @@ fn stopping_ends_the_wait_and_takes_nothing_more() {
 
 #[test]
 fn a_full_stacks_queue_drops_the_oldest_and_counts_its_samples() {
-    let outbox = Outbox::new().expect("eventfd");
+    let outbox = Outbox::new().expect("create the outbox");
     for samples in 1..=9 {
         outbox.stacks(Stacks { samples, ..Stacks::default() }, vec![0; 1024 * 1024]);
     }
-    // 8 MiB hold seven windows of 1 MiB and their forms.
+    // 8 MiB hold seven windows of 1 MiB with their headers.
     assert!(outbox.stacks_fill() > 0.87 && outbox.stacks_fill() <= 1.0, "{}", outbox.stacks_fill());
     assert_eq!(outbox.snapshot().stacks_dropped, 1 + 2);
     outbox.connected();
     let sent = drain(&outbox);
-    assert_eq!((sent.len(), sent[0].as_str()), (7, "3: 3 samples"), "numbers are not given twice");
+    assert_eq!((sent.len(), sent[0].as_str()), (7, "3: 3 samples"), "sequence numbers should not be reused");
     outbox.durable(StreamId::Profiles, 8);
     outbox.connected();
     assert_eq!(drain(&outbox), ["9: 9 samples"]);
     outbox.stacks(Stacks { samples: 50, ..Stacks::default() }, vec![0; ipc::STACKS_BULK_BYTES_MAX + 1]);
-    assert_eq!(outbox.snapshot().stacks_dropped, 53, "what no frame can hold is dropped and counted");
+    assert_eq!(outbox.snapshot().stacks_dropped, 53, "oversized stacks should be dropped and counted");
 }
 
 #[test]
-fn files_that_come_and_go_without_a_byte_do_not_fill_the_memory() {
-    let outbox = Outbox::new().expect("eventfd");
+fn opening_and_closing_empty_files_uses_bounded_memory() {
+    let outbox = Outbox::new().expect("create the outbox");
     for file in 0..20_000 {
         outbox.opened(opened(file));
         outbox.closed(closed(file, 0));
@@ -175,8 +184,8 @@ fn files_that_come_and_go_without_a_byte_do_not_fill_the_memory() {
 }
 
 #[test]
-fn logs_and_stacks_take_turns() {
-    let outbox = Outbox::new().expect("eventfd");
+fn logs_and_stacks_are_sent_alternately() {
+    let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     for i in 0..3 {
         outbox.log_bytes(1, i, vec![0]);
@@ -208,7 +217,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The gateway's model: knows files only from announcements on this connection, and never loses stored bytes.
+/// A model of the gateway. It knows only the files announced on the current connection, and never loses stored bytes.
 #[derive(Default)]
 struct Reader {
     open: BTreeMap<u32, u64>,
@@ -227,17 +236,17 @@ impl Reader {
                 self.open.insert(o.file, o.position);
             }
             Message::LogBytes(b) => {
-                let at = self.open.get_mut(&b.file).expect("announced on this connection");
-                assert_eq!(*at, b.offset, "bytes follow each other");
+                let at = self.open.get_mut(&b.file).expect("the file should be announced on this connection");
+                assert_eq!(*at, b.offset, "offsets should be contiguous");
                 *at += f.bulk.len() as u64;
                 let held = self.held.entry(b.file).or_default();
                 let new = held.len().saturating_sub(b.offset as usize).min(f.bulk.len());
                 held.extend_from_slice(&f.bulk[new..]);
-                assert_eq!(f.seq, self.seq + 1, "numbers follow each other");
+                assert_eq!(f.seq, self.seq + 1, "sequence numbers should be consecutive");
                 self.seq = f.seq;
             }
             Message::Closed(c) => {
-                assert_eq!(self.open.remove(&c.file), Some(c.end), "all bytes came before the end");
+                assert_eq!(self.open.remove(&c.file), Some(c.end), "all bytes should arrive before Closed");
                 self.ended.insert(c.file, c.end);
             }
             other => panic!("{other:?}"),
@@ -247,12 +256,12 @@ impl Reader {
 
 proptest! {
     #[test]
-    fn whatever_breaks_every_byte_arrives_in_order(steps in proptest::collection::vec(step(), 1..120)) {
-        let outbox = Outbox::new().expect("eventfd");
+    fn every_byte_arrives_in_order_across_disconnects(steps in proptest::collection::vec(step(), 1..120)) {
+        let outbox = Outbox::new().expect("create the outbox");
         outbox.connected();
         let mut wrote: BTreeMap<u32, Vec<u8>> = BTreeMap::new();
         let mut live: Vec<u32> = vec![];
-        let mut safe: BTreeMap<u32, u64> = BTreeMap::new();
+        let mut durable_ends: BTreeMap<u32, u64> = BTreeMap::new();
         let (mut reader, mut acked, mut value) = (Reader::default(), 0u64, 0u8);
         for step in steps {
             match step {
@@ -294,11 +303,11 @@ proptest! {
         }
         outbox.durable(StreamId::Logs, reader.seq);
         for (file, end) in outbox.take_durable() {
-            safe.insert(file, end);
+            durable_ends.insert(file, end);
         }
         for (file, bytes) in &wrote {
             prop_assert_eq!(reader.held.get(file).map_or(&[][..], |b| b), &bytes[..]);
-            prop_assert_eq!(safe.get(file).copied().unwrap_or(0), bytes.len() as u64);
+            prop_assert_eq!(durable_ends.get(file).copied().unwrap_or(0), bytes.len() as u64);
             if !live.contains(file) {
                 prop_assert_eq!(reader.ended.get(file), Some(&(bytes.len() as u64)));
             }

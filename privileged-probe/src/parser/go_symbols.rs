@@ -1,4 +1,5 @@
-//! Names from `.gopclntab` of Go 1.18 and later, which a stripped Go program keeps for its own stack traces.
+//! Reads function names from `.gopclntab` (Go 1.18 and later), which even stripped Go programs keep for their stack
+//! traces.
 
 use super::{Elf, SECTION_BYTES_MAX};
 use object::{Object, ObjectSection, ReadRef};
@@ -8,7 +9,8 @@ pub(super) struct GoSymbols<'d> {
     names: &'d [u8],
     /// The index, followed by the functions' descriptions.
     table: &'d [u8],
-    /// For each function, and for the end of the last: its offset in the text, and that of its description.
+    /// Holds each function's offset in the text and the offset of its description. A final entry marks the end of the
+    /// last function.
     index: &'d [[u8; 8]],
 }
 
@@ -22,7 +24,7 @@ impl<'d> GoSymbols<'d> {
         let data = Some(section).filter(|section| section.size() <= SECTION_BYTES_MAX)?.data().ok()?;
         number(data, 0).filter(|magic| matches!(magic, 0xffff_fff0 | 0xffff_fff1))?;
         let text = match number(data, 24)? {
-            // From Go 1.26 on it is only in the module's data.
+            // Since Go 1.26, the text address is stored only in the module data.
             0 => number(elf.section_by_name(".go.module")?.data().ok()?, 176).filter(|text| *text != 0)?,
             text => text,
         };
@@ -35,7 +37,7 @@ impl<'d> GoSymbols<'d> {
         })
     }
 
-    /// Start, end and name of the function around an address.
+    /// Returns the start, end and name of the function that contains an address.
     pub(super) fn function(&self, address: u64) -> Option<(u64, u64, &'d [u8])> {
         let start_of = |entry: &[u8; 8]| self.text + (u64::from_le_bytes(*entry) & 0xffff_ffff);
         let at = self.index.partition_point(|entry| start_of(entry) <= address).checked_sub(1)?;

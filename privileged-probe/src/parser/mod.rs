@@ -1,9 +1,10 @@
 //! Parses one executable into unwind rows, or into names for addresses.
 //!
-//! This runs in a process of its own without privileges ([`crate::parser_sandbox`]) and may die on a hostile file; [`wire`] is all
-//! that comes back, and it is checked by the reader. Algorithm: ELF by `object`, `.eh_frame` by `gimli` ([`rows`]), names from
-//! `.symtab` and `.dynsym`, else the start of the function from `.eh_frame` ([`names`]). Files are read with `pread` and never mapped:
-//! a file's owner may truncate it at any moment. Limitation: no DWARF line tables.
+//! This code runs in a separate unprivileged process ([`crate::parser_sandbox`]), which a malicious file may crash. Its
+//! only output is a [`wire`] reply, which the probe validates. `object` parses ELF and `gimli` parses `.eh_frame`
+//! ([`rows`]). Names come from `.symtab` and `.dynsym`; without a symbol, the function's start in `.eh_frame` is used
+//! ([`names`]). Files are read with `pread` and never mapped, because their owner may truncate them at any time. DWARF
+//! line tables are not supported.
 
 mod go_symbols;
 pub(crate) mod names;
@@ -21,31 +22,32 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 pub use wire::{Function, Layout, ParseReply, Runtime, Segment};
 
-/// Largest executable that is looked at, bytes. Only the parts needed are read.
+/// The maximum size of an executable. Only the required parts are read.
 pub const FILE_BYTES_MAX: u64 = 16 << 30;
-/// Largest section that is read, bytes.
 const SECTION_BYTES_MAX: u64 = 256 << 20;
-/// Most rows of one file: the largest file met, a compiler's LLVM, has 1.23 million.
+/// The maximum number of rows per file. The largest file measured, a compiler's LLVM library, has 1.23 million.
 pub const ROWS_PER_FILE_MAX: usize = 3 << 19;
-/// Most executable segments of one file.
+/// The maximum number of executable segments per file.
 pub const SEGMENTS_MAX: usize = 64;
-/// Most addresses in one request.
+/// The maximum number of addresses per request.
 pub const ADDRESSES_MAX: usize = 4096;
-/// Longest name that comes back, bytes.
+/// The maximum length of a function name in a reply.
 pub const NAME_BYTES_MAX: usize = 4096;
 
 /// A request about a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseRequest {
-    /// Segments, build id and unwind rows.
+    /// Requests the segments, build ID and unwind rows.
     Layout,
-    /// The functions around these ELF virtual addresses; sorted, at most [`ADDRESSES_MAX`].
+    /// Requests the functions that contain these sorted ELF virtual addresses, of which there are at most
+    /// [`ADDRESSES_MAX`].
     Names(Vec<u64>),
-    /// The same for run-time addresses, from a `/tmp/perf-PID.map`.
+    /// Requests the functions that contain these sorted run-time addresses from a `/tmp/perf-PID.map`.
     PerfMap(Vec<u64>),
 }
 
-/// Answers a request from a file's bytes. For any input this returns or the process ends; it never reads out of bounds.
+/// Handles a request for a file's bytes. Malicious input may terminate the process, but never causes an out-of-bounds
+/// read.
 pub fn answer<'d, R: ReadRef<'d>>(data: R, request: &ParseRequest) -> ParseReply {
     let got = match request {
         ParseRequest::Layout => parse(data).and_then(|elf| layout(&elf)).map(ParseReply::Layout),
@@ -60,9 +62,9 @@ pub fn answer<'d, R: ReadRef<'d>>(data: R, request: &ParseRequest) -> ParseReply
 type Elf<'d, R> = ElfFile64<'d, LittleEndian, R>;
 
 fn parse<'d, R: ReadRef<'d>>(data: R) -> Result<Elf<'d, R>, String> {
-    let elf = Elf::parse(data).map_err(|e| format!("no 64-bit little-endian ELF file: {e}"))?;
+    let elf = Elf::parse(data).map_err(|e| format!("not a 64-bit little-endian ELF file: {e}"))?;
     if elf.elf_header().e_machine.get(LittleEndian) != elf::EM_X86_64 {
-        return Err("made for another processor than x86-64".into());
+        return Err("not an x86-64 executable".into());
     }
     Ok(elf)
 }
@@ -80,10 +82,10 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
         }
     }
     if segments.len() > SEGMENTS_MAX {
-        return Err(format!("{} executable segments; at most {SEGMENTS_MAX} are looked at", segments.len()));
+        return Err(format!("the file has {} executable segments; the maximum is {SEGMENTS_MAX}", segments.len()));
     }
     if segments.iter().any(|s| s.address.checked_add(s.size).is_none_or(|end| end > u64::from(u32::MAX))) {
-        return Err("code beyond the first 4 GiB of addresses".into());
+        return Err("the file has code at addresses above 4 GiB".into());
     }
     let build_id = elf.build_id().ok().flatten().unwrap_or_default();
     let build_id = build_id.get(..build_id.len().min(wire::BUILD_ID_BYTES_MAX)).unwrap_or_default().to_vec();
@@ -103,13 +105,13 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
     })
 }
 
-/// The `.eh_frame` section and the base addresses that it refers to; `None` if there is none.
+/// Returns the `.eh_frame` section, if there is one, and the base addresses that it refers to.
 fn eh_frame<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<(&'d [u8], BaseAddresses)>, String> {
     let Some(section) = elf.section_by_name(".eh_frame") else { return Ok(None) };
     if section.size() > SECTION_BYTES_MAX {
-        return Err(format!(".eh_frame of {} bytes; at most {SECTION_BYTES_MAX} are read", section.size()));
+        return Err(format!(".eh_frame has {} bytes; the maximum is {SECTION_BYTES_MAX}", section.size()));
     }
-    let bytes = section.data().map_err(|e| format!(".eh_frame cannot be read: {e}"))?;
+    let bytes = section.data().map_err(|e| format!("cannot read .eh_frame: {e}"))?;
     let mut bases = BaseAddresses::default().set_eh_frame(section.address());
     if let Some(text) = elf.section_by_name(".text") {
         bases = bases.set_text(text.address());
@@ -120,7 +122,7 @@ fn eh_frame<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<(&'d [u8], Ba
     Ok(Some((bytes, bases)))
 }
 
-/// A file read by `pread`, so that the descriptor's own position, which others may share, does not matter.
+/// Reads a file with `pread`, because the descriptor's file offset may be shared with other processes.
 #[derive(Debug)]
 pub(crate) struct PreadFile {
     file: File,
@@ -133,7 +135,7 @@ impl PreadFile {
     pub(crate) fn new(file: File) -> io::Result<PreadFile> {
         let meta = file.metadata()?;
         if !meta.is_file() || meta.len() > FILE_BYTES_MAX {
-            return Err(io::Error::other("no regular file of a bearable size"));
+            return Err(io::Error::other("not a regular file, or larger than 16 GiB"));
         }
         Ok(PreadFile { file, at: 0, len: meta.len() })
     }

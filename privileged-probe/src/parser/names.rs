@@ -1,8 +1,8 @@
-//! Addresses to functions: symbols first, else where a function begins according to `.eh_frame`.
+//! Resolves addresses to functions. Without a symbol, it uses the function's start address from `.eh_frame`.
 //!
-//! The wanted addresses are sorted and the symbol table is read once. Of several symbols for one address the one that begins last wins
-//! (a cold part inside a function), then global before weak before local, then the plainer name. Limitation: a stripped file has names
-//! only for what it exports (15 % of python3.11); the rest shows as `file+0xstart`.
+//! The addresses are sorted, so the symbol table is read only once. If several symbols cover an address, the one that
+//! starts last wins (a cold part inside a function), then global before weak before local, then the simpler name. A
+//! stripped file has names only for its exports (15 % of python3.11), and other functions appear as `file+0xstart`.
 
 use super::rows::{self, Slice};
 use super::{ADDRESSES_MAX, Elf, Function, NAME_BYTES_MAX, SECTION_BYTES_MAX, eh_frame};
@@ -11,12 +11,12 @@ use object::elf::{STB_GLOBAL, STB_WEAK, STT_FUNC, STT_GNU_IFUNC};
 use object::read::elf::{Sym, SymbolTable};
 use object::{LittleEndian, Object, ObjectSection, ReadRef};
 
-/// All names of one answer together, bytes.
+/// The maximum total size of the names in one reply.
 pub(crate) const NAMES_BYTES_MAX: usize = 4 << 20;
-/// Deepest nesting a mangled C++ name may have.
+/// The maximum nesting depth of a mangled C++ name.
 const DEMANGLE_DEPTH_MAX: u32 = 96;
 
-/// What is known so far about one address.
+/// The best symbol found so far for one address.
 #[derive(Clone, Debug, Default)]
 struct BestSymbol {
     start: u64,
@@ -25,7 +25,8 @@ struct BestSymbol {
     name: Vec<u8>,
 }
 
-/// The functions around `addresses`, each once, in the order of their starts. Addresses that nothing covers have none.
+/// Returns the functions that contain `addresses`, deduplicated and sorted by start. Addresses outside any function are
+/// skipped.
 pub(crate) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64]) -> Result<Vec<Function>, String> {
     let mut wanted = addresses.to_vec();
     wanted.sort_unstable();
@@ -69,13 +70,14 @@ pub(crate) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64])
     Ok(out)
 }
 
-/// `.gnu_debugdata`: an xz-compressed ELF file with the symbols that Fedora and its relatives strip. The parser's memory limit bounds it.
+/// Decompresses `.gnu_debugdata`, an ELF file with the symbols that Fedora and its derivatives strip. The parser's
+/// memory limit bounds its size.
 fn mini_debug_info<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Option<Vec<u8>> {
     let (mut compressed, mut file) = (elf.section_by_name(".gnu_debugdata")?.data().ok()?, Vec::new());
     lzma_rs::xz_decompress(&mut compressed, &mut file).ok().map(|()| file)
 }
 
-/// Begin and end of the functions around sorted addresses. `None`: the linker wrote no index of `.eh_frame`.
+/// Returns the ranges of the functions that contain the sorted addresses, or `None` if `.eh_frame` has no index.
 fn indexed_ranges<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, wanted: &[u64]) -> Option<Vec<(u64, u64)>> {
     let index = elf.section_by_name(".eh_frame_hdr").filter(|index| index.size() <= SECTION_BYTES_MAX)?;
     let (bytes, bases) = eh_frame(elf).ok()??;
@@ -86,7 +88,7 @@ fn indexed_ranges<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, wanted: &[u64]) -> Optio
     Some(wanted.iter().filter_map(function).map(|found| (found.initial_address(), found.end_address())).collect())
 }
 
-/// Begin and end of every function that `.eh_frame` knows, sorted.
+/// Returns the sorted ranges of all functions in `.eh_frame`.
 fn all_ranges<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Vec<(u64, u64)> {
     let Ok(Some((bytes, bases))) = eh_frame(elf) else { return Vec::new() };
     let section: EhFrame<Slice<'_>> = EhFrame::new(bytes, Little);
@@ -111,7 +113,7 @@ fn consider<'d, R: ReadRef<'d>>(
         if start == 0 || !(kind == STT_FUNC || kind == STT_GNU_IFUNC) || symbol.is_undefined(LittleEndian) {
             continue;
         }
-        // Hand-written assembly often has no size: it ends where the function around it ends.
+        // Symbols in hand-written assembly often have no size, so use the end of the enclosing function.
         let end = match symbol.st_size(LittleEndian) {
             0 => around(frames, start).map_or(start + 1, |f| f.1),
             size => start.saturating_add(size),
@@ -145,7 +147,7 @@ fn better(start: u64, rank: u8, name: &[u8], old: &BestSymbol) -> bool {
     new_key > old_key
 }
 
-/// A name for users: Rust and C++ names demangled, parameters left out, never longer than [`NAME_BYTES_MAX`].
+/// Demangles a Rust or C++ name, omits its parameters, and truncates it to [`NAME_BYTES_MAX`].
 pub(super) fn readable(raw: &[u8]) -> String {
     let raw = raw.get(..raw.len().min(NAME_BYTES_MAX)).unwrap_or_default();
     let text = String::from_utf8_lossy(raw);
@@ -156,7 +158,7 @@ pub(super) fn readable(raw: &[u8]) -> String {
 fn demangled(name: &str) -> Option<String> {
     use std::fmt::Write;
     if let Ok(rust) = rustc_demangle::try_demangle(name) {
-        // The alternate form leaves the hash out.
+        // The alternate format omits the hash.
         let mut out = BoundedString(String::new());
         let _ = write!(out, "{rust:#}");
         return Some(out.0);
@@ -170,12 +172,12 @@ fn demangled(name: &str) -> Option<String> {
     let mut out = BoundedString(String::new());
     match symbol.structured_demangle(&mut out, &show) {
         Ok(()) => Some(out.0),
-        // Truncated or nested too deeply: fall back to the mangled name.
+        // The name is too long or nested too deeply, so fall back to the mangled name.
         Err(_) => None,
     }
 }
 
-/// Takes text up to [`NAME_BYTES_MAX`] and then fails: a short mangled name may expand to gigabytes.
+/// A writer that fails after [`NAME_BYTES_MAX`] bytes, because a short mangled name can expand to gigabytes.
 struct BoundedString(String);
 
 impl std::fmt::Write for BoundedString {
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_innermost_then_the_global_then_the_plainer_symbol_wins() {
+    fn the_innermost_then_the_global_then_the_simpler_symbol_wins() {
         let old = BestSymbol { start: 10, end: 30, rank: 2, name: b"__libc_write".to_vec() };
         assert!(better(11, 0, b"x", &old));
         assert!(!better(10, 1, b"write", &old));

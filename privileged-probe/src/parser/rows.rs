@@ -1,9 +1,9 @@
-//! `.eh_frame` to rows: the table that the BPF walker searches.
+//! Converts `.eh_frame` into the rows of the table that the BPF unwinder searches.
 //!
-//! Nearly all unwind rules are rsp or rbp plus a number, so each becomes a row of 8 bytes. Functions are taken in the order of their addresses and
-//! cut at the next one's beginning, so rows always rise; a hole between functions becomes a gap row, unless it is mere padding, where no return
-//! address can point. Other rules become `Unsupported` (4 rows of libc). Sources: DWARF 5 section 6.4; LSB, "Exception Frames"; psABI x86-64 section
-//! 3.7.
+//! Nearly all unwind rules are rsp or rbp plus an offset, so each fits into a row of 8 bytes. Other rules become
+//! `Unsupported` (4 rows in libc). Functions are processed in address order and end at the start of the next one, so
+//! rows are always ascending. A hole between functions becomes a gap row, unless it is padding, to which no return
+//! address can point. See DWARF 5 section 6.4, LSB "Exception Frames", and psABI x86-64 section 3.7.
 
 use super::ROWS_PER_FILE_MAX;
 use ebpf_abi::{FAR_STEP, FAR_STEPS, Kind, RBP_AT_RBP, RBP_LOST, RSP_FAR, UnwindRow};
@@ -16,14 +16,15 @@ use std::collections::HashMap;
 pub(crate) type Slice<'a> = EndianSlice<'a, LittleEndian>;
 type Fde<'a> = FrameDescriptionEntry<Slice<'a>>;
 
-/// Most functions of one file.
+/// The maximum number of functions per file.
 const FUNCTIONS_MAX: usize = 1 << 20;
-/// A hole between functions up to this size is padding, bytes.
+/// A hole between functions of up to this size is treated as padding.
 pub(crate) const PADDING_BYTES_MAX: u64 = 15;
-/// Largest saved-register offset a row can express: `Row::rbp` counts 8 bytes and 254 and 255 mean something else.
+/// The largest offset that `UnwindRow::rbp` can hold, in units of 8 bytes. The values 254 and 255 are reserved.
 const RBP_SLOTS_MAX: i64 = 253;
 
-/// All functions, in the order of their addresses; those at address 0 were discarded by the linker. `None`: more than [`FUNCTIONS_MAX`].
+/// Returns all functions in address order, or `None` if there are more than [`FUNCTIONS_MAX`]. Functions at address 0
+/// were discarded by the linker and are skipped.
 pub(crate) fn functions<'a>(section: &EhFrame<Slice<'a>>, bases: &BaseAddresses) -> Option<Vec<Fde<'a>>> {
     let mut found = Vec::new();
     let mut cies: HashMap<EhFrameOffset, CommonInformationEntry<Slice<'a>>> = HashMap::new();
@@ -52,9 +53,8 @@ pub(crate) fn functions<'a>(section: &EhFrame<Slice<'a>>, bases: &BaseAddresses)
     Some(found)
 }
 
-/// The rows of a section; `pc` strictly rises.
-///
-/// `None`: more than [`ROWS_PER_FILE_MAX`] rows. Broken entries are left out: their functions become gaps.
+/// Returns the rows of a section in strictly ascending order, or `None` if there are more than [`ROWS_PER_FILE_MAX`].
+/// Functions with invalid entries become gaps.
 pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<UnwindRow>> {
     let section = EhFrame::new(bytes, LittleEndian);
     let functions = functions(&section, bases)?;
@@ -75,11 +75,11 @@ pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<UnwindRow>
 }
 
 fn gap(pc: u64) -> UnwindRow {
-    // Addresses beyond u32 were left out when functions were listed.
+    // `functions` skips addresses that do not fit into a u32.
     UnwindRow { pc: pc as u32, cfa: 0, kind: Kind::Gap as u8, rbp: 0 }
 }
 
-/// Appends a row; one that equals the last is left out, one at the same address replaces it.
+/// Appends a row, unless it has the same rule as the last one. A row at the same address replaces the last one.
 fn push(out: &mut Vec<UnwindRow>, row: UnwindRow) {
     if let Some(last) = out.last()
         && last.pc == row.pc
@@ -117,7 +117,7 @@ fn one_function<'a>(
     }
 }
 
-/// One rule as a row.
+/// Converts one unwind rule into a row.
 pub(crate) fn row<'a>(
     pc: u64,
     unwind: &UnwindTableRow<usize>,
@@ -155,13 +155,15 @@ fn cfa<'a>(rule: &CfaRule<usize>, section: &EhFrame<Slice<'a>>) -> Option<(Kind,
             _ => None,
         },
         CfaRule::Expression(expression) => match *expression.get(section).ok()?.0.slice() {
-            // rsp + 8 + ((rip & 15) >= N ? 8 : 0): how GNU ld and lld describe linkage slots; N is 11, in other layouts less.
+            // rsp + 8 + ((rip & 15) >= N ? 8 : 0) is how GNU ld and lld describe PLT entries. N is 11, or less in other
+            // layouts.
             [0x77, 8, 0x80, 0, 0x3f, 0x1a, literal @ 0x30..=0x3f, 0x2a, 0x33, 0x24, 0x22] => {
                 Some((Kind::Plt, i16::from(literal - 0x30)))
             }
-            // *(rbp + N), N one byte of SLEB128: functions that realign their stack.
+            // *(rbp + N), with N as one byte of SLEB128, is used by functions that realign their stack.
             [0x76, offset @ 0..=0x7f, 0x06] => Some((Kind::RbpDeref, eighths(sleb7(offset))?)),
-            // *(rsp + N) + 8, N one or two bytes: hand-written ciphers and hashes that keep the old rsp in their frame.
+            // *(rsp + N) + 8, with N as one or two bytes, is used by assembly ciphers and hashes that save rsp in their
+            // frame.
             [0x77, offset @ 0..=0x7f, 0x06, 0x23, 8] => Some((Kind::RspDeref, eighths(sleb7(offset))?)),
             [0x77, low @ 0x80..=0xff, high @ 0..=0x7f, 0x06, 0x23, 8] => {
                 Some((Kind::RspDeref, eighths((sleb7(high) << 7) | i64::from(low & 0x7f))?))
@@ -171,7 +173,7 @@ fn cfa<'a>(rule: &CfaRule<usize>, section: &EhFrame<Slice<'a>>) -> Option<(Kind,
     }
 }
 
-/// Frames beyond 256 KiB: compilers keep whole tables on the stack.
+/// Encodes the rule of a frame larger than 256 KiB, which occurs when a function keeps large arrays on the stack.
 fn far(rule: &CfaRule<usize>) -> Option<(u8, i16)> {
     let CfaRule::RegisterAndOffset { register: X86_64::RSP, offset } = *rule else { return None };
     let eighths = (offset > 0 && offset % 8 == 0).then_some(offset / 8)?;

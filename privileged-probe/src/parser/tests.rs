@@ -1,4 +1,4 @@
-//! Tests of the parser: rows compared with gimli's, names, segments, and hostile files.
+//! Tests of the parser: rows compared with gimli's, names, segments, and malicious files.
 
 use super::*;
 use ebpf_abi::{Kind, RBP_AT_RBP, RBP_LOST, UnwindRow};
@@ -12,14 +12,18 @@ fn read(path: &str) -> Vec<u8> {
 fn layout_of(bytes: &[u8]) -> Layout {
     match answer(bytes, &ParseRequest::Layout) {
         ParseReply::Layout(layout) => layout,
-        other => panic!("no layout: {other:?}"),
+        other => panic!("expected a layout, got {other:?}"),
     }
 }
 
-/// The C library this test itself runs with.
+/// Returns the path of the C library that this test has loaded.
 fn libc_path() -> String {
-    let maps = std::fs::read_to_string("/proc/self/maps").expect("maps");
-    maps.lines().filter_map(|l| l.split_whitespace().nth(5)).find(|p| p.contains("libc.so")).expect("libc").to_owned()
+    let maps = std::fs::read_to_string("/proc/self/maps").expect("read the file");
+    maps.lines()
+        .filter_map(|l| l.split_whitespace().nth(5))
+        .find(|p| p.contains("libc.so"))
+        .expect("libc should be mapped")
+        .to_owned()
 }
 
 fn skip(name: &str, missing: &str, fix: &str) {
@@ -31,21 +35,22 @@ fn rule_at(rows: &[UnwindRow], pc: u64) -> Option<UnwindRow> {
     rows.get(rows.partition_point(|r| u64::from(r.pc) <= pc).checked_sub(1)?).copied()
 }
 
-/// Compares every row boundary, every function's first and last byte, and the middle of each row with gimli.
+/// Compares the row at every address of every function with gimli. Returns the numbers of compared and unsupported
+/// addresses.
 fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
     let rows = layout_of(bytes).rows;
-    let elf = parse(bytes).expect("ELF");
-    let (section, bases) = eh_frame(&elf).expect("readable").expect("has .eh_frame");
+    let elf = parse(bytes).expect("parse the ELF file");
+    let (section, bases) = eh_frame(&elf).expect("read .eh_frame").expect("the file should have .eh_frame");
     let frames = EhFrame::new(section, gimli::LittleEndian);
-    let functions = rows::functions(&frames, &bases).expect("functions");
+    let functions = rows::functions(&frames, &bases).expect("list the functions");
     let mut context = UnwindContext::new();
     let (mut compared, mut unsupported) = (0, 0);
     for (i, fde) in functions.iter().enumerate() {
         let next = functions.get(i + 1).map_or(u64::MAX, |n| n.initial_address());
         let end = (fde.initial_address() + fde.len()).min(next);
         let signal = fde.is_signal_trampoline();
-        let mut table = fde.rows(&frames, &bases, &mut context).expect("rows");
-        while let Some(theirs) = table.next_row().expect("a row") {
+        let mut table = fde.rows(&frames, &bases, &mut context).expect("evaluate the unwind rules");
+        while let Some(theirs) = table.next_row().expect("read the next row") {
             let last = theirs.end_address().min(end);
             for pc in theirs.start_address()..last {
                 let ours = rule_at(&rows, pc).unwrap_or_else(|| panic!("no row for {pc:#x}"));
@@ -58,7 +63,7 @@ fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
     (compared, unsupported)
 }
 
-/// Computes independently of `rows::row` what a row must mean.
+/// Asserts that a row matches gimli's rule, without using `rows::row`.
 fn same(
     ours: UnwindRow,
     theirs: &gimli::UnwindTableRow<usize>,
@@ -80,21 +85,22 @@ fn same(
         Kind::Rbp => assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RBP, offset }, "{pc:#x}"),
         Kind::Plt | Kind::RbpDeref | Kind::RspDeref => {
             let CfaRule::Expression(e) = cfa else { panic!("{pc:#x}: {cfa:?}") };
-            let code = e.get(frames).expect("bytes").0.slice();
+            let code = e.get(frames).expect("read the expression").0.slice();
             let first = if kind == Kind::RbpDeref { 0x76 } else { 0x77 };
             assert_eq!(code[0], first, "{pc:#x}");
             if kind != Kind::Plt {
                 let mut operand = EndianSlice::new(&code[1..], gimli::LittleEndian);
-                assert_eq!(operand.read_sleb128().expect("a number"), offset, "{pc:#x}");
+                assert_eq!(operand.read_sleb128().expect("read the operand"), offset, "{pc:#x}");
             }
         }
         Kind::Unsupported => {
             let plain = matches!(cfa, CfaRule::RegisterAndOffset { register, offset }
-                if (*register == X86_64::RSP || *register == X86_64::RBP) && offset % 8 == 0 && offset.unsigned_abs() < 4 << 20);
+                if (*register == X86_64::RSP || *register == X86_64::RBP)
+                    && offset % 8 == 0 && offset.unsigned_abs() < 4 << 20);
             let ra = theirs.register(X86_64::RA) == Some(RegisterRule::Offset(-8));
-            assert!(!(plain && ra), "{pc:#x}: {cfa:?} is within the table");
+            assert!(!(plain && ra), "{pc:#x}: {cfa:?} should be supported");
         }
-        Kind::Gap => panic!("{pc:#x} has a rule and shows as a gap"),
+        Kind::Gap => panic!("{pc:#x} has a rule but is marked as a gap"),
     }
     if !matches!(kind, Kind::Signal | Kind::End | Kind::Unsupported) {
         match (ours.rbp, theirs.register(X86_64::RBP)) {
@@ -142,36 +148,37 @@ fn rows_of_hand_written_ciphers_match_gimli_at_every_address() {
     let (compared, _) = compare_with_gimli(&bytes);
     assert!(compared > 100_000, "{compared} addresses");
     let deref = layout_of(&bytes).rows.iter().filter(|r| r.kind == Kind::RspDeref as u8).count();
-    assert!(deref > 20, "{deref} rows keep the old rsp in their frame");
+    assert!(deref > 20, "only {deref} rows are of kind RspDeref");
 }
 
 #[test]
 fn frames_of_half_a_megabyte_have_rows_too() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (source, out) = (folder.path().join("a.c"), folder.path().join("a"));
-    let text = "void use(void *); __attribute__((noinline)) void use(void *p) { __asm__(\"\" :: \"r\"(p) : \"memory\"); }\n\
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (source, out) = (dir.path().join("a.c"), dir.path().join("a"));
+    let text = "void use(void *); __attribute__((noinline)) void use(void *p) { __asm__(\"\" :: \"r\"(p) : \
+        \"memory\"); }\n\
         int main(void) { char big[536632]; use(big); return big[5]; }";
-    std::fs::write(&source, text).expect("written");
+    std::fs::write(&source, text).expect("write the file");
     let run =
         std::process::Command::new("gcc").args(["-O1", "-fomit-frame-pointer", "-o"]).arg(&out).arg(&source).status();
     if !run.is_ok_and(|s| s.success()) {
         return skip("rows of large frames", "gcc", "apt-get install gcc");
     }
-    let bytes = std::fs::read(&out).expect("built");
+    let bytes = std::fs::read(&out).expect("read the file");
     let far = layout_of(&bytes).rows.iter().filter(|r| r.kind >= ebpf_abi::RSP_FAR).count();
     assert!(far > 0, "no row has a frame above 256 KiB");
     compare_with_gimli(&bytes);
 }
 
 #[test]
-fn rows_rise_and_end_where_the_outermost_function_reports_it() {
+fn rows_are_ascending_and_include_end_signal_and_plt_rules() {
     let layout = layout_of(&read("/proc/self/exe"));
     assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc));
-    assert!(layout.rows.iter().any(|r| r.kind == Kind::End as u8), "_start has no caller");
+    assert!(layout.rows.iter().any(|r| r.kind == Kind::End as u8), "_start should have an End row");
     assert!(!layout.build_id.is_empty());
     let libc = layout_of(&read(&libc_path()));
-    assert!(libc.rows.iter().any(|r| r.kind == Kind::Signal as u8), "__restore_rt is a signal frame");
-    assert!(libc.rows.iter().any(|r| r.kind == Kind::Plt as u8), "libc has linkage slots");
+    assert!(libc.rows.iter().any(|r| r.kind == Kind::Signal as u8), "__restore_rt should have a Signal row");
+    assert!(libc.rows.iter().any(|r| r.kind == Kind::Plt as u8), "libc should have Plt rows");
 }
 
 #[test]
@@ -180,7 +187,7 @@ fn symbols_give_names_and_stripped_code_gives_function_starts() {
     let own = symbols_give_names_and_stripped_code_gives_function_starts as fn() as usize as u64;
     let bias = own_bias();
     let ParseReply::Names(found) = answer(&exe[..], &ParseRequest::Names(vec![own - bias + 1])) else {
-        panic!("names")
+        panic!("expected a Names reply")
     };
     assert_eq!(found.len(), 1);
     assert!(found[0].name.ends_with("symbols_give_names_and_stripped_code_gives_function_starts"), "{found:?}");
@@ -188,21 +195,24 @@ fn symbols_give_names_and_stripped_code_gives_function_starts() {
     let libc = read(&libc_path());
     let rows = layout_of(&libc).rows;
     let some: Vec<u64> = rows.iter().step_by(rows.len() / 500).map(|r| u64::from(r.pc)).collect();
-    let ParseReply::Names(found) = answer(&libc[..], &ParseRequest::Names(some)) else { panic!("names") };
-    assert!(found.iter().any(|f| f.name.is_empty()), "static functions of a stripped library have no name");
-    assert!(found.iter().any(|f| !f.name.is_empty()), "exported ones have");
+    let ParseReply::Names(found) = answer(&libc[..], &ParseRequest::Names(some)) else {
+        panic!("expected a Names reply")
+    };
+    assert!(found.iter().any(|f| f.name.is_empty()), "static functions of a stripped library should have no name");
+    assert!(found.iter().any(|f| !f.name.is_empty()), "exported functions should have a name");
     assert!(found.iter().all(|f| f.start < f.end));
 }
 
-/// Run-time address minus ELF address of this program.
+/// Returns this program's load bias, which is the run-time address minus the ELF address.
 fn own_bias() -> u64 {
-    let exe = std::fs::read_link("/proc/self/exe").expect("exe");
-    let maps = std::fs::read_to_string("/proc/self/maps").expect("maps");
-    let first = maps.lines().find(|l| l.ends_with(&*exe.to_string_lossy())).expect("mapped");
-    u64::from_str_radix(first.split('-').next().expect("start"), 16).expect("hex")
+    let exe = std::fs::read_link("/proc/self/exe").expect("read the symlink");
+    let maps = std::fs::read_to_string("/proc/self/maps").expect("read the file");
+    let first = maps.lines().find(|l| l.ends_with(&*exe.to_string_lossy())).expect("the test binary should be mapped");
+    u64::from_str_radix(first.split('-').next().expect("the line should begin with an address"), 16)
+        .expect("parse the hexadecimal number")
 }
 
-/// Xorshift: the same mutations in every run.
+/// A xorshift generator, which makes the mutations reproducible.
 struct Prng(u64);
 
 impl Prng {
@@ -218,61 +228,62 @@ impl Prng {
     }
 }
 
-/// A small system binary, so that ten thousand of its mutations take seconds.
-fn victim() -> Vec<u8> {
-    let path = std::env::var_os("PATH").expect("a PATH");
+/// Returns a small system binary, so that ten thousand mutations of it take only seconds.
+fn small_binary() -> Vec<u8> {
+    let path = std::env::var_os("PATH").expect("PATH should be set");
     std::env::split_paths(&path)
-        .find_map(|folder| std::fs::read(folder.join("true")).ok())
-        .expect("`true` is on the PATH")
+        .find_map(|dir| std::fs::read(dir.join("true")).ok())
+        .expect("`true` should be on the PATH")
 }
 
 #[test]
-fn ten_thousand_mutations_of_a_system_binary_give_an_answer_or_none_and_never_a_panic() {
-    let original = victim();
-    let elf = parse(&original[..]).expect("ELF");
-    // Half of the mutations hit the headers and the unwind section, where they matter most.
-    let (at, len) = elf.section_by_name(".eh_frame").and_then(|s| s.file_range()).expect("a range");
+fn ten_thousand_mutations_of_a_system_binary_never_cause_a_panic() {
+    let original = small_binary();
+    let elf = parse(&original[..]).expect("parse the ELF file");
+    // Three quarters of the mutations hit the headers and the unwind section, where they matter most.
+    let (at, len) =
+        elf.section_by_name(".eh_frame").and_then(|s| s.file_range()).expect(".eh_frame should have a file range");
     let table = elf.elf_header().e_shoff.get(LittleEndian) as usize;
-    let mut chance = Prng(0x5eed_0000_0001);
-    let mut answered = 0;
+    let mut rng = Prng(0x5eed_0000_0001);
+    let mut parsed = 0;
     for round in 0..10_000 {
         let mut bytes = original.clone();
-        for _ in 0..=chance.below(8) {
-            let place = match chance.below(4) {
-                0 => chance.below(1024),
-                1 => at as usize + chance.below(len as usize),
-                2 => (table + chance.below(2048)).min(bytes.len() - 1),
-                _ => chance.below(bytes.len()),
+        for _ in 0..=rng.below(8) {
+            let place = match rng.below(4) {
+                0 => rng.below(1024),
+                1 => at as usize + rng.below(len as usize),
+                2 => (table + rng.below(2048)).min(bytes.len() - 1),
+                _ => rng.below(bytes.len()),
             };
-            bytes[place] = match chance.below(4) {
+            bytes[place] = match rng.below(4) {
                 0 => 0,
                 1 => 0xff,
-                2 => bytes[place] ^ (1 << chance.below(8)),
-                _ => chance.next() as u8,
+                2 => bytes[place] ^ (1 << rng.below(8)),
+                _ => rng.next() as u8,
             };
         }
         if round % 10 == 0 {
-            bytes.truncate(chance.below(original.len()));
+            bytes.truncate(rng.below(original.len()));
         }
-        let question = match round % 2 {
+        let parse_request = match round % 2 {
             0 => ParseRequest::Layout,
-            _ => ParseRequest::Names((0..64).map(|_| chance.next() % 0x10000).collect()),
+            _ => ParseRequest::Names((0..64).map(|_| rng.next() % 0x10000).collect()),
         };
-        let answer = answer(&bytes[..], &question);
-        answered += usize::from(!matches!(answer, ParseReply::Rejected(_)));
+        let answer = answer(&bytes[..], &parse_request);
+        parsed += usize::from(!matches!(answer, ParseReply::Rejected(_)));
         let sent = answer.encode();
-        assert!(sent.len() <= wire::ANSWER_BYTES_MAX);
-        assert!(ParseReply::decode(&sent).is_ok(), "round {round}: an honest answer is refused");
+        assert!(sent.len() <= wire::REPLY_BYTES_MAX);
+        assert!(ParseReply::decode(&sent).is_ok(), "round {round}: a valid reply was rejected");
     }
-    assert!(answered > 2000, "the mutations are so coarse ({answered} answered) that nothing is tested");
+    assert!(parsed > 2000, "the mutations are too destructive: only {parsed} files were parsed");
 }
 
 #[test]
-fn sections_of_absurd_size_and_place_are_refused_with_a_reason() {
-    let original = victim();
+fn sections_with_an_invalid_size_or_offset_are_rejected_with_a_reason() {
+    let original = small_binary();
     let header = |bytes: &mut Vec<u8>, field: usize, value: u64| {
-        let elf = parse(&original[..]).expect("ELF");
-        let index = elf.section_by_name(".eh_frame").expect("section").index().0;
+        let elf = parse(&original[..]).expect("parse the ELF file");
+        let index = elf.section_by_name(".eh_frame").expect("the section should exist").index().0;
         let place = elf.elf_header().e_shoff.get(LittleEndian) as usize + index * 64 + field;
         bytes[place..place + 8].copy_from_slice(&value.to_le_bytes());
     };
@@ -282,7 +293,7 @@ fn sections_of_absurd_size_and_place_are_refused_with_a_reason() {
         match answer(&bytes[..], &ParseRequest::Layout) {
             ParseReply::Rejected(why) => assert!(!why.is_empty()),
             ParseReply::Layout(layout) => assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc)),
-            ParseReply::Names(_) => panic!("a layout was requested"),
+            ParseReply::Names(_) => panic!("expected a layout, got names"),
         }
     }
     for cut in [0, 1, 4, 63, 64, 100, original.len() / 2] {
@@ -293,12 +304,12 @@ fn sections_of_absurd_size_and_place_are_refused_with_a_reason() {
 }
 
 #[test]
-fn only_the_executed_segment_is_reported_for_gnu_ld_and_lld_alike() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let source = folder.path().join("a.c");
-    std::fs::write(&source, "int main(void){return 0;}").expect("written");
+fn only_the_executable_segment_is_reported_for_gnu_ld_and_lld_alike() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let source = dir.path().join("a.c");
+    std::fs::write(&source, "int main(void){return 0;}").expect("write the file");
     for (linker, package) in [("bfd", "binutils"), ("lld", "lld")] {
-        let out = folder.path().join(linker);
+        let out = dir.path().join(linker);
         let run = std::process::Command::new("gcc")
             .args(["-O2", &format!("-fuse-ld={linker}"), "-o"])
             .arg(&out)
@@ -308,11 +319,15 @@ fn only_the_executed_segment_is_reported_for_gnu_ld_and_lld_alike() {
             skip(&format!("segments of {linker}"), "gcc or the linker", &format!("apt-get install gcc {package}"));
             continue;
         }
-        let bytes = std::fs::read(&out).expect("built");
+        let bytes = std::fs::read(&out).expect("read the file");
         let layout = layout_of(&bytes);
-        let text = parse(&bytes[..]).expect("ELF").section_by_name(".text").map(|s| s.address()).expect(".text");
+        let text = parse(&bytes[..])
+            .expect("parse the ELF file")
+            .section_by_name(".text")
+            .map(|s| s.address())
+            .expect("the file should have .text");
         assert_eq!(layout.segments.len(), 1, "{linker}");
         let s = layout.segments[0];
-        assert!((s.address..s.address + s.size).contains(&text), "{linker}: {s:?} does not hold .text at {text:#x}");
+        assert!((s.address..s.address + s.size).contains(&text), "{linker}: {s:?} does not contain .text at {text:#x}");
     }
 }

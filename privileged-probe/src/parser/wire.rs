@@ -1,7 +1,8 @@
-//! A parser's reply to the probe: little-endian, the magic "BKP1", a kind, then lengths before contents.
+//! Encodes a parser's reply to the probe. A reply is little-endian and holds the magic "BKP1", a kind, and
+//! length-prefixed fields.
 //!
-//! The probe applies its own limits and checks that rows and functions are ascending; any violation discards the reply. A compromised
-//! parser can only cause wrong names and stacks for its own file.
+//! The probe applies its own limits and checks that rows and functions are ascending; any violation discards the reply.
+//! A compromised parser can only cause wrong names and stacks for its own file.
 
 use super::{ADDRESSES_MAX, NAME_BYTES_MAX, ROWS_PER_FILE_MAX, SEGMENTS_MAX};
 use ebpf_abi::table::RUNTIME_WORDS;
@@ -9,54 +10,52 @@ use ebpf_abi::{Language, UnwindRow};
 use thiserror::Error;
 
 const MAGIC: [u8; 4] = *b"BKP1";
-/// Longest build id that is kept, bytes; GNU's have 20.
+/// The maximum length of a build ID. GNU build IDs have 20 bytes.
 pub(crate) const BUILD_ID_BYTES_MAX: usize = 64;
-/// Longest reason in an answer without content, bytes.
+/// The maximum length of an error message in a reply.
 const REASON_BYTES_MAX: usize = 512;
-/// Largest answer, bytes: a full table of rows, or all names.
-pub const ANSWER_BYTES_MAX: usize = ROWS_PER_FILE_MAX * UnwindRow::BYTES + 64 * 1024;
+/// The maximum size of a reply, which fits a full table of rows or all names.
+pub const REPLY_BYTES_MAX: usize = ROWS_PER_FILE_MAX * UnwindRow::BYTES + 64 * 1024;
 
-/// An executable part of a file, from its program header. Bytes and addresses.
+/// An executable segment of a file, as described by its program header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// Where it begins in the file.
+    /// The offset in the file.
     pub offset: u64,
-    /// Its bytes in the file.
+    /// The size in the file, in bytes.
     pub size: u64,
-    /// Its ELF virtual address.
+    /// The ELF virtual address.
     pub address: u64,
 }
 
-/// The layout of a file.
+/// The data that is needed to unwind stacks through a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
-    /// Executable segments.
     pub segments: Vec<Segment>,
-    /// Build id, raw.
     pub build_id: Vec<u8>,
-    /// Unwind rows, rising.
+    /// The unwind rows in ascending order.
     pub rows: Vec<UnwindRow>,
-    /// There are more than [`ROWS_PER_FILE_MAX`] of them, and `rows` is empty.
+    /// Whether the file has more than [`ROWS_PER_FILE_MAX`] rows, in which case `rows` is empty.
     pub too_many_rows: bool,
     /// The language runtime that the file contains.
     pub runtime: Option<Runtime>,
-    /// Why a runtime that it contains cannot be walked; empty otherwise.
+    /// The reason why the file's runtime is not supported. Empty if it is supported or there is none.
     pub unsupported: String,
 }
 
-/// What the BPF program has to know of a runtime: the fields of its struct in `ebpf/programs`, addresses first.
+/// The description of a runtime for the BPF program. It holds the fields of the runtime's struct in `ebpf/programs`,
+/// addresses first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Runtime {
-    /// Which struct.
     pub language: Language,
-    /// ELF virtual addresses; 0: absent.
+    /// ELF virtual addresses, with 0 for an absent one.
     pub addresses: Vec<u32>,
     /// Offsets and type tags.
     pub numbers: Vec<u16>,
 }
 
 impl Runtime {
-    /// The struct for a process that maps the file with `bias`.
+    /// Returns the struct's fields for a process that maps the file with load bias `bias`.
     pub fn words(&self, bias: u64) -> Vec<u64> {
         let relocated =
             self.addresses.iter().map(|address| if *address == 0 { 0 } else { bias.wrapping_add((*address).into()) });
@@ -64,41 +63,40 @@ impl Runtime {
     }
 }
 
-/// One function; the name is empty where only `.eh_frame` knows it.
+/// A function in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
-    /// First ELF virtual address.
+    /// The first ELF virtual address.
     pub start: u64,
-    /// First address after it.
+    /// The first address after the function.
     pub end: u64,
-    /// Readable name.
+    /// The demangled name. Empty if the function is known only from `.eh_frame`.
     pub name: String,
 }
 
-/// What a parser found.
+/// A parser's reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseReply {
-    /// To [`super::ParseRequest::Layout`].
     Layout(Layout),
-    /// To [`super::ParseRequest::Names`].
+    /// The reply to [`super::ParseRequest::Names`] and [`super::ParseRequest::PerfMap`].
     Names(Vec<Function>),
     /// The file was rejected, with the reason.
     Rejected(String),
 }
 
-/// Why bytes are not a valid reply.
+/// The reason why a reply is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Malformed {
-    /// It ends too early: the parser died or was ended.
-    #[error("a parser's answer ends within its {0}")]
+    /// The reply is truncated, because the parser crashed or was killed.
+    #[error("parser reply is truncated in its {0}")]
     Short(&'static str),
-    /// It breaks a rule.
-    #[error("a parser's answer is not valid: {0}")]
+    /// The reply violates the format.
+    #[error("invalid parser reply: {0}")]
     Rule(&'static str),
 }
 
 impl ParseReply {
-    /// The bytes that go over the pipe.
+    /// Encodes the reply for the pipe.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&MAGIC);
@@ -149,23 +147,23 @@ impl ParseReply {
         out
     }
 
-    /// Reads and checks an answer.
+    /// Decodes and validates a reply.
     pub fn decode(bytes: &[u8]) -> Result<ParseReply, Malformed> {
         let mut r = Reader { rest: bytes };
         if r.take::<4>("magic")? != MAGIC {
             return Err(Malformed::Rule("it does not begin with BKP1"));
         }
         let [kind] = r.take::<1>("kind")?;
-        let answer = match kind {
+        let reply = match kind {
             0 => ParseReply::Rejected(r.text("reason", REASON_BYTES_MAX)?),
             1 => ParseReply::Layout(layout(&mut r)?),
             2 => ParseReply::Names(functions(&mut r)?),
             _ => return Err(Malformed::Rule("unknown kind")),
         };
         if !r.rest.is_empty() {
-            return Err(Malformed::Rule("bytes behind the end"));
+            return Err(Malformed::Rule("trailing bytes"));
         }
-        Ok(answer)
+        Ok(reply)
     }
 }
 
@@ -183,10 +181,10 @@ fn layout(r: &mut Reader<'_>) -> Result<Layout, Malformed> {
     let rows: Vec<UnwindRow> =
         raw.as_chunks::<{ UnwindRow::BYTES }>().0.iter().map(|b| UnwindRow::from_bytes(*b)).collect();
     if rows.iter().any(|row| !row.kind_is_known()) {
-        return Err(Malformed::Rule("a row of unknown kind"));
+        return Err(Malformed::Rule("unknown row kind"));
     }
     if !rows.is_sorted_by(|a, b| a.pc < b.pc) {
-        return Err(Malformed::Rule("rows that do not rise"));
+        return Err(Malformed::Rule("rows are not in ascending order"));
     }
     let unsupported = r.text("reason", REASON_BYTES_MAX)?;
     Ok(Layout { segments, build_id, rows, too_many_rows: too_many != 0, runtime: runtime(r)?, unsupported })
@@ -194,7 +192,7 @@ fn layout(r: &mut Reader<'_>) -> Result<Layout, Malformed> {
 
 fn runtime(r: &mut Reader<'_>) -> Result<Option<Runtime>, Malformed> {
     let [number @ 1..=u8::MAX] = r.take("runtime")? else { return Ok(None) };
-    let language = Language::from_number(number.into()).ok_or(Malformed::Rule("an unknown language"))?;
+    let language = Language::from_number(number.into()).ok_or(Malformed::Rule("unknown language"))?;
     let count = r.count("runtime", RUNTIME_WORDS)?;
     let addresses = (0..count).map(|_| r.take("runtime").map(u32::from_le_bytes)).collect::<Result<_, _>>()?;
     let count = r.count("runtime", RUNTIME_WORDS - count)?;
@@ -209,7 +207,7 @@ fn functions(r: &mut Reader<'_>) -> Result<Vec<Function>, Malformed> {
         let (start, end) = (r.u64("functions")?, r.u64("functions")?);
         let name = r.text("name", NAME_BYTES_MAX)?;
         if end <= start || out.last().is_some_and(|last| last.start > start) {
-            return Err(Malformed::Rule("functions that do not rise"));
+            return Err(Malformed::Rule("functions are not in ascending order"));
         }
         out.push(Function { start, end, name });
     }
@@ -239,13 +237,13 @@ impl<'a> Reader<'a> {
 
     fn count(&mut self, what: &'static str, max: usize) -> Result<usize, Malformed> {
         let count = u32::from_le_bytes(self.take::<4>(what)?) as usize;
-        if count > max { Err(Malformed::Rule("more than its limit")) } else { Ok(count) }
+        if count > max { Err(Malformed::Rule("a length exceeds its limit")) } else { Ok(count) }
     }
 
     fn text(&mut self, what: &'static str, max: usize) -> Result<String, Malformed> {
         let count = self.count(what, max)?;
         let bytes = self.bytes(what, count)?;
-        std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| Malformed::Rule("text that is not UTF-8"))
+        std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| Malformed::Rule("text is not valid UTF-8"))
     }
 }
 
@@ -274,10 +272,10 @@ mod tests {
     }
 
     #[test]
-    fn answers_survive_the_pipe_and_cut_ones_are_refused() {
-        for answer in sample() {
-            let bytes = answer.encode();
-            assert_eq!(ParseReply::decode(&bytes).as_ref(), Ok(&answer));
+    fn replies_round_trip_and_truncated_ones_are_rejected() {
+        for reply in sample() {
+            let bytes = reply.encode();
+            assert_eq!(ParseReply::decode(&bytes).as_ref(), Ok(&reply));
             for cut in 0..bytes.len() {
                 assert!(ParseReply::decode(&bytes[..cut]).is_err(), "{cut} of {} bytes", bytes.len());
             }
@@ -286,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_out_of_order_and_of_unknown_kind_are_refused() {
+    fn rows_out_of_order_and_of_unknown_kind_are_rejected() {
         let row = |pc, kind| UnwindRow { pc, cfa: 0, kind, rbp: 0 };
         for rows in [
             vec![row(2, 1), row(1, 1)],
@@ -295,8 +293,8 @@ mod tests {
             vec![row(1, 15)],
             vec![row(1, 32)],
         ] {
-            let answer = ParseReply::Layout(Layout { rows, ..Layout::default() });
-            assert!(matches!(ParseReply::decode(&answer.encode()), Err(Malformed::Rule(_))));
+            let reply = ParseReply::Layout(Layout { rows, ..Layout::default() });
+            assert!(matches!(ParseReply::decode(&reply.encode()), Err(Malformed::Rule(_))));
         }
         let f = |start, end| Function { start, end, name: String::new() };
         for functions in [vec![f(5, 6), f(4, 9)], vec![f(5, 5)]] {
@@ -306,7 +304,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_reader_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..400), kind in 0u8..4) {
+        fn decoding_arbitrary_bytes_never_panics(
+            mut bytes in proptest::collection::vec(any::<u8>(), 0..400),
+            kind in 0u8..4,
+        ) {
             let _ = ParseReply::decode(&bytes);
             let mut framed = b"BKP1".to_vec();
             framed.push(kind);

@@ -1,6 +1,7 @@
 //! The loop of the sandbox process, and the parsers that it forks.
 //!
-//! The sandbox drops all rights before it reads a request; each parser also loses the right to fork. Neither returns.
+//! The sandbox drops all privileges before it reads a request, and each parser also loses the ability to fork. Neither
+//! returns to its caller.
 
 use super::{GUNZIP, PARSER_SECONDS, filter, sys};
 use crate::gzip;
@@ -17,21 +18,23 @@ use std::io::Write;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::process::exit;
 
-/// Parsers that may exist at one time; more than the probe uses concurrently, so that a few that hang do no harm.
+/// The maximum number of concurrent parsers. It exceeds the number that the probe uses, so a few hung parsers do no
+/// harm.
 pub(crate) const PARSERS_MAX: usize = 24;
-/// Address space of a parser, bytes.
+/// The limit of a parser's address space.
 const PARSER_MEMORY_BYTES: u64 = 512 << 20;
-/// Processor time of a parser, seconds. On an emulated machine node and libjvm need more than 2.
+/// The limit of a parser's CPU time. On an emulated machine, node and libjvm need more than 2 s.
 const PARSER_CPU_SECONDS: u64 = 8;
-/// The same for decompressing a log file. It has no wall-clock limit: it blocks for as long as the gateway does not read.
+/// The CPU time limit for decompressing a log file. There is no wall-clock limit, because the process blocks while the
+/// gateway is not reading.
 const GUNZIP_CPU_SECONDS: u64 = 300;
 /// The sandbox keeps only this descriptor and its control socket.
 const STDERR: RawFd = 2;
 
-/// The sandbox's main loop. Ends with the probe.
+/// Runs the sandbox's main loop until the probe exits.
 pub(super) fn run(control: OwnedFd, parent: Pid) -> ! {
     if let Err(e) = drop_privileges(&control, parent) {
-        let _ = writeln!(std::io::stderr(), "parser sandbox: {e}; no parser is started");
+        let _ = writeln!(std::io::stderr(), "parser sandbox: {e}; exiting");
         exit(1);
     }
     let mut alive = 0usize;
@@ -50,11 +53,11 @@ pub(super) fn run(control: OwnedFd, parent: Pid) -> ! {
             Ok(None) => {
                 drop(control);
                 match task {
-                    Task::Parse(question) => parse(File::from(file), File::from(pipe), &question),
+                    Task::Parse(parse_request) => parse(File::from(file), File::from(pipe), &parse_request),
                     Task::Gunzip(request) => gunzip(&File::from(file), File::from(pipe), &request),
                 }
             }
-            // The pipe closes without an answer, which the probe counts.
+            // The pipe closes without a reply, which the probe counts as a failure.
             Err(_) => {}
         }
     }
@@ -81,24 +84,25 @@ fn drop_privileges(control: &OwnedFd, parent: Pid) -> Result<(), String> {
     fn step<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> String {
         move |e| format!("{what}: {e}")
     }
-    // Same user as the probe, so that the kernel may deliver this when the probe dies. As a fallback, the socket closes.
-    prctl::set_pdeathsig(Signal::SIGKILL).map_err(step("setting the signal that ends it with the probe"))?;
+    // The kernel delivers this signal because the sandbox has the same user as the probe. Otherwise the closed socket
+    // stops the sandbox.
+    prctl::set_pdeathsig(Signal::SIGKILL).map_err(step("failed to set the parent-death signal"))?;
     if getppid() != parent {
-        return Err("the probe is gone already".into());
+        return Err("the probe has already exited".into());
     }
     let _ = prctl::set_name(c"sandbox");
-    // A Ctrl-C goes to the whole group; the sandbox ends when the probe does, not before.
+    // Ctrl-C is sent to the whole process group, but the sandbox must not exit before the probe.
     let mut ignored = SigSet::empty();
     [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].into_iter().for_each(|s| ignored.add(s));
-    ignored.thread_block().map_err(step("leaving signals to the probe"))?;
+    ignored.thread_block().map_err(step("failed to block signals"))?;
     for set in [CapSet::Ambient, CapSet::Inheritable, CapSet::Effective, CapSet::Permitted] {
-        caps::clear(None, set).map_err(step("giving up capabilities"))?;
+        caps::clear(None, set).map_err(step("failed to drop capabilities"))?;
     }
-    prctl::set_no_new_privs().map_err(step("setting no_new_privs"))?;
-    prctl::set_dumpable(false).map_err(step("closing the process to debuggers"))?;
-    close_all_but(control.as_raw_fd()).map_err(step("closing what was inherited"))?;
-    setrlimit(Resource::RLIMIT_CORE, 0, 0).map_err(step("limiting core files"))?;
-    filter::lock_sandbox().map_err(step("locking in"))
+    prctl::set_no_new_privs().map_err(step("failed to set no_new_privs"))?;
+    prctl::set_dumpable(false).map_err(step("failed to make the process non-dumpable"))?;
+    close_all_but(control.as_raw_fd()).map_err(step("failed to close inherited descriptors"))?;
+    setrlimit(Resource::RLIMIT_CORE, 0, 0).map_err(step("failed to disable core dumps"))?;
+    filter::lock_sandbox().map_err(step("failed to install the seccomp filter"))
 }
 
 fn close_all_but(keep: RawFd) -> std::io::Result<()> {
@@ -107,13 +111,13 @@ fn close_all_but(keep: RawFd) -> std::io::Result<()> {
         .filter(|fd| *fd != keep && *fd != STDERR)
         .collect();
     for fd in open {
-        // One of them is the listing itself, closed already.
+        // One descriptor belonged to the directory listing and is already closed.
         let _ = nix::unistd::close(fd);
     }
     Ok(())
 }
 
-/// Sets the limits, then the filter, before a byte of the file is read. Ends the process if that fails.
+/// Sets the resource limits and installs the filter, or exits if that fails. Call it before reading the file.
 fn confine(cpu_seconds: u64) {
     let limited = prctl::set_pdeathsig(Signal::SIGKILL)
         .and_then(|()| prctl::set_name(c"parser"))
@@ -129,14 +133,14 @@ fn gunzip(file: &File, mut pipe: File, request: &gzip::Request) -> ! {
     exit(i32::from(gzip::serve(file, request, &mut pipe).is_err()))
 }
 
-fn parse(file: File, mut pipe: File, question: &ParseRequest) -> ! {
-    // The alarm's default action ends the process, also in the middle of a read.
+fn parse(file: File, mut pipe: File, parse_request: &ParseRequest) -> ! {
+    // The default action of SIGALRM terminates the process, even during a read.
     nix::unistd::alarm::set(PARSER_SECONDS);
     confine(PARSER_CPU_SECONDS);
     let answer = match PreadFile::new(file) {
         Ok(file) => {
             let cache = ReadCache::new(file);
-            parser::answer(&cache, question)
+            parser::answer(&cache, parse_request)
         }
         Err(e) => ParseReply::Rejected(e.to_string()),
     };

@@ -1,7 +1,7 @@
 //! The seccomp filters of the sandbox and of its parsers.
 //!
-//! The sandbox may fork, but not open or connect. A parser may not fork either and is killed by the first call outside its list. Memory
-//! and time are bounded by resource limits.
+//! The sandbox may fork, but not open files or connect. A parser may not fork either, and is killed by the first call
+//! that is not on its list. Resource limits bound its memory and time.
 
 use nix::libc;
 use seccompiler::{
@@ -9,13 +9,13 @@ use seccompiler::{
 };
 use std::collections::BTreeMap;
 
-/// What a parser may call, and why.
+/// The system calls that a parser may make, each with its reason.
 const PARSER: &[(libc::c_long, &str)] = &[
     (libc::SYS_pread64, "the file"),
-    (libc::SYS_fstat, "size and kind of the file"),
-    (libc::SYS_newfstatat, "the same, as the C library calls it"),
-    (libc::SYS_statx, "the same, as the standard library calls it"),
-    (libc::SYS_write, "the answer"),
+    (libc::SYS_fstat, "size and type of the file"),
+    (libc::SYS_newfstatat, "fstat in the C library"),
+    (libc::SYS_statx, "fstat in the standard library"),
+    (libc::SYS_write, "the reply"),
     (libc::SYS_close, "descriptors"),
     (libc::SYS_brk, "memory"),
     (libc::SYS_mremap, "memory"),
@@ -23,25 +23,25 @@ const PARSER: &[(libc::c_long, &str)] = &[
     (libc::SYS_madvise, "memory"),
     (libc::SYS_futex, "locks of the standard library"),
     (libc::SYS_getrandom, "seeds of hash tables"),
-    (libc::SYS_sigaltstack, "the end of the process"),
-    (libc::SYS_rt_sigaction, "the end of the process"),
-    (libc::SYS_rt_sigprocmask, "the end of the process"),
+    (libc::SYS_sigaltstack, "process exit"),
+    (libc::SYS_rt_sigaction, "process exit"),
+    (libc::SYS_rt_sigprocmask, "process exit"),
     (libc::SYS_rt_sigreturn, "signals"),
-    (libc::SYS_exit, "the end"),
-    (libc::SYS_exit_group, "the end"),
+    (libc::SYS_exit, "process exit"),
+    (libc::SYS_exit_group, "process exit"),
 ];
 
-/// What the sandbox may call besides, and why.
+/// The additional system calls that the sandbox may make, each with its reason.
 const SANDBOX: &[(libc::c_long, &str)] = &[
-    (libc::SYS_recvmsg, "questions"),
-    (libc::SYS_clone, "a parser"),
-    (libc::SYS_wait4, "parsers that ended"),
-    (libc::SYS_set_robust_list, "a process that has just started"),
-    (libc::SYS_rseq, "a process that has just started"),
-    (libc::SYS_gettid, "a process that has just started"),
-    (libc::SYS_getpid, "a process that has just started"),
-    (libc::SYS_getppid, "whether the probe is there"),
-    (libc::SYS_prctl, "a parser's name and its end with the parser sandbox"),
+    (libc::SYS_recvmsg, "requests"),
+    (libc::SYS_clone, "forking a parser"),
+    (libc::SYS_wait4, "reaping parsers"),
+    (libc::SYS_set_robust_list, "process startup"),
+    (libc::SYS_rseq, "process startup"),
+    (libc::SYS_gettid, "process startup"),
+    (libc::SYS_getpid, "process startup"),
+    (libc::SYS_getppid, "whether the probe is still running"),
+    (libc::SYS_prctl, "a parser's name and parent-death signal"),
     (libc::SYS_prlimit64, "a parser's limits"),
     (libc::SYS_setrlimit, "a parser's limits"),
     (libc::SYS_setitimer, "a parser's alarm"),
@@ -61,7 +61,7 @@ fn program(
     if lists.len() > 1 {
         rules.insert(libc::SYS_alarm, vec![]);
     }
-    // The standard library, built for debugging, checks whether a descriptor is open before it closes it.
+    // In debug builds, the standard library checks that a descriptor is open before closing it.
     let getfd = SeccompCondition::new(1, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, libc::F_GETFD as u64)?;
     rules.insert(libc::SYS_fcntl, vec![SeccompRule::new(vec![getfd])?]);
     for call in NOT_EXECUTABLE {
@@ -73,13 +73,13 @@ fn program(
     SeccompFilter::new(rules, otherwise, SeccompAction::Allow, arch)?.try_into()
 }
 
-/// The sandbox's filter: a call that is not on the list fails.
+/// Installs the sandbox's filter, under which a call that is not on the list fails with EPERM.
 pub(super) fn lock_sandbox() -> Result<(), String> {
     let filter = program(&[PARSER, SANDBOX], SeccompAction::Errno(libc::EPERM as u32)).map_err(|e| e.to_string())?;
     seccompiler::apply_filter(&filter).map_err(|e| e.to_string())
 }
 
-/// A parser's filter: a call that is not on the list ends it.
+/// Installs a parser's filter, under which a call that is not on the list kills the process.
 pub(super) fn lock_parser() -> Result<(), String> {
     let filter = program(&[PARSER], SeccompAction::KillProcess).map_err(|e| e.to_string())?;
     seccompiler::apply_filter(&filter).map_err(|e| e.to_string())

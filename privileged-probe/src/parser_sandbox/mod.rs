@@ -1,15 +1,16 @@
 //! The parser sandbox: a process without privileges that forks one parser for each request.
 //!
-//! It is forked before the probe has threads, and keeps only its socket. A request carries two descriptors: the file, read-only, and a
-//! pipe for the reply. Replies are read with a size limit and a deadline and validated ([`crate::parser::wire`]); failures are counted.
-//! Limitation: a parser that hangs in a file system cannot be killed; beyond [`child::PARSERS_MAX`] of them no file is parsed.
+//! The sandbox is forked before the probe has threads, and keeps only its socket. A request carries two descriptors:
+//! the read-only file and a pipe for the reply. Replies have a size limit and a timeout and are validated
+//! ([`crate::parser::wire`]), and failures are counted. A parser that hangs in a file system cannot be killed. Once
+//! [`child::PARSERS_MAX`] parsers hang, no more files are parsed.
 
 pub(crate) mod child;
 pub(crate) mod filter;
 pub(crate) mod sys;
 
 use crate::gzip;
-use crate::parser::wire::{ANSWER_BYTES_MAX, ParseReply};
+use crate::parser::wire::{ParseReply, REPLY_BYTES_MAX};
 use crate::parser::{ADDRESSES_MAX, ParseRequest};
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -23,34 +24,33 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// A parser's wall-clock limit, seconds; an alarm ends it. More than its CPU limit ([`child`]): in a pod with little CPU, or on a busy node, a valid
-/// file takes long.
+/// A parser's wall-clock limit, enforced by an alarm. It exceeds the CPU limit in [`child`], because a valid file can
+/// take a long time in a throttled pod or on a busy node.
 pub const PARSER_SECONDS: u32 = 10;
 /// How long the probe waits for a reply: the parser's limit, and a margin for a busy machine.
-const ANSWER_WITHIN: Duration = Duration::from_secs(PARSER_SECONDS as u64 + 2);
-/// Maximum number of concurrent requests.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(PARSER_SECONDS as u64 + 2);
+/// The maximum number of concurrent requests.
 const IN_FLIGHT_MAX: usize = 4;
-/// How much is read from a pipe at a time, bytes.
+/// The size of one read from a reply pipe.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// First byte of a [`gzip::Request`].
+/// The byte that precedes a [`gzip::Request`].
 const GUNZIP: u8 = 2;
 
-/// Why there is no answer.
+/// The reason why a request has no result.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ParseFailure {
-    /// The parser rejected the file: not an ELF file, too large, ...
+    /// The parser rejected the file, for example because it is not an ELF file or is too large.
     #[error("{0}")]
     Rejected(String),
-    /// The parser died, was ended for time or memory, or wrote an invalid reply.
-    #[error("its parser died or was ended")]
+    /// The parser crashed, exceeded its time or memory limit, or wrote an invalid reply.
+    #[error("the parser crashed or was killed")]
     ParserDied,
-    /// The sandbox is gone.
-    #[error("the parser sandbox is gone")]
+    #[error("the parser sandbox has exited")]
     SandboxGone,
 }
 
-/// The probe's side.
+/// The probe's handle to the sandbox process.
 #[derive(Debug)]
 pub struct ParserSandbox {
     control: OwnedFd,
@@ -60,9 +60,8 @@ pub struct ParserSandbox {
 }
 
 impl ParserSandbox {
-    /// Forks the sandbox. Call from the first thread, before there is another, and before anything is open that it need not see.
-    ///
-    /// Errors: the kernel's, when it gives no socket or no process.
+    /// Forks the sandbox. Call it while the process has only one thread, and before opening anything that the sandbox
+    /// must not see. Fails if the socket or the process cannot be created.
     pub fn start() -> io::Result<ParserSandbox> {
         let flags = SockFlag::SOCK_CLOEXEC;
         let (control, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
@@ -74,26 +73,26 @@ impl ParserSandbox {
         Ok(ParserSandbox { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) })
     }
 
-    /// A sandbox that is gone already, for tests that send no request.
+    /// Returns a handle without a sandbox process, for tests that send no request.
     #[cfg(test)]
     pub(crate) fn disconnected() -> ParserSandbox {
-        let (control, _) =
-            socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).expect("sockets");
+        let (control, _) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)
+            .expect("create a socket pair");
         ParserSandbox { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) }
     }
 
-    /// Reports `POLLHUP` once the sandbox has exited; never readable otherwise.
+    /// Returns a descriptor that reports `POLLHUP` once the sandbox has exited, and is never readable before.
     pub fn exit_fd(&self) -> BorrowedFd<'_> {
         self.control.as_fd()
     }
 
-    /// Whether the sandbox is there.
+    /// Returns whether the sandbox is still running.
     pub fn alive(&self) -> bool {
         let mut fds = [PollFd::new(self.control.as_fd(), PollFlags::empty())];
         !matches!(poll(&mut fds, PollTimeout::ZERO), Ok(1..))
     }
 
-    /// The counters, for Status.
+    /// Returns the counters for the probe's status.
     pub fn counts(&self) -> ipc::ParserSandboxStatus {
         ipc::ParserSandboxStatus {
             alive: self.alive(),
@@ -112,11 +111,11 @@ impl ParserSandbox {
         while !waiting.is_empty() || context.in_flight() > 0 {
             while context.in_flight() < IN_FLIGHT_MAX
                 && let Some(job) = waiting.pop_front()
-                && let Some((file, question)) = jobs.get(job)
+                && let Some((file, parse_request)) = jobs.get(job)
             {
-                context.submit(self, job, file, question);
+                context.submit(self, job, file, parse_request);
             }
-            for (job, done) in context.wait(self, ANSWER_WITHIN) {
+            for (job, done) in context.wait(self, REPLY_TIMEOUT) {
                 if let Some(slot) = out.get_mut(job) {
                     *slot = done;
                 }
@@ -149,25 +148,25 @@ impl ParserSandbox {
 impl gzip::Sandbox for ParserSandbox {
     fn gunzip(&self, file: &File, request: &gzip::Request) -> io::Result<File> {
         let pipe = self.send(file, &[&[GUNZIP], &request.encode()[..]].concat())?;
-        // A pipe that holds a whole chunk saves wake-ups; the default size works too.
+        // A pipe that holds a whole chunk saves wake-ups, but the default size also works.
         let _ = nix::fcntl::fcntl(&pipe, nix::fcntl::FcntlArg::F_SETPIPE_SZ(512 << 10));
         Ok(pipe)
     }
 }
 
-/// Encodes a request: kind, then addresses.
-fn request(question: &ParseRequest) -> Vec<u8> {
-    match question {
+/// Encodes a request as its kind followed by its addresses.
+fn request(parse_request: &ParseRequest) -> Vec<u8> {
+    match parse_request {
         ParseRequest::Layout => vec![0],
         ParseRequest::Names(addresses) | ParseRequest::PerfMap(addresses) => {
-            let mut out = vec![if matches!(question, ParseRequest::Names(_)) { 1 } else { 3 }];
+            let mut out = vec![if matches!(parse_request, ParseRequest::Names(_)) { 1 } else { 3 }];
             addresses.iter().take(ADDRESSES_MAX).for_each(|a| out.extend_from_slice(&a.to_le_bytes()));
             out
         }
     }
 }
 
-/// Requests in flight, each with a tag of the caller's choice. Replies come in any order.
+/// The requests in flight, each with a tag chosen by the caller. Replies arrive in any order.
 #[derive(Debug)]
 pub struct ParserRequests<T> {
     running: Vec<(T, Running)>,
@@ -182,7 +181,7 @@ impl<T> Default for ParserRequests<T> {
 }
 
 impl<T> ParserRequests<T> {
-    /// Requests without a reply yet.
+    /// Returns the number of requests whose result has not been collected.
     pub fn in_flight(&self) -> usize {
         self.running.len() + self.lost.len()
     }
@@ -192,10 +191,9 @@ impl<T> ParserRequests<T> {
         self.in_flight() < IN_FLIGHT_MAX
     }
 
-    /// Sends a request.
-    pub fn submit(&mut self, sandbox: &ParserSandbox, name: T, file: &File, question: &ParseRequest) {
+    pub fn submit(&mut self, sandbox: &ParserSandbox, name: T, file: &File, parse_request: &ParseRequest) {
         sandbox.run.fetch_add(1, Ordering::Relaxed);
-        match sandbox.send(file, &request(question)) {
+        match sandbox.send(file, &request(parse_request)) {
             Ok(pipe) => self.running.push((name, Running { pipe, bytes: Vec::new(), begun: Instant::now() })),
             Err(_) => self.lost.push(name),
         }
@@ -204,7 +202,7 @@ impl<T> ParserRequests<T> {
     /// Returns the completed replies; waits at most `at_most` for the first.
     pub fn wait(&mut self, sandbox: &ParserSandbox, at_most: Duration) -> Vec<(T, Result<ParseReply, ParseFailure>)> {
         if self.lost.is_empty() && !self.running.is_empty() {
-            let left = self.running.iter().map(|(_, r)| ANSWER_WITHIN.saturating_sub(r.begun.elapsed())).min();
+            let left = self.running.iter().map(|(_, r)| REPLY_TIMEOUT.saturating_sub(r.begun.elapsed())).min();
             let left = left.unwrap_or_default().min(at_most);
             let mut fds: Vec<PollFd<'_>> =
                 self.running.iter().map(|(_, r)| PollFd::new(r.pipe.as_fd(), PollFlags::POLLIN)).collect();
@@ -215,11 +213,11 @@ impl<T> ParserRequests<T> {
             self.lost.drain(..).map(|name| (name, Err(ParseFailure::SandboxGone))).collect();
         for (name, mut running) in std::mem::take(&mut self.running) {
             match running.advance() {
-                Some(answer) => done.push((name, answer)),
+                Some(reply) => done.push((name, reply)),
                 None => self.running.push((name, running)),
             }
         }
-        done.iter().for_each(|(_, answer)| sandbox.count(answer));
+        done.iter().for_each(|(_, reply)| sandbox.count(reply));
         done
     }
 }
@@ -232,27 +230,27 @@ struct Running {
 }
 
 impl Running {
-    /// Reads the available bytes; `Some` when this request is complete.
+    /// Reads the available bytes, and returns the result once the request is complete.
     fn advance(&mut self) -> Option<Result<ParseReply, ParseFailure>> {
         let mut chunk = [0; CHUNK_BYTES];
         loop {
             match self.pipe.read(&mut chunk) {
                 Ok(0) => return Some(decode(&self.bytes)),
-                Ok(n) if self.bytes.len() + n > ANSWER_BYTES_MAX => return Some(Err(ParseFailure::ParserDied)),
+                Ok(n) if self.bytes.len() + n > REPLY_BYTES_MAX => return Some(Err(ParseFailure::ParserDied)),
                 Ok(n) => self.bytes.extend_from_slice(chunk.get(..n).unwrap_or_default()),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return Some(Err(ParseFailure::ParserDied)),
             }
         }
-        (self.begun.elapsed() >= ANSWER_WITHIN).then_some(Err(ParseFailure::ParserDied))
+        (self.begun.elapsed() >= REPLY_TIMEOUT).then_some(Err(ParseFailure::ParserDied))
     }
 }
 
 fn decode(bytes: &[u8]) -> Result<ParseReply, ParseFailure> {
     match ParseReply::decode(bytes) {
         Ok(ParseReply::Rejected(why)) => Err(ParseFailure::Rejected(why)),
-        Ok(answer) => Ok(answer),
+        Ok(reply) => Ok(reply),
         Err(_) => Err(ParseFailure::ParserDied),
     }
 }

@@ -1,8 +1,8 @@
 //! Unsafe wrappers for `fork` and for receiving descriptors.
 //!
-//! Why unsafe: `fork` copies only the calling thread, so it is sound where there is only one: the sandbox is started first thing in `main`, and the
-//! sandbox itself never has a second thread. Descriptors in a control message are plain numbers until an `OwnedFd` owns them; the kernel made them
-//! for this process with this message.
+//! `fork` copies only the calling thread, so it is sound only in a single-threaded process. The probe starts the
+//! sandbox before any thread, and the sandbox never starts one. Descriptors in a control message are plain integers
+//! until an `OwnedFd` takes them; the kernel created them for this process when it delivered the message.
 
 #![allow(unsafe_code)]
 
@@ -12,17 +12,18 @@ use nix::unistd::{ForkResult, Pid};
 use std::io::IoSliceMut;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
-/// Forks. `None` in the child.
+/// Forks the process. Returns the child's PID in the parent, and `None` in the child.
 pub(super) fn fork() -> nix::Result<Option<Pid>> {
-    // SAFETY: in the product there is one thread at this moment (see above), so the child finds no lock held by a thread that
-    // does not exist there. Tests fork from the first thread of a program of their own.
+    // SAFETY: the process has only one thread at this point (see the module header), so no lock in the child is held by
+    // a thread that does not exist there. Tests fork from the first thread of their own binary.
     match unsafe { nix::unistd::fork() }? {
         ForkResult::Parent { child } => Ok(Some(child)),
         ForkResult::Child => Ok(None),
     }
 }
 
-/// Receives one message and the descriptors that came with it. `None`: the other side is gone, or sent more than fits.
+/// Receives one message with its descriptors. Returns `None` if the peer has closed the socket or the message was
+/// truncated.
 pub(super) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> Option<(usize, Vec<OwnedFd>)> {
     let mut space = cmsg_space!([RawFd; 2]);
     let mut parts = [IoSliceMut::new(buffer)];
@@ -30,7 +31,7 @@ pub(super) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> Option<(usiz
     let mut fds = Vec::new();
     for part in message.cmsgs().ok()? {
         if let ControlMessageOwned::ScmRights(numbers) = part {
-            // SAFETY: the kernel installed these descriptors for this message; nothing else knows their numbers.
+            // SAFETY: the kernel installed these descriptors for this message, so they have no other owner.
             fds.extend(numbers.into_iter().map(|n| unsafe { OwnedFd::from_raw_fd(n) }));
         }
     }

@@ -1,23 +1,23 @@
-//! Reads a `.gz` file through sandboxed processes ([`crate::gzip`]) without ever waiting for one.
+//! Reads a `.gz` file through sandboxed processes ([`crate::gzip`]) without blocking.
 //!
-//! Every method returns `WouldBlock` until its answer is there. A file has at most one process; at most [`JOBS_MAX`] inspect files and
-//! as many read them, so that a long read does not delay the finding that another file was read already.
+//! Methods return `WouldBlock` until the reply has arrived. A file has at most one process. Inspecting and reading each
+//! have their own [`JOBS_MAX`] slots, so a long read does not delay detecting that another file was already read.
 
 use super::identity::{HEAD_BYTES, Head};
-use crate::gzip::{ANSWER_BYTES_MAX, COMPLETE, Request, Sandbox, Survey};
+use crate::gzip::{COMPLETE, REPLY_BYTES_MAX, Request, Sandbox, Survey};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 const JOBS_MAX: usize = 3;
-/// Processes of one file that may end without their answer before the file counts as unreadable.
+/// A file counts as unreadable after this many of its processes have exited without a complete reply.
 const FAILURES_MAX: u32 = 5;
 
-/// Starts the processes of all files.
+/// Starts the decompression processes and limits their number across all files.
 pub(super) struct Decompressor {
     sandbox: Arc<dyn Sandbox>,
-    /// Each running job holds a clone of one of them.
+    /// Each running job holds a clone of `inspecting` or `reading`, so the reference counts track the used slots.
     inspecting: Arc<()>,
     reading: Arc<()>,
 }
@@ -37,9 +37,9 @@ impl Decompressor {
     }
 }
 
-/// A running process. Dropping it closes the pipe, which ends the process at its next write.
+/// A running process. Dropping the job closes the pipe, so the process exits at its next write.
 struct Job {
-    /// Of a read: with the offset at which `bytes` begin.
+    /// For [`Request::Read`], the offset is that of the first byte in `bytes`.
     request: Request,
     pipe: File,
     bytes: Vec<u8>,
@@ -59,12 +59,12 @@ impl Compressed {
         Compressed { decompressor, job: None, failures: 0, head: None, survey: None }
     }
 
-    /// The file has changed.
+    /// Discards all cached results. Call it when the file has changed.
     pub(super) fn reset(&mut self) {
         *self = Compressed::new(self.decompressor.clone());
     }
 
-    /// Frees its slot for another file.
+    /// Cancels the running job to free its slot for another file.
     pub(super) fn pause(&mut self) {
         self.job = None;
     }
@@ -81,7 +81,7 @@ impl Compressed {
         if let Some(head) = &self.head {
             return Ok(head.clone());
         }
-        let bytes = self.answer(file, Request::Head)?;
+        let bytes = self.reply(file, Request::Head)?;
         Ok(self.head.insert(Head::new(&bytes[..bytes.len().min(HEAD_BYTES)])).clone())
     }
 
@@ -90,14 +90,14 @@ impl Compressed {
         if let Some(survey) = self.survey.clone().filter(covers) {
             return Ok(survey);
         }
-        let bytes = self.answer(file, Request::Survey(offsets.to_vec()))?;
+        let bytes = self.reply(file, Request::Survey(offsets.to_vec()))?;
         match Survey::decode(&bytes).filter(covers) {
             Some(survey) => Ok(self.survey.insert(survey).clone()),
             None => Err(self.fail()),
         }
     }
 
-    /// Exactly `len` bytes of content. A read that begins within the one before uses the same process.
+    /// Reads exactly `len` bytes of content. A read that starts within the previous one reuses its process.
     pub(super) fn read(&mut self, file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         if let Some(Job { request: Request::Read(from), bytes, .. }) = &mut self.job
             && (*from..=*from + bytes.len() as u64).contains(&offset)
@@ -109,13 +109,13 @@ impl Compressed {
         bytes.ok_or_else(|| self.fail())
     }
 
-    fn answer(&mut self, file: &File, request: Request) -> io::Result<Vec<u8>> {
-        let answer = self.receive(file, request, ANSWER_BYTES_MAX)?.strip_suffix(&[COMPLETE]).map(<[u8]>::to_vec);
+    fn reply(&mut self, file: &File, request: Request) -> io::Result<Vec<u8>> {
+        let reply = self.receive(file, request, REPLY_BYTES_MAX)?.strip_suffix(&[COMPLETE]).map(<[u8]>::to_vec);
         self.job = None;
-        answer.ok_or_else(|| self.fail())
+        reply.ok_or_else(|| self.fail())
     }
 
-    /// The output of a request, once there are `len` bytes or the process has ended.
+    /// Returns the output of a request once it has `len` bytes or the process has exited.
     fn receive(&mut self, file: &File, request: Request, len: usize) -> io::Result<&[u8]> {
         let running = self.job.take().filter(|job| job.request == request);
         let job = self.job.insert(running.map_or_else(|| self.decompressor.start(file, request), Ok)?);
@@ -129,7 +129,7 @@ impl Compressed {
         self.failures += 1;
         match self.failures < FAILURES_MAX {
             true => ErrorKind::WouldBlock.into(),
-            false => io::Error::other(format!("its decompressing process ended early {FAILURES_MAX} times")),
+            false => io::Error::other(format!("the decompression process exited early {FAILURES_MAX} times")),
         }
     }
 }

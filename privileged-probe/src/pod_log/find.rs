@@ -1,32 +1,33 @@
-//! Finds the log files of all roots by scanning their folders.
+//! Finds log files by scanning the directories of all roots.
 //!
-//! Only folders are opened, and names stay bytes. Names that do not match a pattern cost no memory and count towards no limit.
+//! A scan opens only directories, and treats names as bytes. Names that match no pattern use no memory and do not count
+//! towards a limit.
 
 use super::glob::{Glob, fits};
 use super::names::{file_name, has_other_compression};
 use super::open_files::Name;
-use super::safe_open::{Entry, Refusal, Root, reject_reason};
+use super::safe_open::{EntryType, Refusal, Root, reject_reason};
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Files of one scan, and folders.
+/// The maximum number of files in one scan, and also of directories.
 pub(super) const FOUND_MAX: usize = 65_536;
-/// Links that are followed one after the other.
+/// The maximum length of a chain of symlinks.
 const LINKS_MAX: usize = 4;
-/// How often one scan lists a container's folder that keeps changing.
+/// The maximum number of times that one scan lists a container directory that keeps changing.
 const LISTINGS_MAX: usize = 8;
 
-/// One `--log-root` or one `--files`.
+/// The directory tree of one `--log-root` or `--files` flag.
 #[derive(Debug)]
 pub(super) struct LogRoot {
-    /// The NAME of plain files; none: pods.
+    /// The NAME of `--files`, or `None` for pod logs.
     pub(super) name: Option<String>,
     path: PathBuf,
     levels: Vec<Vec<u8>>,
-    /// None while the directory is not there.
+    /// The open directory, or `None` while it does not exist.
     pub(super) root: Option<Root>,
 }
 
@@ -34,24 +35,23 @@ pub(super) struct LogRoot {
 #[derive(Clone, Debug)]
 pub(super) struct FoundFile {
     pub(super) place: usize,
-    /// Beneath the root.
+    /// The path relative to the root.
     pub(super) path: Vec<u8>,
-    /// Where it leads if it is a link, beneath the root.
+    /// The target relative to the root, if the path is a symlink.
     pub(super) target: Option<Vec<u8>>,
     pub(super) device: u64,
     pub(super) inode: u64,
     pub(super) size: u64,
-    /// Unix nanoseconds.
+    /// The modification time in Unix nanoseconds.
     pub(super) changed: i128,
 }
 
-/// The result of a scan.
 #[derive(Debug, Default)]
 pub(super) struct ScanResult {
     pub(super) files: Vec<FoundFile>,
-    /// Directories whose changes matter, beneath which root.
+    /// The directories to watch for changes.
     pub(super) dirs: Vec<Name>,
-    /// Paths that are not read, and why.
+    /// The paths that are not read, each with the reason.
     pub(super) refused: Vec<(Name, Refusal)>,
 }
 
@@ -69,7 +69,7 @@ impl LogRoot {
         self.name.is_none()
     }
 
-    /// Opens the folder that has the root's path now. True: it is another one than before.
+    /// Reopens the root by its path. Returns whether it is a different directory than before.
     pub(super) fn open(&mut self) -> io::Result<bool> {
         match Root::open(&self.path) {
             Ok(root) => {
@@ -78,7 +78,7 @@ impl LogRoot {
                 Ok(is_other)
             }
             Err(e) => {
-                // A root that was opened with the rights of the start stays usable when its path is not.
+                // Keep a root that was opened with the startup privileges, even if its path is no longer accessible.
                 self.root.take_if(|_| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory));
                 Err(e)
             }
@@ -89,18 +89,18 @@ impl LogRoot {
         &self.path
     }
 
-    /// Where inotify can watch a directory.
+    /// Returns the absolute form of a path that is relative to the root.
     pub(super) fn absolute(&self, dir: &[u8]) -> PathBuf {
         if dir.is_empty() { self.path.clone() } else { self.path.join(OsStr::from_bytes(dir)) }
     }
 
-    /// The path of a name in a folder, if it matches the pattern.
+    /// Returns the path of `name` in `dir` if it matches the pattern.
     pub(super) fn wanted(&self, dir: &[u8], name: &[u8]) -> Option<Vec<u8>> {
         let level = if dir.is_empty() { 0 } else { dir.split(|b| *b == b'/').count() };
         self.wants(level, name).then(|| join(dir, name))
     }
 
-    /// The file at a path, if there is one. `index`: of this root.
+    /// Returns the file at `path`, if there is one. `index` is the index of this root.
     pub(super) fn find(&self, index: usize, path: &[u8]) -> Result<Option<FoundFile>, Refusal> {
         let Some(root) = &self.root else { return Ok(None) };
         let mut target: Option<Vec<u8>> = None;
@@ -109,7 +109,7 @@ impl LogRoot {
             let Some(stat) = root.stat_beneath(at)? else { return Ok(None) };
             match reject_reason(&stat, self.is_pods()) {
                 Some(Refusal::Link) if !self.is_pods() => target = Some(self.follow(at).ok_or(Refusal::Link)?),
-                // A folder where a file could be is common and means nothing.
+                // A pattern often matches a directory, which is not worth a warning.
                 Some(Refusal::Directory) if !self.is_pods() => return Ok(None),
                 Some(refusal) => return Err(refusal),
                 None if has_other_compression(path) => return Err(Refusal::Compression),
@@ -131,13 +131,14 @@ impl LogRoot {
         Err(Refusal::Link)
     }
 
-    /// A link's folder beneath the root, and the absolute path that the link names.
+    /// Returns a symlink's directory relative to the root, and its absolute target.
     fn link_target<'a>(&self, link: &'a [u8]) -> Option<(&'a [u8], PathBuf)> {
         let dir = &link[..(link.len() - file_name(link).len()).saturating_sub(1)];
         Some((dir, self.absolute(dir).join(self.root.as_ref()?.read_link(link)?)))
     }
 
-    /// Where a link leads, if that is beneath its own folder: a user who can write the link can also rename that file.
+    /// Returns a symlink's target if it is beneath the symlink's directory. This is safe because a user who can create
+    /// the symlink can also rename the target.
     fn follow(&self, link: &[u8]) -> Option<Vec<u8>> {
         let (dir, target) = self.link_target(link)?;
         let beneath = target.strip_prefix(self.absolute(dir)).ok()?;
@@ -145,26 +146,30 @@ impl LogRoot {
         stays.then(|| join(dir, beneath.as_os_str().as_bytes()))
     }
 
-    /// What an operator can do about a refused path.
+    /// Returns advice for the operator about a refused path.
     pub(super) fn remedy(&self, path: &[u8], why: Refusal) -> String {
         match why {
             Refusal::Link | Refusal::Outside => match self.link_target(path) {
-                Some((_, target)) => format!("this link is not followed: name {target:?} itself in a --files pattern"),
-                None => "a link on the way is not followed: name its target in a --files pattern".into(),
+                Some((_, target)) => {
+                    format!("this symlink is not followed; use its target {target:?} in a --files pattern")
+                }
+                None => {
+                    "the path contains a symlink, which is not followed; use its target in a --files pattern".into()
+                }
             },
             Refusal::TooMany(names) => format!(
-                "{names} matching names in this folder are beyond the limit of {FOUND_MAX} files and as many folders: \
+                "this directory exceeds the limit of {FOUND_MAX} files or directories per scan by {names}; \
                  narrow the pattern or remove old files"
             ),
             Refusal::Compression => {
-                "only gzip is read: rotate with gzip, or leave these files out of the pattern".into()
+                "only gzip compression is supported; rotate with gzip, or exclude these files from the pattern".into()
             }
-            Refusal::Denied => "let the probe's user or one of its groups read it".into(),
-            Refusal::HardLink => "a container's log must have one name: remove the other".into(),
+            Refusal::Denied => "grant read permission to the probe's user or one of its groups".into(),
+            Refusal::HardLink => "a container log must not have hard links; remove the other links".into(),
             Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => {
                 "only regular files are read".into()
             }
-            Refusal::Other => "it is tried again every few seconds; check the limit of open files and the disk".into(),
+            Refusal::Other => "the probe retries every few seconds; check the open file limit and the disk".into(),
         }
     }
 
@@ -172,7 +177,7 @@ impl LogRoot {
         let Some(pattern) = self.levels.get(level) else { return false };
         match (self.is_pods(), level + 1 == self.levels.len()) {
             (true, true) => ipc::container_log_base(name).is_some() && !name.ends_with(b".tmp"),
-            // A pod's folder may begin with a dot; it is named `invalid` later.
+            // A pod directory may begin with a dot. The gateway labels it `invalid`.
             (true, false) => true,
             (false, _) => fits(pattern, name),
         }
@@ -200,7 +205,7 @@ fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
         let before = (scanned.files.len(), scanned.refused.len());
         let listed = root.list(&dir, |name, entry| {
             names ^= xxh3_64(name);
-            if !place.wants(level, name) || !is_last && entry == Entry::Other {
+            if !place.wants(level, name) || !is_last && entry == EntryType::Other {
                 return;
             }
             let found = if is_last { scanned.files.len() } else { scanned.dirs.len() + dirs.len() };
@@ -216,7 +221,8 @@ fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
             }
         });
         if is_last && place.is_pods() && listings < LISTINGS_MAX && names != hash_of_names(root, &dir) {
-            // A rotation between listing the names and looking at each hides a file, and those behind it would be read first.
+            // A rotation between listing and `stat` hides a file, and the later files would be read before it. List
+            // again.
             scanned.files.truncate(before.0);
             scanned.refused.truncate(before.1);
             dirs.push((dir, level));
@@ -229,14 +235,14 @@ fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
         }
         match listed {
             Ok(()) => scanned.dirs.push((index, dir)),
-            // A folder that vanished during the scan is not counted as refused.
+            // A directory that disappeared during the scan is not counted as refused.
             Err(Refusal::Other) => {}
             Err(refusal) => scanned.refused.push(((index, dir), refusal)),
         }
     }
 }
 
-/// Independent of their order. A folder that cannot be listed counts as empty.
+/// Hashes the names in a directory regardless of their order. A directory that cannot be listed counts as empty.
 fn hash_of_names(root: &Root, dir: &[u8]) -> u64 {
     let mut names = 0;
     let _ = root.list(dir, |name, _| names ^= xxh3_64(name));

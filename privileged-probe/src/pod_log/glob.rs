@@ -1,53 +1,56 @@
-//! Patterns of plain log files, matched name by name.
+//! Glob patterns for plain log files, matched one path component at a time.
 //!
-//! `*` any run of characters, `?` one, `[a-z]` or `[!a-z]` one of a set; never across a `/`, and a leading dot must be explicit. The longest part
-//! without a wildcard is the root beneath which files are opened. There is no `**`.
+//! `*` matches any run of characters, `?` one character, and `[a-z]` or `[!a-z]` one character of a set. Wildcards
+//! match neither `/` nor a leading dot, and `**` is not supported. The longest prefix without a wildcard is the root
+//! beneath which files are opened.
 
 use std::path::PathBuf;
 
-/// A set of files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Glob {
-    /// The longest fixed directory.
+    /// The longest leading directory without a wildcard.
     pub(super) root: PathBuf,
-    /// What names below it must look like, a pattern a level; the last one is of files.
+    /// One pattern for each level below the root. The last one matches files.
     pub(super) levels: Vec<Vec<u8>>,
 }
 
-/// Levels below the fixed directory that are walked.
+/// The maximum number of levels below the root.
 const LEVELS_MAX: usize = 16;
 
 impl Glob {
-    /// Errors: a sentence that names the pattern.
+    /// Parses a pattern. The error message quotes it.
     pub(super) fn parse(pattern: &str) -> Result<Glob, String> {
         if !pattern.starts_with('/') {
-            return Err(format!("{pattern:?} is no absolute path: begin it with /"));
+            return Err(format!("{pattern:?} is not an absolute path; it must begin with /"));
         }
         let names: Vec<&str> = pattern.split('/').filter(|name| !name.is_empty()).collect();
         if let Some(bad) = names.iter().find(|name| **name == ".." || **name == "." || name.contains("**")) {
             return Err(format!(
-                "{pattern:?} holds {bad:?}, which is not followed: name each level, with * where it varies"
+                "{pattern:?} contains {bad:?}, which is not supported; write out each level, and use * for those that \
+                 vary"
             ));
         }
         let fixed = names.iter().take_while(|name| !name.contains(['*', '?', '['])).count();
-        // The last level is a file, even if it is fixed.
+        // The last level is the file name, so it never belongs to the root.
         let fixed = fixed.min(names.len().saturating_sub(1));
         let levels: Vec<Vec<u8>> = names.iter().skip(fixed).map(|name| name.as_bytes().to_vec()).collect();
         if levels.is_empty() || levels.len() > LEVELS_MAX {
-            return Err(format!("{pattern:?} names no file, or has more than {LEVELS_MAX} levels with wildcards"));
+            return Err(format!(
+                "{pattern:?} has no file name, or has more than {LEVELS_MAX} levels from its first wildcard on"
+            ));
         }
         let root = names.iter().take(fixed).fold(PathBuf::from("/"), |path, name| path.join(name));
         Ok(Glob { root, levels })
     }
 }
 
-/// Whether a name fits a pattern. Time: at most the product of both lengths.
+/// Returns whether a name matches a pattern. The time is at most proportional to the product of both lengths.
 pub(super) fn fits(pattern: &[u8], name: &[u8]) -> bool {
     if name.first() == Some(&b'.') && pattern.first() != Some(&b'.') {
         return false;
     }
     let (mut p, mut n) = (0, 0);
-    // Where to continue if what followed the last star did not fit: behind it, one character later.
+    // The backtracking point: the pattern index after the last star, and the name index at which matching resumed.
     let mut star: Option<(usize, usize)> = None;
     while n < name.len() {
         let one = match pattern.get(p) {
@@ -76,7 +79,8 @@ pub(super) fn fits(pattern: &[u8], name: &[u8]) -> bool {
     pattern[p..].iter().all(|&c| c == b'*')
 }
 
-/// Length of the set that the pattern begins with, and whether it holds the character. `None`: the bracket is never closed.
+/// Returns the length of the set at the start of `pattern` and whether it matches `c`, or `None` if the bracket is not
+/// closed.
 fn set(pattern: &[u8], c: u8) -> Option<(usize, bool)> {
     let negated = matches!(pattern.get(1), Some(b'!' | b'^'));
     let from = if negated { 2 } else { 1 };
@@ -105,7 +109,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn names_fit_as_in_a_shell() {
+    fn names_match_as_in_a_shell() {
         let table: [(&str, &str, bool); 20] = [
             ("*", "a", true),
             ("*", "", true),
@@ -134,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_fixed_folder_is_the_root() {
+    fn the_longest_fixed_directory_is_the_root() {
         let of = |pattern| Glob::parse(pattern).map(|g| (g.root.display().to_string(), g.levels.len()));
         assert_eq!(of("/var/log/syslog"), Ok(("/var/log".into(), 1)));
         assert_eq!(of("/var/log/*/x/*.log"), Ok(("/var/log".into(), 3)));
@@ -146,12 +150,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn matching_terminates_for_any_pattern_and_name(pattern in "[ab*?\\[\\]!-]{0,12}", name in "[ab\\[\\]-]{0,24}") {
+        fn matching_terminates_for_any_input(pattern in "[ab*?\\[\\]!-]{0,12}", name in "[ab\\[\\]-]{0,24}") {
             let _ = fits(pattern.as_bytes(), name.as_bytes());
         }
 
         #[test]
-        fn a_name_fits_itself_and_any_star(name in "[a-z][a-z.]{0,12}", cut in any::<prop::sample::Index>()) {
+        fn a_name_matches_itself_and_any_star(name in "[a-z][a-z.]{0,12}", cut in any::<prop::sample::Index>()) {
             let (start, end) = name.split_at(cut.index(name.len() + 1));
             prop_assert!(fits(name.as_bytes(), name.as_bytes()));
             let starred = format!("{start}*{end}");

@@ -1,10 +1,11 @@
-//! How a log file is recognised, whatever its name: by where it is stored, how it begins, and the bytes before a position.
+//! Identifies a log file regardless of its name, by its location, its first line and the bytes before a position.
 //!
-//! An [`Id`] needs no stored state, so the gateway can trim what it holds even when the positions are lost. A container's log begins with
-//! a timestamp in nanoseconds and is known by that line, also after it was compressed. Other files are known by their location and first line.
+//! An [`Id`] needs no stored state, so the gateway can discard duplicates even if the positions are lost. A container
+//! log begins with a nanosecond timestamp, so its first line identifies it even after compression. Other files are
+//! identified by their location and first line.
 //!
-//! Limitation: a file that is rewritten with the same first line and the same [`TAIL_BYTES`] before its position counts as unchanged, unless
-//! it was seen shorter in between.
+//! A file that is rewritten with the same first line and the same [`TAIL_BYTES`] before its position counts as
+//! unchanged, unless the probe saw it shrink in between.
 
 use ipc::{ByteOrder, Mark};
 use std::fs::File;
@@ -13,9 +14,9 @@ use std::os::unix::fs::MetadataExt;
 use std::time::UNIX_EPOCH;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-/// Bytes of a file's first line that count.
+/// The maximum number of bytes of the first line that identify a file.
 pub(crate) const HEAD_BYTES: usize = 1024;
-/// Bytes before a position that must be unchanged for reading to continue there.
+/// The number of bytes before a position that must be unchanged for reading to continue there.
 pub(crate) const TAIL_BYTES: usize = 4096;
 
 pub(super) type Id = [u8; 16];
@@ -24,12 +25,12 @@ pub(super) fn id_of(parts: &[&[u8]]) -> Id {
     xxh3_128(&parts.concat()).to_le_bytes()
 }
 
-/// Where a file is stored and when it was created.
+/// The device, inode and creation time of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileLocation {
     pub(super) device: u64,
     pub(super) inode: u64,
-    /// Unix nanoseconds; 0 where the filesystem does not record it.
+    /// The creation time in Unix nanoseconds, or 0 if the file system does not record it.
     born: u64,
 }
 
@@ -41,23 +42,24 @@ impl FileLocation {
         Ok(FileLocation { device: meta.dev(), inode: meta.ino(), born })
     }
 
-    /// The id of the file at this location that begins with `line`.
+    /// Returns the ID of the file at this location that begins with `line`.
     pub(super) fn id(&self, line: &[u8]) -> Id {
         id_of(&[&self.device.to_le_bytes(), &self.inode.to_le_bytes(), &self.born.to_le_bytes(), line])
     }
 }
 
-/// How a file begins.
+/// The beginning of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Head {
-    /// The first line with its newline, at most [`HEAD_BYTES`] of it.
+    /// The first line with its newline, truncated to [`HEAD_BYTES`].
     pub(super) line: Vec<u8>,
-    /// Lines seem to end as in UTF-16. Decides only where chunks are cut; the gateway decodes.
+    /// The byte order, if the file appears to be UTF-16. It only determines where chunks are split; the gateway decodes
+    /// the text.
     utf16: Option<ByteOrder>,
 }
 
 impl Head {
-    /// From the first [`HEAD_BYTES`] of a file.
+    /// Creates the head from the first [`HEAD_BYTES`] of a file.
     pub(super) fn new(bytes: &[u8]) -> Head {
         let line = bytes.split_inclusive(|b| *b == b'\n').next().unwrap_or_default().to_vec();
         let units = bytes.as_chunks::<2>().0;
@@ -70,17 +72,17 @@ impl Head {
         Head { line, utf16 }
     }
 
-    /// Whether it stays the same when the file grows.
+    /// Returns whether the head will stay the same when the file grows.
     pub(super) fn is_complete(&self) -> bool {
         self.line.ends_with(b"\n") || self.line.len() >= HEAD_BYTES
     }
 
-    /// Whether it begins as a container runtime's record does: `2026-01-01T00:00:00.123`.
+    /// Returns whether the file begins with a container runtime's timestamp, such as `2026-01-01T00:00:00.123`.
     pub(super) fn has_timestamp(&self) -> bool {
         [(4, b'-'), (10, b'T'), (19, b'.')].iter().all(|(at, byte)| self.line.get(*at) == Some(byte))
     }
 
-    /// Length of the whole lines in `bytes`, which begin at `offset`.
+    /// Returns the length of the complete lines in `bytes`, which begin at `offset`.
     pub(super) fn whole_lines(&self, offset: u64, bytes: &[u8]) -> Option<usize> {
         ipc::whole_lines(self.utf16, offset, bytes)
     }
@@ -102,12 +104,12 @@ impl Tail {
     }
 }
 
-/// The hash of the [`Tail`] at the end of `bytes`.
+/// Returns the hash of the [`Tail`] at the end of `bytes`.
 pub(super) fn tail_hash(bytes: &[u8]) -> u64 {
     xxh3_64(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..])
 }
 
-/// NUL bytes before the first text, rounded down to a unit of UTF-16. None: there is no text.
+/// Returns the number of leading NUL bytes, rounded down to a UTF-16 code unit, or `None` if all bytes are NUL.
 ///
 /// A writer without `O_APPEND` leaves them when its file is truncated.
 pub(crate) fn leading_nuls(bytes: &[u8]) -> Option<usize> {

@@ -1,10 +1,11 @@
-//! Reads log files and hands their bytes to the outbox.
+//! Reads log files and passes their bytes to the outbox.
 //!
-//! Files are found by scanning ([`find`]), promptly through inotify ([`watch`]), and opened beneath their root only ([`safe_open`]). They are
-//! recognised by their content ([`identity`]), read in turn ([`open_files`]), `.gz` files through a sandbox ([`compressed`]), and a
-//! position moves when the gateway has the bytes on its disk ([`positions`]).
+//! Files are found by periodic scans ([`find`]) and inotify ([`watch`]), and are opened only beneath their root
+//! ([`safe_open`]). They are identified by their content ([`identity`]) and read round-robin ([`open_files`]); `.gz`
+//! files are decompressed in a sandbox ([`compressed`]). A position advances once the gateway has synced the bytes
+//! ([`positions`]).
 //!
-//! Bytes are only cut at their last newline; records, encodings and labels are the gateway's work (ADR 0003).
+//! The probe only splits bytes at their last newline. The gateway handles records, encodings and labels (ADR 0003).
 
 mod compressed;
 mod find;
@@ -33,47 +34,43 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use watch::{Changes, Watch};
 
-/// Where a container runtime writes; the default root.
+/// The default root, to which container runtimes write their logs.
 pub const PODS_ROOT: &str = "/var/log/pods";
-/// Interval of full scans, with or without inotify events. Unit: milliseconds.
-const WALK_EVERY_MS: u64 = 5_000;
-/// After an event about names, a scan follows within this time, and not more often. Unit: milliseconds.
-const WALK_PACE_MS: u64 = 100;
-/// Scans and saves of positions get at most one part in so many of the time, however many files there are.
+/// The interval between full scans, regardless of inotify events.
+const SCAN_INTERVAL_MS: u64 = 5_000;
+/// The minimum interval between scans that are triggered by created, renamed or deleted files.
+const SCAN_MIN_INTERVAL_MS: u64 = 100;
+/// Scans and saves of positions each take about 1/N of the time at most, regardless of the number of files.
 const UPKEEP_ONE_IN: u64 = 10;
-/// Interval of polling all open files, with or without inotify events. Unit: milliseconds.
-const LOOK_EVERY_MS: u64 = 1_000;
-/// Delay of the poll after an event about contents: ten lines in one chunk cost as much as one. Unit: milliseconds.
-const LOOK_PACE_MS: u64 = 50;
-/// Positions are written at most this often, and at the latest so long after they changed. Unit: milliseconds.
-const SAVE_EVERY_MS: u64 = 1_000;
-/// Descriptors that the rest of the process needs.
+/// The interval between polls of all open files, regardless of inotify events.
+const POLL_INTERVAL_MS: u64 = 1_000;
+/// The minimum interval between polls that are triggered by writes. Batching helps: a chunk of ten lines costs as much
+/// as one.
+const POLL_MIN_INTERVAL_MS: u64 = 50;
+/// The interval at which changed positions are saved.
+const SAVE_INTERVAL_MS: u64 = 1_000;
+/// The number of descriptors reserved for the rest of the process.
 const OTHER_FILES: u64 = 512;
 
-/// What to read.
+/// The settings of the log reader.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// `--log-root`, as often as given. Empty: [`PODS_ROOT`], if it is there.
+    /// The values of `--log-root`. If there are none, [`PODS_ROOT`] is used if it exists.
     pub roots: Vec<PathBuf>,
-    /// `--files NAME=GLOB`, as often as given.
+    /// The values of `--files NAME=GLOB`.
     pub files: Vec<(String, String)>,
-    /// Where positions are kept.
+    /// The directory that stores the positions.
     pub state: PathBuf,
 }
 
-/// Why log files are not read at all.
+/// An error that disables the log reader.
 #[derive(Debug, thiserror::Error)]
 pub enum LogsError {
-    /// An invalid pattern or name.
+    /// A `--files` value has an invalid name or pattern.
     #[error("--files {name}: {why}")]
-    Files {
-        /// As given.
-        name: String,
-        /// What is wrong and what to write instead.
-        why: String,
-    },
-    /// Nothing to read was given and the default is not there.
-    #[error("no log files: {PODS_ROOT} is not there; name some with --log-root DIR or --files NAME=GLOB")]
+    Files { name: String, why: String },
+    /// No files are configured, and the default root does not exist.
+    #[error("no log files to read: {PODS_ROOT} does not exist; specify files with --log-root DIR or --files NAME=GLOB")]
     Nothing,
 }
 
@@ -81,17 +78,17 @@ pub enum LogsError {
 pub trait LogSink {
     /// Announces a file; its bytes follow.
     fn opened(&self, opened: Opened);
-    /// No more bytes of the file follow.
+    /// Announces that no more bytes of a file follow.
     fn closed(&self, closed: Closed);
-    /// Bytes from an offset on. False: stopping.
+    /// Queues the bytes at `offset` of a file. Returns `false` if the sink is stopping.
     fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool;
-    /// File numbers and end offsets that were acknowledged since the last call.
+    /// Returns the file numbers and end offsets that were acknowledged since the last call.
     fn take_durable(&self) -> Vec<(u32, u64)>;
-    /// Readable when there is a new acknowledgement.
+    /// Returns a descriptor that is readable when there is a new acknowledgement.
     fn durable_fd(&self) -> BorrowedFd<'_>;
-    /// Whether to end.
+    /// Returns whether the reader should stop.
     fn stopping(&self) -> bool;
-    /// Readable once stopping.
+    /// Returns a descriptor that is readable once the reader should stop.
     fn stop_fd(&self) -> BorrowedFd<'_>;
     /// Updates the status.
     fn status(&self, change: &mut dyn FnMut(&mut Status));
@@ -124,7 +121,7 @@ impl LogSink for Outbox {
     }
 }
 
-/// Two clocks, read once a round.
+/// The monotonic and wall-clock time, read once per round.
 #[derive(Clone, Copy, Debug)]
 struct Now {
     /// Monotonic milliseconds.
@@ -138,13 +135,13 @@ impl Now {
         u64::try_from(self.wall / 1_000_000_000).unwrap_or(0)
     }
 
-    /// Milliseconds since a time in Unix nanoseconds.
+    /// Returns the milliseconds elapsed since `then`, which is in Unix nanoseconds.
     fn age_ms(self, then: i128) -> u64 {
         u64::try_from((self.wall - then) / 1_000_000).unwrap_or(0)
     }
 }
 
-/// The log files of this machine.
+/// Tails the configured log files.
 pub struct LogTailer {
     files: OpenFiles,
     watch: Watch,
@@ -152,7 +149,8 @@ pub struct LogTailer {
 }
 
 impl LogTailer {
-    /// Opens roots and positions; to be called while the rights to do so are held. A root that is not there is waited for.
+    /// Opens the roots and loads the positions. Call it before privileges are dropped. A missing root is opened when it
+    /// appears.
     pub fn open(options: &Options, sandbox: Arc<dyn Sandbox>) -> Result<LogTailer, LogsError> {
         let mut places: Vec<LogRoot> = options.roots.iter().map(|root| LogRoot::pods(root)).collect();
         if places.is_empty() && std::path::Path::new(PODS_ROOT).is_dir() {
@@ -161,7 +159,7 @@ impl LogTailer {
         for (name, pattern) in &options.files {
             let bad = |why: String| LogsError::Files { name: name.clone(), why };
             if name.is_empty() || name == "pods" || name.len() > NAME_BYTES_MAX {
-                return Err(bad(format!("a name has 1 to {NAME_BYTES_MAX} characters and is not \"pods\"")));
+                return Err(bad(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be \"pods\"")));
             }
             places.push(LogRoot::files(name, Glob::parse(pattern).map_err(bad)?));
         }
@@ -170,10 +168,12 @@ impl LogTailer {
         }
         for place in &mut places {
             if let Err(e) = place.open() {
-                tracing::warn!(root = %place.path().display(), error = %e, "a log root cannot be opened; waiting for it");
+                tracing::warn!(
+                    root = %place.path().display(), error = %e, "cannot open a log root; retrying periodically"
+                );
             }
         }
-        let (positions, warning) = Positions::load(&options.state, wall_ns_now_s());
+        let (positions, warning) = Positions::load(&options.state, unix_seconds());
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
@@ -181,55 +181,62 @@ impl LogTailer {
         Ok(LogTailer { files, watch: Watch::new(), started: Instant::now() })
     }
 
-    /// Reads until the sink signals the stop. Unacknowledged bytes are read again by the next start.
+    /// Reads until the sink stops. Unacknowledged bytes are read again after a restart.
     pub fn run(mut self, sink: &impl LogSink) {
-        let mut pace = Timers::default();
+        let mut timers = Timers::default();
         let mut changes = Changes::default();
         while !sink.stopping() {
             self.watch.read(&self.files.places, &mut changes);
-            let busy = self.round(sink, &mut changes, &mut pace);
+            let busy = self.round(sink, &mut changes, &mut timers);
             self.wait(sink, &changes, busy);
         }
         self.files.apply_acks(sink);
         if let Err(e) = self.files.positions.save() {
-            tracing::error!(error = %e, "positions cannot be written; the last second is read again by the next start");
+            tracing::error!(
+                error = %e,
+                "failed to save the read positions at shutdown; recent lines will be read again after a restart"
+            );
         }
     }
 
-    /// One round. True: there is more to do immediately.
-    fn round(&mut self, sink: &impl LogSink, changes: &mut Changes, pace: &mut Timers) -> bool {
+    /// Runs one round. Returns whether there is more work to do immediately.
+    fn round(&mut self, sink: &impl LogSink, changes: &mut Changes, timers: &mut Timers) -> bool {
         let now = self.now();
         self.files.apply_acks(sink);
-        if pace.look.due(now, LOOK_EVERY_MS) {
-            pace.look.done(now);
+        if timers.full_poll.due(now, POLL_INTERVAL_MS) {
+            timers.full_poll.done(now);
             changes.has_names |= self.open_roots();
             self.files.poll_all(sink, now);
             self.status(sink);
         }
-        if pace.walk.due(now, if changes.has_names { WALK_PACE_MS } else { WALK_EVERY_MS }) {
+        if timers.full_scan.due(now, if changes.has_names { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS }) {
             self.open_roots();
             let mut scanned = find::scan(&self.files.places);
             changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut scanned.dirs));
             self.files.apply_scan(scanned, sink, now);
-            pace.walk.took(now, self.now());
+            timers.full_scan.took(now, self.now());
         }
-        if !changes.written.is_empty() && pace.written.due(now, LOOK_PACE_MS) {
-            pace.written.done(now);
+        if !changes.written.is_empty() && timers.written.due(now, POLL_MIN_INTERVAL_MS) {
+            timers.written.done(now);
             changes.written.drain().for_each(|name| self.files.written(&name, sink, now));
         }
         let busy = self.files.advance(sink, now);
         changes.has_names |= self.files.wants_scan();
-        if self.files.positions.is_dirty() && pace.save.due(now, SAVE_EVERY_MS) {
+        if self.files.positions.is_dirty() && timers.save.due(now, SAVE_INTERVAL_MS) {
             let begun = self.now();
             if let Err(e) = self.files.positions.save() {
-                tracing::error!(error = %e, "positions cannot be written; files are read again from the last ones after a restart");
+                tracing::error!(
+                    error = %e,
+                    "failed to save the read positions; after a restart, reading resumes from the last saved ones"
+                );
             }
-            pace.save.took(begun, self.now());
+            timers.save.took(begun, self.now());
         }
         busy
     }
 
-    /// Looks all roots up again: a folder may be created, replaced or mounted over at any time. True: one has changed.
+    /// Reopens all roots, because a directory can be created, replaced or mounted over at any time. Returns whether one
+    /// changed.
     fn open_roots(&mut self) -> bool {
         self.files.places.iter_mut().fold(false, |changed, place| changed | place.open().unwrap_or(false))
     }
@@ -243,7 +250,7 @@ impl LogTailer {
             status.log.read = files.read_bytes;
             status.log.files_open = files.len() as u64;
             status.log.files_known = files.positions.len() as u64;
-            // The profiler keeps its own in the same list.
+            // The profiler's counters are in the same list.
             status.files_refused.retain(|c| c.name.starts_with("executable_"));
             status.files_refused.extend(counts(&files.refused));
             status.log_dropped = counts(&files.dropped);
@@ -266,8 +273,8 @@ impl LogTailer {
         }
         let ms = match (busy, pending || self.files.is_waiting()) {
             (true, _) => 0,
-            (false, true) => LOOK_PACE_MS,
-            (false, false) => LOOK_EVERY_MS,
+            (false, true) => POLL_MIN_INTERVAL_MS,
+            (false, false) => POLL_INTERVAL_MS,
         };
         let timeout = PollTimeout::try_from(Duration::from_millis(ms)).unwrap_or(PollTimeout::ZERO);
         // An interrupted wait only causes an extra round.
@@ -276,34 +283,34 @@ impl LogTailer {
 
     fn now(&self) -> Now {
         let mono = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        // Monotonic time begins above zero, so that "never" is not "just now".
-        Now { mono: mono + WALK_EVERY_MS, wall: wall_ns() }
+        // Start above zero, so that a timer that has never run is due.
+        Now { mono: mono + SCAN_INTERVAL_MS, wall: wall_ns() }
     }
 }
 
-/// Longest name of a set of plain files. Unit: bytes.
+/// The maximum length of the NAME in `--files NAME=GLOB`.
 const NAME_BYTES_MAX: usize = 63;
 
-/// When things were last done.
+/// The last run of each periodic task.
 #[derive(Default)]
 struct Timers {
-    walk: LastRun,
-    look: LastRun,
+    full_scan: LastRun,
+    full_poll: LastRun,
     save: LastRun,
     written: LastRun,
 }
 
-/// Monotonic milliseconds.
+/// The timing of a periodic task, in monotonic milliseconds.
 #[derive(Default)]
 struct LastRun {
     at: u64,
-    /// The least time until the next run.
-    rest: u64,
+    /// The minimum interval until the next run.
+    min_interval: u64,
 }
 
 impl LastRun {
     fn due(&self, now: Now, every: u64) -> bool {
-        now.mono.saturating_sub(self.at) >= every.max(self.rest)
+        now.mono.saturating_sub(self.at) >= every.max(self.min_interval)
     }
 
     fn done(&mut self, now: Now) {
@@ -311,7 +318,7 @@ impl LastRun {
     }
 
     fn took(&mut self, begun: Now, ended: Now) {
-        (self.at, self.rest) = (begun.mono, ((ended.mono - begun.mono) * UPKEEP_ONE_IN).min(WALK_EVERY_MS));
+        (self.at, self.min_interval) = (begun.mono, ((ended.mono - begun.mono) * UPKEEP_ONE_IN).min(SCAN_INTERVAL_MS));
     }
 }
 
@@ -319,11 +326,11 @@ fn wall_ns() -> i128 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as i128)
 }
 
-fn wall_ns_now_s() -> u64 {
+fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
 }
 
-/// Files that may be held open: as many as the system allows, up to our own limit.
+/// Raises the open file limit, and returns how many log files it allows to be open.
 fn files_max() -> usize {
     let wanted = FILES_MAX as u64 + OTHER_FILES;
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return FILES_MAX };
@@ -334,8 +341,8 @@ fn files_max() -> usize {
     limit.saturating_sub(OTHER_FILES) as usize
 }
 
-/// For tests of races: opens one path beneath a root `times` times as the reader does. Returns how often it was opened and how often refused. Panics
-/// if another file than the expected one was opened.
+/// Opens a path beneath a root `times` times as the reader does, for race tests. Returns how often it was opened and
+/// how often it was refused. Panics if it opened an unexpected file.
 #[doc(hidden)]
 pub fn race_open(root: &std::path::Path, path: &[u8], times: u32) -> (u32, u32) {
     let Ok(root) = safe_open::Root::open(root) else { return (0, 0) };

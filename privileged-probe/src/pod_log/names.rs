@@ -1,11 +1,11 @@
-//! Information in the path of a log file. Names are bytes of any kind.
+//! Interprets the paths of log files. Names may contain arbitrary bytes.
 //!
 //! Below a pod root the kubelet's naming is assumed: `N.log`, then `N.log.<time>`, then `N.log.<time>.gz`.
 
-/// Formats that log rotation can produce and that are not read.
+/// The suffixes of unsupported compression formats that log rotation can produce.
 const OTHER_COMPRESSION: [&[u8]; 6] = [b".xz", b".zst", b".bz2", b".lz4", b".zip", b".Z"];
 
-/// The folder and `N.log` of a container's log.
+/// Returns the path of a container log up to and including `N.log`.
 pub(super) fn container_log(path: &[u8]) -> &[u8] {
     let name = file_name(path);
     &path[..path.len() - name.len() + ipc::container_log_base(name).unwrap_or(name).len()]
@@ -15,7 +15,7 @@ pub(super) fn file_name(path: &[u8]) -> &[u8] {
     path.rsplit(|&b| b == b'/').next().unwrap_or(path)
 }
 
-/// The pod's folder; of plain files the first level below their root.
+/// Returns the first component of a path, which for pod logs is the pod's directory.
 pub(super) fn top_level(path: &[u8]) -> &[u8] {
     path.split(|&b| b == b'/').next().unwrap_or(path)
 }
@@ -28,7 +28,8 @@ pub(super) fn has_other_compression(path: &[u8]) -> bool {
     OTHER_COMPRESSION.iter().any(|suffix| path.ends_with(suffix))
 }
 
-/// Whether `copy` is named as copies of `original` are: `app.log.1`, `app.log~`, `app.1.log` or `app-20260101.log` of `app.log`.
+/// Returns whether `copy` is named like a copy of `original`, such as `app.log.1`, `app.log~`, `app.1.log` or
+/// `app-20260101.log` for `app.log`.
 pub(super) fn is_named_after(copy: &[u8], original: &[u8]) -> bool {
     let (copy, original) = (file_name(copy), file_name(original));
     let stem = original.iter().rposition(|&b| b == b'.').map_or(original, |dot| &original[..dot]);

@@ -1,12 +1,12 @@
-//! How far each log file is acknowledged: the probe's only state.
+//! Stores how far each log file has been acknowledged. This is the probe's only persistent state.
 //!
-//! The file is replaced as a whole ([`Positions::save`]: written, synced, renamed). Without it, files are read again and the gateway trims
-//! what it holds by their ids; only copies and compressed forms of plain files come twice then.
+//! [`Positions::save`] replaces the file atomically (write, sync, rename). If the file is lost, log files are read
+//! again and the gateway discards duplicates by their IDs. Only copies and compressed forms of plain files are then
+//! delivered twice, and the generation of a file that was rewritten with the same first line cannot be recovered.
 //!
-//! Layout: a MessagePack map `{version, entries, contents, gzip_since}`, then its CRC32C, little-endian. `contents` has one item for each of
-//! `entries`. Storage format 1 lacks the last two keys, and its programs ignore them.
-//!
-//! Limitation: the generation of a file that was rewritten with the same first line cannot be found again once this file is lost.
+//! The file holds a MessagePack map `{version, entries, contents, gzip_since}`, followed by its little-endian CRC32C.
+//! `contents` has one item for each of `entries`. Storage format 1 lacks the last two keys, and its releases ignore
+//! them.
 
 use super::find::FOUND_MAX;
 use super::identity::Id;
@@ -18,48 +18,48 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Files remembered.
+/// The maximum number of stored positions.
 pub(super) const ENTRIES_MAX: usize = 2 * FOUND_MAX;
-/// How long a file is remembered that was not seen. Unit: seconds.
-const KEPT_S: u64 = 7 * 24 * 3600;
-/// Bytes of a path that are kept as a hint.
+/// How long a position is kept after its file was last seen.
+const RETENTION_S: u64 = 7 * 24 * 3600;
+/// The maximum length of the path that is stored as a hint.
 const PATH_BYTES_MAX: usize = 512;
-/// A larger positions file is not ours. Unit: bytes.
+/// The maximum size of a valid positions file.
 const FILE_BYTES_MAX: u64 = 256 << 20;
-/// How often the time at which a file was seen is renewed. Unit: seconds.
+/// The interval at which [`FilePosition::seen`] is refreshed.
 const SEEN_EVERY_S: u64 = 600;
-/// `highest_read` of an entry that only keeps its generations from being used again.
-const VOID: u64 = u64::MAX;
+/// The `highest_read` of a tombstone, which only prevents its generations from being reused.
+const TOMBSTONE: u64 = u64::MAX;
 const VERSION: u32 = 1;
 const NAME: &str = "positions";
 
-/// What is remembered of a file.
+/// The stored state of one log file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FilePosition {
-    /// The stream that its bytes belong to at the gateway. A copy continues with that of its original.
+    /// The ID of the file's stream at the gateway. A copy continues the stream of its original.
     pub(super) id: Id,
     pub(super) generation: u32,
-    /// The highest generation that was ever kept under this key.
+    /// The highest generation that was ever stored under this key.
     pub(super) last_generation: u32,
-    /// Everything below is acknowledged.
+    /// The offset up to which bytes are acknowledged.
     pub(super) end: u64,
-    /// Everything below has been handed over by this start; at least `end`.
+    /// The offset up to which this process has sent bytes. It is at least `end`.
     pub(super) sent_end: u64,
-    /// The most that any start has handed over: a file that is shorter was shortened.
+    /// The highest offset that was ever sent. A file that is shorter has been truncated.
     pub(super) highest_read: u64,
-    /// It was read to its end and will not grow.
+    /// Whether the file was read to its end and will not grow.
     pub(super) ended: bool,
-    /// Unix seconds.
+    /// When the file was last seen, in Unix seconds.
     pub(super) seen: u64,
     pub(super) path: Vec<u8>,
-    /// Hash of its set and first line, and of the tail at `highest_read`. None in storage format 1.
+    /// The hash of the set and first line, and of the tail at `highest_read`. Both are `None` in storage format 1.
     pub(super) content: Option<Id>,
     pub(super) tail: Option<u64>,
-    /// Its file's time of modification when it was found truncated. Unix nanoseconds.
+    /// The file's modification time when its truncation was detected, in Unix nanoseconds.
     pub(super) truncated: Option<u64>,
-    /// Its bytes were sent as those of another file; it does not apply once its file has grown.
+    /// Whether the bytes were sent as part of another file. The position no longer applies once this file grows.
     pub(super) is_copy: bool,
-    /// The text before `highest_read` was sent as a line without having a newline.
+    /// Whether the text before `highest_read` was sent as a line although it has no newline.
     pub(super) is_flushed: bool,
 }
 
@@ -79,54 +79,54 @@ impl FilePosition {
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: u32,
-    entries: Vec<Entry>,
+    entries: Vec<StoredPosition>,
     #[serde(default)]
     contents: Vec<Content>,
     #[serde(default)]
     gzip_since: Option<i64>,
 }
 
-/// Key, generation, end, high, ended, seen, path.
-type Entry = (Id, u32, u64, u64, bool, u64, Bytes);
-/// Id if it is not the key, last generation, content, tail, truncated, is a copy, is flushed.
+/// The fields are key, generation, end, highest read, ended, seen and path.
+type StoredPosition = (Id, u32, u64, u64, bool, u64, Bytes);
+/// The fields are ID (if it differs from the key), last generation, content, tail, truncated, is copy and is flushed.
 type Content = (Option<Id>, u32, Option<Id>, Option<u64>, Option<u64>, bool, bool);
 
-/// Path bytes, which are no text.
+/// The bytes of a path, which need not be UTF-8.
 #[derive(Serialize, Deserialize)]
 struct Bytes(Vec<u8>);
 
-/// All positions.
 #[derive(Debug)]
 pub(super) struct Positions {
-    folder: PathBuf,
+    dir: PathBuf,
     entries: HashMap<Id, FilePosition>,
     /// Keys by [`FilePosition::content`], oldest first.
     by_content: HashMap<Id, Vec<Id>>,
-    /// When a release that read no `.gz` files saved the positions last. Unix seconds.
+    /// When a release without `.gz` support last saved the positions, in Unix seconds.
     gzip_since: i64,
     dirty: bool,
 }
 
 impl Positions {
-    /// Loads the positions. A damaged or foreign file is set aside; the result is then empty and comes with a warning.
-    pub(super) fn load(folder: &Path, now: u64) -> (Positions, Option<String>) {
+    /// Loads the positions. A damaged or incompatible file is renamed, and the result is then empty and has a warning.
+    pub(super) fn load(dir: &Path, now: u64) -> (Positions, Option<String>) {
         let mut positions = Positions {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             entries: HashMap::new(),
             by_content: HashMap::new(),
             gzip_since: 0,
             dirty: false,
         };
-        let path = folder.join(NAME);
+        let path = dir.join(NAME);
         let stored = match read(&path) {
             Ok(stored) => stored,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return (positions, None),
             Err(e) => {
                 let warning = format!(
-                    "positions in {} cannot be read: {e}; files are read from their beginning, and what the gateway holds is left out",
+                    "cannot load the read positions from {}: {e}; reading log files from the beginning, and the \
+                     gateway skips data that it already has",
                     path.display()
                 );
-                let _ = fs::rename(&path, folder.join("positions.damaged"));
+                let _ = fs::rename(&path, dir.join("positions.damaged"));
                 return (positions, Some(warning));
             }
         };
@@ -151,7 +151,7 @@ impl Positions {
                 is_copy,
                 is_flushed,
             };
-            if seen.saturating_add(KEPT_S) >= now {
+            if seen.saturating_add(RETENTION_S) >= now {
                 positions.entries.insert(key, position);
             }
         }
@@ -163,17 +163,17 @@ impl Positions {
         self.entries.get(key)
     }
 
-    /// The position under a key, unless it was taken.
+    /// Returns the position under a key, unless it is a tombstone.
     pub(super) fn current(&self, key: &Id) -> Option<&FilePosition> {
-        self.get(key).filter(|position| position.highest_read != VOID)
+        self.get(key).filter(|position| position.highest_read != TOMBSTONE)
     }
 
-    /// The lowest generation that was never used under a key.
+    /// Returns the lowest generation that was never used under a key.
     pub(super) fn next_generation(&self, key: &Id) -> u32 {
         self.get(key).map_or(0, |position| position.last_generation.saturating_add(1))
     }
 
-    /// Newest first.
+    /// Returns the positions with this content hash, newest first.
     pub(super) fn with_content(&self, content: &Id) -> impl Iterator<Item = (Id, &FilePosition)> {
         self.by_content.get(content).into_iter().flatten().rev().filter_map(|key| Some((*key, self.current(key)?)))
     }
@@ -193,7 +193,7 @@ impl Positions {
         self.gzip_since > 0 && (is_older || self.entries.values().any(was_read))
     }
 
-    /// Keeps a position under a key; the oldest are forgotten if there are too many.
+    /// Stores a position under a key, and evicts the oldest positions if there are too many.
     pub(super) fn put(&mut self, key: Id, mut position: FilePosition) {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&key) {
             self.forget_oldest();
@@ -212,23 +212,23 @@ impl Positions {
         self.entries.insert(key, position);
     }
 
-    /// Takes the position from under a key. Its generations stay used.
+    /// Removes and returns a position. A tombstone prevents its generations from being reused.
     pub(super) fn take(&mut self, key: &Id) -> Option<FilePosition> {
         let position = self.current(key)?.clone();
         let (generation, seen) = (position.last_generation, position.seen);
-        self.put(*key, FilePosition { id: *key, generation, seen, highest_read: VOID, ..FilePosition::default() });
+        self.put(*key, FilePosition { id: *key, generation, seen, highest_read: TOMBSTONE, ..FilePosition::default() });
         Some(position)
     }
 
-    /// Changes a position, except for its `content`; nothing happens if there is none.
+    /// Updates a position if it exists. `change` must not modify `content`.
     pub(super) fn change(&mut self, key: &Id, change: impl FnOnce(&mut FilePosition)) {
-        if let Some(position) = self.entries.get_mut(key).filter(|position| position.highest_read != VOID) {
+        if let Some(position) = self.entries.get_mut(key).filter(|position| position.highest_read != TOMBSTONE) {
             change(position);
             self.dirty = true;
         }
     }
 
-    /// A position's file is there, with this path.
+    /// Records that a position's file exists under this path.
     pub(super) fn seen(&mut self, key: &Id, path: &[u8], now: u64) {
         let path = path.get(..PATH_BYTES_MAX).unwrap_or(path);
         if self.current(key).is_some_and(|position| position.path != path || position.seen + SEEN_EVERY_S <= now) {
@@ -236,7 +236,7 @@ impl Positions {
         }
     }
 
-    /// An eighth at a time, so that a flood of files does not sort for each of them.
+    /// Evicts the oldest eighth at once, so that a flood of new files does not cause a sort for each.
     fn forget_oldest(&mut self) {
         let mut seen: Vec<(u64, [u8; 16])> = self.entries.iter().map(|(id, p)| (p.seen, *id)).collect();
         seen.sort_unstable();
@@ -264,13 +264,13 @@ impl Positions {
         let stored = Stored { version: VERSION, entries, contents, gzip_since: Some(self.gzip_since) };
         let mut bytes = rmp_serde::to_vec_named(&stored).map_err(io::Error::other)?;
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
-        let temporary = self.folder.join("positions.new");
-        // Names of pods and files are private.
+        let temporary = self.dir.join("positions.new");
+        // The names of pods and files must not be readable by other users.
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
-        fs::rename(&temporary, self.folder.join(NAME))?;
-        File::open(&self.folder)?.sync_all()?;
+        fs::rename(&temporary, self.dir.join(NAME))?;
+        File::open(&self.dir)?.sync_all()?;
         self.dirty = false;
         Ok(())
     }
@@ -280,13 +280,13 @@ fn read(path: &Path) -> io::Result<Stored> {
     let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    let (body, crc) = bytes.split_last_chunk::<4>().ok_or_else(|| invalid("shorter than its checksum"))?;
+    let (body, crc) = bytes.split_last_chunk::<4>().ok_or_else(|| invalid("the file is too short"))?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
-        return Err(invalid("its checksum is wrong"));
+        return Err(invalid("checksum mismatch"));
     }
-    let stored: Stored = rmp_serde::from_slice(body).map_err(|_| invalid("it is not the map it should be"))?;
+    let stored: Stored = rmp_serde::from_slice(body).map_err(|_| invalid("the file has an invalid format"))?;
     if stored.version != VERSION {
-        return Err(invalid("it was written by another version"));
+        return Err(invalid("the file has an unsupported format version"));
     }
     Ok(stored)
 }
@@ -316,41 +316,41 @@ mod tests {
 
     #[test]
     fn saved_positions_are_loaded_unless_unseen_for_a_week() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (mut positions, warning) = Positions::load(folder.path(), 0);
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let (mut positions, warning) = Positions::load(dir.path(), 0);
         assert!(warning.is_none() && !positions.is_dirty());
         positions.put([1; 16], position(7, 1_000_000));
         positions.put([2; 16], position(3, 10));
         assert!(positions.is_dirty());
-        positions.save().expect("saved");
+        positions.save().expect("save the positions");
         assert!(!positions.is_dirty());
-        let (read, warning) = Positions::load(folder.path(), 1_000_000);
+        let (read, warning) = Positions::load(dir.path(), 1_000_000);
         assert_eq!((read.get(&[1; 16]), read.len(), warning), (Some(&position(7, 1_000_000)), 1, None));
         assert_eq!(read.with_content(&[7; 16]).map(|(key, _)| key).collect::<Vec<_>>(), [[1; 16]]);
     }
 
     #[test]
     fn a_damaged_file_is_reported_and_set_aside_at_any_byte() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (mut positions, _) = Positions::load(folder.path(), 0);
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let (mut positions, _) = Positions::load(dir.path(), 0);
         positions.put([1; 16], position(7, 0));
-        positions.save().expect("saved");
-        let path = folder.path().join(NAME);
-        let whole = fs::read(&path).expect("bytes");
+        positions.save().expect("save the positions");
+        let path = dir.path().join(NAME);
+        let whole = fs::read(&path).expect("read the file");
         for at in 0..whole.len() {
             let mut bytes = whole.clone();
             bytes[at] ^= 0x10;
-            fs::write(&path, &bytes).expect("written");
-            let (read, warning) = Positions::load(folder.path(), 0);
+            fs::write(&path, &bytes).expect("write the file");
+            let (read, warning) = Positions::load(dir.path(), 0);
             assert!(warning.is_some_and(|t| t.contains("positions")) && read.len() == 0, "byte {at}");
             assert!(!path.exists());
         }
     }
 
     #[test]
-    fn more_files_than_fit_push_out_those_not_seen_for_longest() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (mut positions, _) = Positions::load(folder.path(), 0);
+    fn the_least_recently_seen_positions_are_evicted() {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let (mut positions, _) = Positions::load(dir.path(), 0);
         let id = |n: u64| ((u128::from(n)) << 64).to_le_bytes();
         for n in 0..ENTRIES_MAX as u64 + 1 {
             positions.put(id(n), position(1, n));
@@ -360,9 +360,9 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_is_never_used_again_whatever_its_key_held_since() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (mut positions, _) = Positions::load(folder.path(), 0);
+    fn a_generation_is_never_reused_under_the_same_key() {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let (mut positions, _) = Positions::load(dir.path(), 0);
         positions.put([1; 16], position(1, 0));
         assert!(positions.take(&[1; 16]).is_some() && positions.current(&[1; 16]).is_none());
         positions.put([1; 16], FilePosition::default());
@@ -374,21 +374,21 @@ mod tests {
         #[derive(Serialize)]
         struct Format1 {
             version: u32,
-            entries: Vec<Entry>,
+            entries: Vec<StoredPosition>,
         }
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let entries = vec![([1; 16], 2, 7, 9, true, 0, Bytes(b"0.log.1".to_vec()))];
-        let mut bytes = rmp_serde::to_vec_named(&Format1 { version: 1, entries }).expect("encoded");
+        let mut bytes = rmp_serde::to_vec_named(&Format1 { version: 1, entries }).expect("encode the positions");
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-        fs::write(folder.path().join(NAME), bytes).expect("written");
+        fs::write(dir.path().join(NAME), bytes).expect("write the file");
         for _ in ["as written", "saved again"] {
-            let (mut positions, _) = Positions::load(folder.path(), 0);
-            let position = positions.current(&[1; 16]).expect("it is there");
+            let (mut positions, _) = Positions::load(dir.path(), 0);
+            let position = positions.current(&[1; 16]).expect("the position should exist");
             assert_eq!((position.id, position.generation, position.sent_end), ([1; 16], 2, 7));
             assert!(position.fits(&Survey { size: 9, is_damaged: false, tails: [(9, 0)].into() }));
             assert!(positions.predates_gzip(b"old.gz", 0) && positions.predates_gzip(b"0.log.1.gz", i128::MAX));
             assert!(!positions.predates_gzip(b"0.log.2.gz", i128::MAX));
-            positions.save().expect("saved");
+            positions.save().expect("save the positions");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Opens a log file without leaving its root.
 //!
-//! [`Root::open_file`] resolves with `openat2` beneath the root and follows no link. It checks the file's type before and after a
-//! non-blocking open. Limitation: a hard link among plain files is read; below a pod root a file with a second name is refused.
+//! [`Root::open_file`] resolves paths with `openat2` beneath the root and follows no symlink. It checks the file's type
+//! before and after a non-blocking open. Hard links are refused beneath a pod root, but are read among plain files.
 
 use nix::dir::{Dir, Type};
 use nix::errno::Errno;
@@ -17,27 +17,27 @@ use std::path::Path;
 /// Why a file is not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Refusal {
-    /// A symbolic link, as the file or on the way to it.
+    /// The path is or contains a symlink.
     Link,
     Fifo,
     Socket,
     Device,
     Directory,
-    /// The file has a second name.
+    /// The file has more than one hard link.
     HardLink,
-    /// The way leads out of the root.
+    /// The path leads outside the root.
     Outside,
     Denied,
-    /// Compressed with something else than gzip.
+    /// The file is compressed in a format other than gzip.
     Compression,
-    /// So many names of a folder are beyond the limit of a scan.
+    /// A directory exceeds the limit of a scan by this many entries.
     TooMany(usize),
-    /// It vanished, or the system returned another error.
+    /// The file disappeared, or the system returned another error.
     Other,
 }
 
 impl Refusal {
-    /// The metric label.
+    /// Returns the value of the metric label.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Refusal::Link => "link",
@@ -55,12 +55,11 @@ impl Refusal {
     }
 }
 
-/// The result of opening a file.
 #[derive(Debug)]
 pub(super) enum OpenResult {
     Open(File, FileStat),
     Refused(Refusal),
-    /// It is not there any more; nothing to count.
+    /// The file no longer exists, which is not counted as a refusal.
     Gone,
 }
 
@@ -71,7 +70,7 @@ pub(super) struct Root {
 }
 
 impl Root {
-    /// Links in the path of the root itself are followed: the operator wrote it.
+    /// Opens a root. Symlinks in the root's own path are followed, because the operator configured that path.
     pub(super) fn open(path: &Path) -> io::Result<Root> {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let fd = nix::fcntl::open(path, flags, Mode::empty())?;
@@ -83,7 +82,7 @@ impl Root {
             ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS;
         let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve);
         let path = if path.is_empty() { OsStr::new(".") } else { OsStr::from_bytes(path) };
-        // EAGAIN: a directory was renamed during the kernel's path walk, so the call has to be repeated.
+        // EAGAIN means that a directory was renamed during the kernel's path walk, so retry.
         let attempt = || openat2(self.fd.as_fd(), path, how);
         (0..RETRIES).map(|_| attempt()).find(|r| !matches!(r, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
     }
@@ -93,13 +92,13 @@ impl Root {
         inode(self) == inode(other)
     }
 
-    /// The text of a link.
+    /// Returns the target of a symlink.
     pub(super) fn read_link(&self, path: &[u8]) -> Option<OsString> {
         readlinkat(self.resolve(path, OFlag::O_PATH | OFlag::O_NOFOLLOW).ok()?, "").ok()
     }
 
     /// Calls `each` with every name of a directory beneath the root.
-    pub(super) fn list(&self, dir: &[u8], mut each: impl FnMut(&[u8], Entry)) -> Result<(), Refusal> {
+    pub(super) fn list(&self, dir: &[u8], mut each: impl FnMut(&[u8], EntryType)) -> Result<(), Refusal> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NONBLOCK;
         let fd = self.resolve(dir, flags).map_err(refusal)?;
         let mut dir = Dir::from_fd(fd).map_err(refusal)?;
@@ -110,16 +109,16 @@ impl Root {
                 continue;
             }
             let kind = match entry.file_type() {
-                Some(Type::Directory) => Entry::Directory,
-                None | Some(Type::Symlink) => Entry::Unknown,
-                Some(_) => Entry::Other,
+                Some(Type::Directory) => EntryType::Directory,
+                None | Some(Type::Symlink) => EntryType::Unknown,
+                Some(_) => EntryType::Other,
             };
             each(name, kind);
         }
         Ok(())
     }
 
-    /// What is at a path, without opening it. `None`: nothing.
+    /// Returns the metadata of a path without opening the file, or `None` if it does not exist.
     pub(super) fn stat_beneath(&self, path: &[u8]) -> Result<Option<FileStat>, Refusal> {
         match self.resolve(path, OFlag::O_PATH | OFlag::O_NOFOLLOW) {
             Ok(fd) => fstat(&fd).map(Some).map_err(refusal),
@@ -128,32 +127,32 @@ impl Root {
         }
     }
 
-    /// Opens a regular file beneath the root for reading; never waits, never follows.
-    pub(super) fn open_file(&self, path: &[u8], lone: bool) -> OpenResult {
+    /// Opens a regular file beneath the root for reading, without blocking or following symlinks.
+    pub(super) fn open_file(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
         match self.stat_beneath(path) {
             Ok(Some(stat)) => {
-                if let Some(refusal) = reject_reason(&stat, lone) {
+                if let Some(refusal) = reject_reason(&stat, refuse_hard_links) {
                     return OpenResult::Refused(refusal);
                 }
             }
             Ok(None) => return OpenResult::Gone,
             Err(refusal) => return OpenResult::Refused(refusal),
         }
-        self.open_checked(path, lone)
+        self.open_checked(path, refuse_hard_links)
     }
 
-    /// The second half of [`Root::open_file`]: catches a file that was swapped in after the first check.
-    pub(super) fn open_checked(&self, path: &[u8], lone: bool) -> OpenResult {
+    /// Performs the second half of [`Root::open_file`], which detects a file that was swapped in after the first check.
+    pub(super) fn open_checked(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY;
         let fd = match self.resolve(path, flags) {
             Ok(fd) => fd,
             Err(Errno::ENOENT | Errno::ENOTDIR) => return OpenResult::Gone,
-            // A socket cannot be opened, nor a device without a driver.
+            // Opening fails this way for a socket, and for a device without a driver.
             Err(Errno::ENXIO | Errno::ENODEV) => return OpenResult::Refused(Refusal::Device),
             Err(e) => return OpenResult::Refused(refusal(e)),
         };
         match fstat(&fd) {
-            Ok(stat) => match reject_reason(&stat, lone) {
+            Ok(stat) => match reject_reason(&stat, refuse_hard_links) {
                 None => OpenResult::Open(File::from(fd), stat),
                 Some(refusal) => OpenResult::Refused(refusal),
             },
@@ -162,12 +161,12 @@ impl Root {
     }
 }
 
-/// How often `openat2` is retried after EAGAIN.
+/// The maximum number of `openat2` attempts while it returns EAGAIN.
 const RETRIES: usize = 8;
 
 /// The file type in a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entry {
+pub(super) enum EntryType {
     Directory,
     Other,
     Unknown,
@@ -182,11 +181,11 @@ fn refusal(e: Errno) -> Refusal {
     }
 }
 
-/// Why a file with this metadata is not read; `None` if it is.
-pub(super) fn reject_reason(stat: &FileStat, lone: bool) -> Option<Refusal> {
+/// Returns the reason why a file with this metadata must not be read, if there is one.
+pub(super) fn reject_reason(stat: &FileStat, refuse_hard_links: bool) -> Option<Refusal> {
     let kind = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits());
     match kind {
-        SFlag::S_IFREG if lone && stat.st_nlink > 1 => Some(Refusal::HardLink),
+        SFlag::S_IFREG if refuse_hard_links && stat.st_nlink > 1 => Some(Refusal::HardLink),
         SFlag::S_IFREG => None,
         SFlag::S_IFLNK => Some(Refusal::Link),
         SFlag::S_IFIFO => Some(Refusal::Fifo),

@@ -1,8 +1,9 @@
-//! One open log file, plain or compressed: its content, and how far it was read.
+//! One open log file, plain or compressed, and its read position.
 //!
-//! The descriptor keeps the file readable through renames and removal. Offsets count from the first text, behind leading NUL bytes.
-//! Every read begins [`TAIL_BYTES`] early and checks that these are unchanged, so new content is never read on at an old position.
-//! Bytes leave in whole lines, except for a line longer than [`PIECE_BYTES`] and the rest that the caller flushes.
+//! The descriptor keeps the file readable after a rename or deletion. Offsets exclude leading NUL bytes. Every read
+//! starts [`TAIL_BYTES`] early and checks that those bytes are unchanged, so new content is never read at an old
+//! position. Chunks end at a newline, except for lines longer than [`PIECE_BYTES`] and a last line that the caller
+//! flushes.
 
 use super::compressed::Compressed;
 use super::identity::{FileLocation, HEAD_BYTES, Head, Id, TAIL_BYTES, leading_nuls, tail_hash};
@@ -12,52 +13,52 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 
-/// Bytes handed over at a time. Larger chunks make turns longer; smaller ones cost a frame each, which at this size is below a thousandth.
+/// The normal size of a chunk. Larger chunks delay other files. At this size the frame overhead is below 0.1 %.
 const CHUNK_BYTES: usize = 256 << 10;
-/// A line longer than this leaves in pieces.
+/// A line that is longer than this is split.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
-/// Leading NUL bytes that are read in one go where they are no hole.
+/// The maximum number of leading NUL bytes that one call reads if they are not a sparse hole.
 const NULS_AT_ONCE: usize = 16 << 20;
 
-/// The reading of a file that has been announced.
+/// The read state of an announced file.
 #[derive(Clone, Debug)]
 pub(super) struct Stream {
     /// The file's number on the socket.
     pub(super) number: u32,
-    /// Key of its position.
+    /// The key of the file's position.
     pub(super) key: Id,
     pub(super) head: Head,
-    /// The next byte to be handed over, and the hash of the tail before it.
+    /// The offset of the next byte to send, and the hash of the tail before it.
     pub(super) at: u64,
     pub(super) tail: u64,
 }
 
 pub(super) struct TailedFile {
     pub(super) place: usize,
-    /// Beneath its root, as last seen.
+    /// The path relative to the root, as last seen.
     pub(super) path: Vec<u8>,
     /// Files of one group are read one after the other, by `rank` and then by `order`.
     pub(super) group: Vec<u8>,
     pub(super) rank: Vec<u8>,
-    /// When it was found: by count of files, and of scans.
+    /// The numbers of opened files and of scans at the time the file was found.
     pub(super) order: u64,
     pub(super) scan: u64,
     file: File,
     pub(super) location: FileLocation,
     pub(super) compressed: Option<Compressed>,
     pub(super) stream: Option<Stream>,
-    /// Size on the disk, and time of the last write in Unix nanoseconds.
+    /// The size on disk, and the modification time in Unix nanoseconds.
     pub(super) len: u64,
     pub(super) modified: i128,
     links: u64,
-    /// Leading NUL bytes.
+    /// The number of leading NUL bytes.
     start: u64,
-    /// The unread bytes hold no whole line.
+    /// Whether the unread bytes contain no complete line.
     pub(super) is_in_line: bool,
-    /// Monotonic milliseconds: since when it has no name, and since when another file continues it.
+    /// When the file lost its name, and when its successor appeared, in monotonic milliseconds.
     pub(super) gone_since: Option<u64>,
     pub(super) next_since: Option<u64>,
-    /// Monotonic milliseconds: when its content was first seen, and when it last changed.
+    /// When the content was first seen, and when it last changed, in monotonic milliseconds.
     pub(super) new_since: Option<u64>,
     pub(super) changed_at: u64,
 }
@@ -69,7 +70,7 @@ pub(super) enum Chunk {
     Rest(Vec<u8>),
     /// The file ends within a line.
     Nothing,
-    /// The file has other content now.
+    /// The file's content was replaced.
     Rewritten,
 }
 
@@ -100,7 +101,7 @@ impl TailedFile {
         Ok(tailed)
     }
 
-    /// Reads its metadata again. True: it has changed.
+    /// Refreshes the file's metadata. Returns whether it has changed.
     pub(super) fn poll(&mut self, now: u64) -> io::Result<bool> {
         let meta = self.file.metadata()?;
         let modified = i128::from(meta.mtime()) * 1_000_000_000 + i128::from(meta.mtime_nsec());
@@ -115,7 +116,7 @@ impl TailedFile {
         Ok(true)
     }
 
-    /// Bytes of content; of a compressed file 0 until it has been surveyed.
+    /// Returns the size of the content. For a compressed file it is 0 until the file has been surveyed.
     pub(super) fn size(&self) -> u64 {
         match &self.compressed {
             Some(compressed) => compressed.surveyed().map_or(0, |survey| survey.size),
@@ -127,7 +128,7 @@ impl TailedFile {
         self.size().saturating_sub(self.stream.as_ref().map_or(0, |stream| stream.at))
     }
 
-    /// Whether reading may give something.
+    /// Returns whether a read may return data.
     pub(super) fn is_ready(&self) -> bool {
         self.stream.is_some() && self.unread() > 0 && !self.is_in_line
     }
@@ -140,12 +141,13 @@ impl TailedFile {
         self.compressed.as_ref().and_then(Compressed::surveyed).is_some_and(|survey| survey.is_damaged)
     }
 
-    /// Whether the trailer of a compressed file states this size of its content.
+    /// Returns whether the gzip trailer records `size` as the uncompressed size.
     pub(super) fn states_size(&self, size: u64) -> bool {
         pread(&self.file, self.len.saturating_sub(4), 4).is_ok_and(|stated| stated == (size as u32).to_le_bytes())
     }
 
-    /// How its content begins. `counts_nuls`: whether the position with this key counts leading NUL bytes, as in storage format 1.
+    /// Returns the beginning of the content. `counts_nuls` returns whether the position with a given key includes
+    /// leading NUL bytes, as in storage format 1.
     pub(super) fn head(&mut self, counts_nuls: impl Fn(&Id) -> bool) -> io::Result<Head> {
         if let Some(compressed) = &mut self.compressed {
             return compressed.head(&self.file);
@@ -156,7 +158,7 @@ impl TailedFile {
             return Ok(head);
         }
         for _ in 0..NULS_AT_ONCE / CHUNK_BYTES {
-            // Fails behind the last data, and where the filesystem knows no holes.
+            // The seek fails after the last data, and on file systems that do not support holes.
             self.start = lseek(&self.file, self.start as i64, Whence::SeekData).map_or(self.start, |at| at as u64);
             let bytes = pread(&self.file, self.start, CHUNK_BYTES)?;
             if let Some(nuls) = leading_nuls(&bytes) {
@@ -172,7 +174,7 @@ impl TailedFile {
         Err(ErrorKind::WouldBlock.into())
     }
 
-    /// Its size, and its tails there and at those of `offsets` that it reaches.
+    /// Returns the file's size, and the tail hashes at its end and at each of `offsets` within it.
     pub(super) fn survey(&mut self, offsets: &[u64]) -> io::Result<Survey> {
         if let Some(compressed) = &mut self.compressed {
             return compressed.survey(&self.file, offsets);
@@ -183,34 +185,34 @@ impl TailedFile {
         Ok(Survey { size, is_damaged: false, tails })
     }
 
-    /// Of a plain file.
+    /// Returns the tail hash at `offset` of a plain file.
     pub(super) fn tail_at(&self, offset: u64) -> io::Result<u64> {
         let len = offset.min(TAIL_BYTES as u64);
         Ok(tail_hash(&pread(&self.file, self.start + offset - len, len as usize)?))
     }
 
-    /// Whether the content that was read is no longer there.
+    /// Returns whether the content that was read has been replaced.
     pub(super) fn is_rewritten(&self) -> io::Result<bool> {
         let Some(stream) = self.stream.as_ref().filter(|_| self.compressed.is_none()) else { return Ok(false) };
         let line = &stream.head.line;
         Ok(pread(&self.file, self.start, line.len())? != *line || self.tail_at(stream.at)? != stream.tail)
     }
 
-    /// Ends its stream; its content is identified again.
+    /// Removes and returns the stream, so that the content is identified again.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
         (self.start, self.is_in_line, self.new_since) = (0, false, None);
         self.compressed.iter_mut().for_each(Compressed::reset);
         self.stream.take()
     }
 
-    /// The next chunk. `flush`: also a last line without a newline.
+    /// Reads the next chunk. If `flush` is set, a last line without a newline is returned too.
     pub(super) fn read(&mut self, flush: bool) -> io::Result<Chunk> {
         let unread = self.unread();
         let Some(stream) = &mut self.stream else { return Ok(Chunk::Nothing) };
         let before = stream.at.min(TAIL_BYTES as u64) as usize;
         let from = stream.at - before as u64;
-        for most in [CHUNK_BYTES, PIECE_BYTES] {
-            let len = unread.min(most as u64) as usize;
+        for max_len in [CHUNK_BYTES, PIECE_BYTES] {
+            let len = unread.min(max_len as u64) as usize;
             let mut bytes = match &mut self.compressed {
                 Some(compressed) => compressed.read(&self.file, from, before + len)?,
                 None => pread(&self.file, self.start + from, before + len)?,
@@ -228,7 +230,7 @@ impl TailedFile {
             };
             bytes.truncate(before + end);
             (stream.at, stream.tail) = (stream.at + end as u64, tail_hash(&bytes));
-            // A copy of the exact size: it is held until the gateway acknowledges it.
+            // Copy to a buffer of the exact size, because it is kept until the gateway acknowledges it.
             let bytes = bytes[before..].to_vec();
             return Ok(if is_rest { Chunk::Rest(bytes) } else { Chunk::Lines(bytes) });
         }
@@ -237,7 +239,7 @@ impl TailedFile {
     }
 }
 
-/// `len` bytes, or fewer at the end of the file.
+/// Reads `len` bytes, or fewer at the end of the file.
 fn pread(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let (mut bytes, mut filled) = (vec![0; len], 0);
     while filled < len {

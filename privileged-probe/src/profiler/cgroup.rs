@@ -1,27 +1,27 @@
-//! `/proc/PID/cgroup`: which container and pod a process belongs to.
+//! Finds the container and pod of a process in `/proc/PID/cgroup`.
 //!
-//! The path is read from its end, since its beginning depends on our namespace: 64 hex digits are the container, an element before them
-//! holds the pod's uid. A process whose path matches no known convention belongs to the host.
+//! The path is parsed from its end, because its beginning depends on the probe's cgroup namespace. The container ID has
+//! 64 hex digits, and an earlier element holds the pod's UID. A process whose path matches no known convention belongs
+//! to the host.
 
-/// Longest control group text that is looked at, bytes.
+/// The maximum number of bytes that are read from `/proc/PID/cgroup`.
 pub(super) const TEXT_BYTES_MAX: u64 = 64 * 1024;
-/// Digits of a container id.
 const ID_DIGITS: usize = 64;
-/// Characters of a pod's uid, dashes included.
+/// The length of a pod's UID, including dashes.
 const UID_CHARS: usize = 36;
 
 /// The container and pod of a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ContainerRef {
-    /// 64 hexadecimal digits, or empty.
+    /// The container ID as 64 hexadecimal digits, or an empty string.
     pub(super) container: String,
-    /// With dashes, or empty.
+    /// The pod's UID with dashes, or an empty string.
     pub(super) pod_uid: String,
     /// The cgroup path that this was parsed from.
     pub(super) path: String,
 }
 
-/// Reads the file's text: the first line that names a container, else the version 2 line.
+/// Parses the first line that names a container, or else the cgroup v2 line.
 pub(super) fn parse_cgroup(text: &str) -> ContainerRef {
     let paths: Vec<&str> = text.lines().filter_map(|l| l.splitn(3, ':').nth(2)).collect();
     paths.iter().find_map(|p| contained(p)).unwrap_or_else(|| ContainerRef {
@@ -39,7 +39,8 @@ fn contained(path: &str) -> Option<ContainerRef> {
     Some(ContainerRef { container: id.to_owned(), pod_uid: uid, path: path.to_owned() })
 }
 
-/// `cri-containerd-ID.scope`, `crio-ID`, `docker-ID.scope`, `ID`; a conmon is the container's monitor, and not part of it.
+/// Extracts the ID from `cri-containerd-ID.scope`, `crio-ID`, `docker-ID.scope` or `ID`. conmon only monitors a
+/// container, so it is excluded.
 fn container(element: &str) -> Option<&str> {
     let name = element.strip_suffix(".scope").unwrap_or(element);
     if name.contains("conmon") {
@@ -49,7 +50,7 @@ fn container(element: &str) -> Option<&str> {
     (id.len() == ID_DIGITS && id.bytes().all(|b| b.is_ascii_hexdigit())).then_some(id)
 }
 
-/// `kubepods-burstable-podUID.slice` (underscores) or `podUID` (dashes).
+/// Extracts the UID from `kubepods-burstable-podUID.slice` (with underscores) or `podUID` (with dashes).
 fn pod_uid(element: &str) -> Option<String> {
     let name = element.strip_suffix(".slice").unwrap_or(element);
     let at = name.rfind("pod")?;

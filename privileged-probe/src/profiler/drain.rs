@@ -1,7 +1,7 @@
 //! The thread that empties the ring buffer.
 //!
-//! It adds samples to the window and requests scans of unknown processes. It does no other work: building tables here lost one sample
-//! in eight.
+//! It adds samples to the window and requests scans of unknown processes. It must do no other work: building tables on
+//! this thread loses one sample in eight.
 
 use super::Options;
 use super::shared::{ScanRequest, Shared};
@@ -16,13 +16,14 @@ use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// How often the ring is read, milliseconds.
-const LOOK_EVERY_MS: u16 = 50;
-/// The same while little arrives and all of it is of known processes: waking costs more than reading.
-const QUIET_LOOK_EVERY_MS: u16 = 200;
-/// An eighth of the smallest ring.
+/// The interval at which the ring is read.
+const READ_INTERVAL_MS: u16 = 50;
+/// The interval while few samples arrive and all are from known processes. A wake-up costs more than the read.
+const QUIET_READ_INTERVAL_MS: u16 = 200;
+/// A read of fewer bytes counts as quiet. The value is an eighth of the smallest ring.
 const QUIET_BYTES: usize = 128 << 10;
-/// A sample of an unknown process ends the wait, so that it is scanned while it still runs. This many times in a row; then once for each full wait.
+/// The maximum number of consecutive early wake-ups; each full wait allows one more. A sample of an unknown process
+/// wakes the thread, so that the process is scanned before it exits.
 const WAKE_UPS_MAX: u32 = 8;
 
 /// Runs until the outbox stops.
@@ -34,16 +35,18 @@ pub(super) fn run(mut ring: RingBuf<MapData>, options: &Options, shared: &Shared
         table.set(CELL_GENERATION, shared.symbols().generation);
         let mut fds = [outbox.stop_fd(), ring.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
         let (began, watched) = (Instant::now(), if wake_ups > 0 { 2 } else { 1 });
-        // Whatever ends the wait, the ring is read.
-        let _ =
-            poll(&mut fds[..watched], PollTimeout::from(if is_quiet { QUIET_LOOK_EVERY_MS } else { LOOK_EVERY_MS }));
-        let was_woken = began.elapsed().as_millis() < LOOK_EVERY_MS.into();
+        // The ring is read regardless of why `poll` returned.
+        let _ = poll(
+            &mut fds[..watched],
+            PollTimeout::from(if is_quiet { QUIET_READ_INTERVAL_MS } else { READ_INTERVAL_MS }),
+        );
+        let was_woken = began.elapsed().as_millis() < READ_INTERVAL_MS.into();
         wake_ups = if was_woken { wake_ups.saturating_sub(1) } else { WAKE_UPS_MAX.min(wake_ups + 1) };
     }
     empty(&mut ring, shared);
 }
 
-/// Returns whether it was quiet.
+/// Drains the ring. Returns whether it held few samples, all from known processes.
 fn empty(ring: &mut RingBuf<MapData>, shared: &Shared) -> bool {
     let (mut window, mut bytes, mut are_known) = (shared.window(), 0, true);
     while let Some(record) = ring.next() {

@@ -1,6 +1,7 @@
-//! A file with code: its segments, and the names of its functions.
+//! The segments and function names of an executable or library.
 //!
-//! A descriptor is held only while a process runs the file, so a container's file system can be unmounted. Only names that were needed are cached.
+//! The descriptor is held only while a process runs the file, so that a container's file system can be unmounted. Only
+//! requested names are cached.
 
 use super::open::Key;
 use super::shared::lock;
@@ -9,28 +10,26 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::{Arc, Mutex};
 
-/// Most functions remembered for one file.
+/// The maximum number of cached functions per file.
 const FUNCTIONS_MAX: usize = 32_768;
 
-/// What is known about names.
+/// The cached function names of one file.
 #[derive(Debug, Default)]
 struct FunctionNames {
-    /// Start to end and name, ELF virtual addresses.
+    /// Maps a function's start to its end and name. The addresses are ELF virtual addresses.
     functions: BTreeMap<u64, (u64, Arc<str>)>,
-    /// Its parser died: it is not parsed again.
-    given_up: bool,
+    /// Whether parsing failed, in which case it is not retried.
+    has_failed: bool,
 }
 
 /// One executable or library.
 #[derive(Debug)]
 pub(super) struct Executable {
-    /// Which file.
     pub(super) key: Key,
-    /// Path as the first process saw it.
+    /// The path as the first process that mapped the file saw it.
     pub(super) path: String,
-    /// Hexadecimal, or empty.
+    /// The build ID in hexadecimal, or an empty string.
     pub(super) build_id: String,
-    /// Executable segments.
     pub(super) segments: Vec<Segment>,
     names: Mutex<FunctionNames>,
     file: Mutex<Option<Arc<File>>>,
@@ -48,29 +47,28 @@ impl Executable {
         }
     }
 
-    /// For the names of a map file.
+    /// Creates an entry that holds only the names from a perf map.
     pub(super) fn names_only(key: Key) -> Executable {
         let (names, file) = Default::default();
         Executable { key, path: String::new(), build_id: String::new(), segments: Vec::new(), names, file }
     }
 
-    /// Last element of the path.
+    /// Returns the last component of the path.
     pub(super) fn base(&self) -> &str {
         self.path.rsplit('/').next().filter(|b| !b.is_empty()).unwrap_or(&self.path)
     }
 
-    /// Run-time address minus ELF address of a mapping that begins at `start` and shows the file from `offset` on.
-    ///
-    /// `None`: no executable segment of the file is shown there.
+    /// Returns the load bias (run-time address minus ELF address) of the mapping from `start` to `end` at file offset
+    /// `offset`, or `None` if it contains no executable segment.
     pub(super) fn bias(&self, start: u64, end: u64, offset: u64) -> Option<u64> {
-        // A mapping begins at a page, a segment need not: it covers the segment that overlaps what is shown.
+        // A mapping starts at a page boundary but a segment need not, so look for the segment that overlaps it.
         let shown_end = offset.saturating_add(end - start);
         let segment =
             self.segments.iter().find(|s| s.offset < shown_end && offset < s.offset.saturating_add(s.size))?;
         Some(start.wrapping_sub(segment.address.wrapping_add(offset).wrapping_sub(segment.offset)))
     }
 
-    /// The open file, while a process runs it.
+    /// Returns the open file, or `None` if no process runs it.
     pub(super) fn file(&self) -> Option<Arc<File>> {
         lock(&self.file).clone()
     }
@@ -85,10 +83,11 @@ impl Executable {
         *lock(&self.file) = None;
     }
 
-    /// Name and start of the function around an ELF address, if it was requested already.
+    /// Returns the start and name of the cached function that contains an ELF address.
     pub(super) fn function(&self, address: u64) -> Option<(u64, Arc<str>)> {
         let names = lock(&self.names);
-        // Functions may be nested (cold parts): the one that begins last wins, a few before it are looked at.
+        // Functions may be nested (cold parts), so check the last few that start before the address. The latest start
+        // wins.
         names
             .functions
             .range(..=address)
@@ -98,17 +97,17 @@ impl Executable {
             .map(|(s, (_, n))| (*s, n.clone()))
     }
 
-    /// Whether requesting names makes sense.
+    /// Returns whether names may still be requested for this file.
     pub(super) fn can_take_request(&self) -> bool {
-        !lock(&self.names).given_up
+        !lock(&self.names).has_failed
     }
 
-    /// Call when a parser died on this file.
+    /// Stops requesting names. Call it when parsing this file has failed.
     pub(super) fn disable_names(&self) {
-        lock(&self.names).given_up = true;
+        lock(&self.names).has_failed = true;
     }
 
-    /// Remembers an answer; a function without a name is called after its file and start.
+    /// Caches the functions of a reply. A function without a symbol is named `file+0xstart`.
     pub(super) fn add_functions(&self, functions: Vec<Function>) {
         let mut names = lock(&self.names);
         if names.functions.len() + functions.len() > FUNCTIONS_MAX {
@@ -129,13 +128,13 @@ mod tests {
     use super::*;
 
     fn executable(segments: Vec<Segment>) -> Executable {
-        let file = File::open("/dev/null").expect("null");
+        let file = File::open("/dev/null").expect("open the file");
         Executable::new(Key::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, file)
     }
 
     #[test]
-    fn the_bias_comes_from_the_executed_segment_although_its_page_is_shared() {
-        // lld: the code segment begins in the middle of a page that also ends the segment before it.
+    fn the_bias_comes_from_the_executable_segment_although_its_page_is_shared() {
+        // With lld, the code segment starts in the middle of a page that it shares with the previous segment.
         let executable = executable(vec![Segment { offset: 0x1a40, size: 0x5000, address: 0x3a40 }]);
         assert_eq!(executable.bias(0x7f00_0000_2000, 0x7f00_0000_8000, 0x1000), Some(0x7f00_0000_2000 - 0x3000));
         assert_eq!(executable.bias(0x7f00_0000_2000, 0x7f00_0000_3000, 0x9000), None);
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_function_without_a_name_is_called_after_its_file_and_start() {
+    fn a_function_without_a_name_is_named_after_its_file_and_start() {
         let executable = executable(vec![]);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
         executable.add_functions(vec![f(0x10, 0x20, "ten"), f(0x20, 0x30, ""), f(0x12, 0x14, "cold")]);

@@ -1,7 +1,8 @@
-//! A finished window becomes tables: one for each container, or for each command name outside of containers.
+//! Converts a finished window into stack tables: one per container, and one per command name outside containers.
 //!
-//! Addresses without a name are resolved first ([`naming`]). Stacks are written leaf first,
-//! kernel before user frames; a truncated one gets a root with the reason. A table that outgrows a frame is split.
+//! Addresses without a name are resolved first ([`naming`]). Stacks are written leaf first, with kernel frames before
+//! user frames. A truncated stack gets a root frame with the reason. A table that exceeds the size of a socket frame is
+//! split.
 
 use super::files::Executable;
 use super::naming::{self, PerfMaps};
@@ -14,12 +15,12 @@ use ipc::{Process, Stacks};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Stacks in one table; Pyroscope takes 16,000 samples a profile.
+/// The maximum number of stacks per table. Pyroscope accepts 16,000 samples per profile.
 const STACKS_MAX: usize = 16_000;
-/// Bytes of one table, a little below what the socket carries.
+/// The maximum size of a table, slightly below the socket's limit.
 const TABLE_BYTES_MAX: usize = ipc::STACKS_BULK_BYTES_MAX - (512 << 10);
 
-/// When a window was open, in unix nanoseconds, and at what rate.
+/// The time range of a window in Unix nanoseconds, and its sampling rate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WindowTimes {
     pub(super) from_ns: u64,
@@ -28,7 +29,7 @@ pub(super) struct WindowTimes {
     pub(super) off_cpu: bool,
 }
 
-/// Tables of a window, ready for the socket.
+/// Returns the encoded tables of a window.
 pub(super) fn fold(
     window: &Window,
     span: WindowTimes,
@@ -38,13 +39,13 @@ pub(super) fn fold(
 ) -> Vec<(Stacks, Vec<u8>)> {
     let raws: Vec<RawStack> = window.stacks().collect();
     let programs: HashMap<ProcessKey, Arc<Program>> =
-        window.seen.keys().filter_map(|who| Some((*who, shared.program(*who)?))).collect();
+        window.seen.keys().filter_map(|process_key| Some((*process_key, shared.program(*process_key)?))).collect();
     naming::resolve(&raws, &programs, perf_maps, shared, sandbox);
     let mut groups: BTreeMap<(String, String), Builder> = BTreeMap::new();
     let mut done = Vec::new();
     for raw in &raws {
-        let Some(seen) = window.seen.get(&raw.who) else { continue };
-        let program = programs.get(&raw.who).map(Arc::as_ref);
+        let Some(seen) = window.seen.get(&raw.process_key) else { continue };
+        let program = programs.get(&raw.process_key).map(Arc::as_ref);
         let scanned = program.map(|p| p.owner.clone()).filter(|owner| *owner != Default::default());
         let owner = scanned.or_else(|| shared.owner(seen.cgroup)).unwrap_or_default();
         let comm = if owner.container.is_empty() { seen.comm.clone() } else { String::new() };
@@ -61,7 +62,7 @@ pub(super) fn fold(
             ..Stacks::default()
         };
         let builder = groups.entry(key).or_insert_with(|| Builder::new(first()));
-        builder.add(raw, seen, program, perf_maps.get(&raw.who).map(Arc::as_ref), shared);
+        builder.add(raw, seen, program, perf_maps.get(&raw.process_key).map(Arc::as_ref), shared);
         if builder.full() {
             let fresh = Builder::new(first());
             done.push(std::mem::replace(builder, fresh).finish());
@@ -108,7 +109,7 @@ impl Builder {
         perf_map: Option<&Executable>,
         shared: &Shared,
     ) {
-        let process = self.process(raw.who.0, &seen.comm);
+        let process = self.process(raw.process_key.0, &seen.comm);
         let mut locations = Vec::with_capacity(raw.kernel.len() + raw.user.len() + 1);
         for address in &raw.kernel {
             let name = shared.symbols().get(*address).map(|symbol| symbol.name);
@@ -123,7 +124,7 @@ impl Builder {
         for frame in &raw.user {
             let location = match frame.language {
                 Some(language) => self.runtime_frame(language, frame.value, shared),
-                None => self.user(raw.who, frame.value, program, perf_map),
+                None => self.user(raw.process_key, frame.value, program, perf_map),
             };
             locations.push(self.location(location));
         }
@@ -158,7 +159,7 @@ impl Builder {
 
     fn user(
         &mut self,
-        who: ProcessKey,
+        process_key: ProcessKey,
         address: u64,
         program: Option<&Program>,
         perf_map: Option<&Executable>,
@@ -166,7 +167,7 @@ impl Builder {
         let Some((number, part)) = program.and_then(|p| p.part(address)) else {
             return self.named(address, 0, "[unknown]", Kind::User);
         };
-        let mapping = match self.mappings.get(&(who, number)) {
+        let mapping = match self.mappings.get(&(process_key, number)) {
             Some(mapping) => *mapping,
             None => {
                 let file = self.text(&part.path);
@@ -175,7 +176,7 @@ impl Builder {
                 self.table.mappings.push(Mapping { start, limit, offset, file, build_id });
                 self.bytes += 32;
                 let mapping = self.table.mappings.len() as u32;
-                self.mappings.insert((who, number), mapping);
+                self.mappings.insert((process_key, number), mapping);
                 mapping
             }
         };
@@ -187,7 +188,7 @@ impl Builder {
                     .map_or_else(|| format!("{}+{inside:#x}", executable.base()).into(), |(_, name)| name)
             }
             None if let Some((_, name)) = perf_map.and_then(|names| names.function(address)) => name,
-            // Code made at run time: an address in it means nothing later.
+            // The address of JIT-compiled code is meaningless once the process has exited.
             None if part.path.is_empty() => "[jit]".into(),
             None => {
                 let base = part.path.rsplit('/').next().unwrap_or_default();
@@ -207,7 +208,7 @@ impl Builder {
         number
     }
 
-    /// Strings so far; the table's own list only counts them until the end.
+    /// Returns the number of strings so far. Until `finish`, the table's own list holds only placeholders.
     fn strings_len(&self) -> u32 {
         self.table.strings.len() as u32
     }
@@ -268,7 +269,7 @@ mod tests {
     }
 
     fn program(container: &str) -> Arc<Program> {
-        let file = File::open("/dev/null").expect("null");
+        let file = File::open("/dev/null").expect("open the file");
         let executable = Executable::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], file);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
         executable.add_functions(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
@@ -286,7 +287,7 @@ mod tests {
         shared.symbols().add(&ebpf_abi::SymbolRecord { frame: 0xf00, name: "sys_thing".into(), ..Default::default() });
         fold(window, SPAN, shared, &ParserSandbox::disconnected(), &mut PerfMaps::new())
             .into_iter()
-            .map(|(s, bulk)| (s, Table::decode(&bulk).expect("our own table")))
+            .map(|(s, bulk)| (s, Table::decode(&bulk).expect("decode the stack table")))
             .collect()
     }
 
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_become_functions_leaf_first_and_a_stack_that_broke_off_reports_it() {
+    fn frames_become_functions_leaf_first_and_a_truncated_stack_is_marked() {
         let shared = Shared::default();
         shared.put_program((5, 9), 77, program(""));
         let mut window = Window::default();
@@ -311,14 +312,14 @@ mod tests {
         let kernel = table.locations.iter().filter(|l| l.kind == Kind::Kernel);
         assert!(
             kernel.clone().count() == 2 && kernel.into_iter().all(|l| l.address == 0),
-            "kernel addresses stay here"
+            "kernel addresses must not be exported"
         );
         let file = &table.strings[table.mappings[0].file as usize];
         assert_eq!((file.as_str(), table.mappings[0].start), ("/bin/work", 0x1000));
     }
 
     #[test]
-    fn complete_stacks_and_kernel_threads_have_no_such_root() {
+    fn complete_stacks_and_kernel_threads_are_not_marked_as_truncated() {
         let shared = Shared::default();
         let mut window = Window::default();
         add(&mut window, &header(5, 0, 1, UnwindEnd::Complete), &[1]);
@@ -329,14 +330,14 @@ mod tests {
     }
 
     #[test]
-    fn a_container_is_one_group_and_processes_outside_go_by_their_name() {
+    fn processes_are_grouped_by_container_or_else_by_name() {
         let shared = Shared::default();
         let id = "c".repeat(64);
         shared.put_program((1, 9), 77, program(&id));
         shared.put_program((2, 9), 77, program(&id));
         shared.put_program((3, 9), 78, program(""));
         let mut window = Window::default();
-        // 4 and 5 were gone before they could be scanned: their cgroup identifies their container.
+        // Processes 4 and 5 exited before they were scanned, so their cgroup identifies their container.
         for (tgid, cgroup) in [(1, 77), (2, 77), (3, 78), (4, 78), (5, 77)] {
             let mut sample = header(tgid, 0, 1, UnwindEnd::Complete);
             sample.cgroup = cgroup;

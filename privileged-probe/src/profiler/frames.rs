@@ -1,15 +1,16 @@
-//! Puts the words of a user stack into the order of the calls.
+//! Sorts the frames of a user stack into call order.
 //!
-//! Python's and PHP's frames arrive behind the native ones, in runs that each belong to one native frame of the interpreter's loop. A run takes the
-//! place of that frame. No interpreted frame is lost or reordered, whatever the marks are.
+//! Python and PHP frames arrive after the native ones, in runs that each belong to one native frame of the interpreter
+//! loop. A run replaces that frame. No interpreted frame is lost or reordered, even if the boundary marks are wrong.
 
 use ebpf_abi::{Language, UserFrame};
 use ipc::stacks::UnwindEnd;
 
-/// Leaf first. The address of a native caller is that of its call, which is before the return address.
+/// Returns the frames leaf first. A native caller's address is moved from the return address back into its call
+/// instruction.
 pub(super) fn user_frames(words: &[u64], end: UnwindEnd) -> Vec<UserFrame> {
     let frame = |(at, word): (usize, &u64)| {
-        // The kernel's own walk returns whatever is on the stack.
+        // The kernel's own unwinder returns raw stack contents, which carry no language or boundary bits.
         let frame = if end == UnwindEnd::NoTable {
             UserFrame { language: None, value: *word, is_boundary: false }
         } else {
@@ -24,7 +25,8 @@ pub(super) fn user_frames(words: &[u64], end: UnwindEnd) -> Vec<UserFrame> {
         .partition(|frame| matches!(frame.language, Some(Language::Python | Language::Php)));
     let mut runs = interpreted.split_inclusive(|frame| frame.is_boundary);
     let (run_count, loops) = (runs.clone().count(), native.iter().filter(|frame| frame.is_boundary).count());
-    // A whole stack is matched from the root, since the leaf may be entering or leaving the loop. A truncated one has only its leaf.
+    // A complete stack is matched from the root, because the leaf may be entering or leaving the loop. A truncated
+    // stack is matched from the leaf.
     let (mut idle_loops, mut extra_runs) = if end == UnwindEnd::Complete {
         (loops.saturating_sub(run_count), run_count.saturating_sub(loops))
     } else {
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// `a` to `o` are native, `p` to `z` Python; a capital is a boundary.
+    /// In `stack`, `a` to `o` are native frames and `p` to `z` are Python frames. A capital letter marks a boundary.
     fn merged(stack: &str, end: UnwindEnd) -> String {
         let word = |c: u8| {
             u64::from(c.to_ascii_lowercase() >= b'p') << 60
@@ -75,8 +77,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_frames_of_the_loop_disappear_and_the_order_stays(native in "[a-cL]{0,12}", python in "[p-sP-S]{0,12}", is_whole: bool) {
-            let merged = merged(&format!("{native}{python}"), if is_whole { UnwindEnd::Complete } else { UnwindEnd::Depth });
+        fn only_frames_of_the_loop_disappear_and_the_order_stays(
+            native in "[a-cL]{0,12}",
+            python in "[p-sP-S]{0,12}",
+            is_whole: bool,
+        ) {
+            let end = if is_whole { UnwindEnd::Complete } else { UnwindEnd::Depth };
+            let merged = merged(&format!("{native}{python}"), end);
             let parts: (String, String) = merged.replace('L', "").chars().partition(|c| "abc".contains(*c));
             prop_assert_eq!(parts, (native.replace('L', ""), python));
         }

@@ -1,6 +1,7 @@
 //! Loads the BPF program and attaches it to a clock event on every CPU.
 //!
-//! One program serves all kernels; constants tell it which helpers exist. A failure is logged with its fix, and the probe continues without profiles.
+//! One program supports all kernels, and load-time constants select the available helpers. If loading fails, the error
+//! is logged with its fix and the probe continues without profiles.
 
 use super::cells::Cells;
 use super::table::Table;
@@ -15,28 +16,25 @@ use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::Arc;
 
-/// The programs, as `build.rs` made them.
+/// The BPF object that `build.rs` compiled.
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("OUT_DIR"), "/cpu.bpf.o"));
 
-/// Smallest ring, bytes.
 const RING_BYTES_MIN: u32 = 1 << 20;
-/// Ring for each CPU, bytes.
 const RING_BYTES_PER_CPU: u32 = 64 << 10;
-/// Largest ring, bytes.
 const RING_BYTES_MAX: u32 = 256 << 20;
-/// First kernel with ring buffers and capabilities of their own.
+/// The first kernel with BPF ring buffers, CAP_BPF and CAP_PERFMON.
 pub const KERNEL_MIN: (u32, u32) = (5, 8);
-/// First kernel with `bpf_snprintf`, which names kernel functions.
+/// The first kernel with `bpf_snprintf`, which resolves kernel symbols.
 pub const KERNEL_NAMES: (u32, u32) = (5, 13);
-/// First kernel with `bpf_task_pt_regs`.
+/// The first kernel with `bpf_task_pt_regs`.
 const KERNEL_TASK_REGS: (u32, u32) = (5, 15);
-/// First kernel that charges BPF maps to the cgroup, and not to RLIMIT_MEMLOCK.
+/// The first kernel that charges BPF maps to the cgroup instead of RLIMIT_MEMLOCK.
 const KERNEL_CGROUP_MEMORY: (u32, u32) = (5, 11);
 pub(super) const PROGRAM: &str = "cpu_sample";
 
 /// The loaded programs and their maps.
 pub(super) struct Loaded {
-    /// Owns the perf events; dropping it ends sampling.
+    /// Owns the perf events. Dropping it stops sampling.
     pub(super) ebpf: Ebpf,
     pub(super) ring: RingBuf<MapData>,
     pub(super) counters: Cells,
@@ -48,7 +46,7 @@ fn off(reason: impl Into<String>, fix: impl Into<String>) -> Unavailable {
     Unavailable { feature: "cpu", reason: reason.into(), fix: fix.into() }
 }
 
-/// Major and minor of the running kernel.
+/// Returns the major and minor version of the running kernel.
 pub(super) fn kernel() -> Option<(u32, u32)> {
     let text = std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
     let mut parts = text.split(|c: char| !c.is_ascii_digit());
@@ -58,14 +56,17 @@ pub(super) fn kernel() -> Option<(u32, u32)> {
 /// Creates maps, loads the program and attaches it to every online CPU.
 pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unavailable> {
     if !cfg!(target_arch = "x86_64") {
-        return Err(off("stacks are walked on x86-64 only", "run the probe on an x86-64 machine"));
+        return Err(off("profiling is supported only on x86-64", "run the probe on an x86-64 machine"));
     }
     if kernel < KERNEL_MIN {
-        return Err(off(format!("kernel {}.{} has no ring buffers", kernel.0, kernel.1), "use kernel 5.8 or later"));
+        return Err(off(
+            format!("kernel {}.{} does not support BPF ring buffers", kernel.0, kernel.1),
+            "use kernel 5.8 or later",
+        ));
     }
     let btf = Btf::from_sys_fs().map_err(|e| {
         off(
-            format!("the kernel's type information cannot be read: {e}"),
+            format!("cannot read the kernel's type information (BTF): {e}"),
             "use a kernel built with CONFIG_DEBUG_INFO_BTF=y (/sys/kernel/btf/vmlinux)",
         )
     })?;
@@ -90,7 +91,7 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
     }
     let mut ebpf = EbpfLoader::new()
         .btf(Some(&btf))
-        // Full logs would make a refused program be tried again and again with ever larger buffers.
+        // With verbose logs, a rejected program would be reloaded repeatedly with ever larger log buffers.
         .verifier_log_level(VerifierLogLevel::STATS)
         .map_max_entries("samples", per_cpus.next_power_of_two())
         .map_max_entries("table", table_cells as u32)
@@ -100,7 +101,7 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
         .override_global("has_task_pt_regs", &task_regs, true)
         .override_global("pid_namespace", &pid_namespace, true)
         .load(OBJECT)
-        .map_err(|e| refused("creating BPF maps", &e, needs))?;
+        .map_err(|e| refused("create the BPF maps", &e, needs))?;
     let (table, counters) =
         (Table::new(cells(&ebpf, "table", table_cells)?), cells(&ebpf, "counters", possible_cpus * COUNTERS)?);
     table.set(CELL_KEEP_ONE_OF, 1);
@@ -110,19 +111,21 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
 }
 
 fn cells(ebpf: &Ebpf, name: &str, count: usize) -> Result<Cells, Unavailable> {
-    let Some(Map::Array(map)) = ebpf.map(name) else { return Err(unexpected_map(name, &"no array of the object")) };
+    let Some(Map::Array(map)) = ebpf.map(name) else {
+        return Err(unexpected_map(name, &"not an array in the BPF object"));
+    };
     Cells::map(map.fd(), count).map_err(|e| unexpected_map(name, &e))
 }
 
 fn attach(ebpf: &mut Ebpf, name: &'static str, hz: u32, cpus: &[u32]) -> Result<(), Unavailable> {
-    let program = ebpf.program_mut(name).ok_or_else(|| unexpected_map(name, &"not in the object"))?;
+    let program = ebpf.program_mut(name).ok_or_else(|| unexpected_map(name, &"not found in the BPF object"))?;
     let program: &mut PerfEvent = program.try_into().map_err(|e| unexpected_map(name, &e))?;
     program.load().map_err(|e| match &e {
         ProgramError::LoadError { verifier_log, .. } if verifier_log.to_string().contains("processed") => off(
-            format!("the verifier refused the BPF program: {verifier_log}"),
-            "start the probe with CAP_PERFMON, or report this with the kernel's version",
+            format!("the verifier rejected the BPF program: {verifier_log}"),
+            "start the probe with CAP_PERFMON, or report this bug with the kernel version",
         ),
-        _ => refused("loading the BPF program", &e, "CAP_BPF and CAP_PERFMON"),
+        _ => refused("load the BPF program", &e, "CAP_BPF and CAP_PERFMON"),
     })?;
     for &cpu in cpus {
         let clock = PerfEventConfig::Software(SoftwareEvent::CpuClock);
@@ -136,21 +139,22 @@ fn attach(ebpf: &mut Ebpf, name: &'static str, hz: u32, cpus: &[u32]) -> Result<
 
 /// Attaches the second program to the scheduler's `sched_switch`.
 pub(super) fn attach_off_cpu(ebpf: &mut Ebpf) -> Result<(), Unavailable> {
-    let program = ebpf.program_mut("off_cpu").ok_or_else(|| unexpected_map("off_cpu", &"not in the object"))?;
+    let program =
+        ebpf.program_mut("off_cpu").ok_or_else(|| unexpected_map("off_cpu", &"not found in the BPF object"))?;
     let program: &mut RawTracePoint = program.try_into().map_err(|e| unexpected_map("off_cpu", &e))?;
     let attached = program.load().and_then(|()| program.attach("sched_switch"));
-    attached.map(drop).map_err(|e| refused("attaching to sched_switch", &e, "CAP_BPF and CAP_PERFMON"))
+    attached.map(drop).map_err(|e| refused("attach to sched_switch", &e, "CAP_BPF and CAP_PERFMON"))
 }
 
 fn take(ebpf: &mut Ebpf, name: &'static str) -> Result<Map, Unavailable> {
-    ebpf.take_map(name).ok_or_else(|| unexpected_map(name, &"not in the object"))
+    ebpf.take_map(name).ok_or_else(|| unexpected_map(name, &"not found in the BPF object"))
 }
 
 fn unexpected_map(what: &str, e: &dyn std::fmt::Display) -> Unavailable {
-    off(format!("{what}: {e}"), "please report this: the probe's BPF object does not fit the probe")
+    off(format!("{what}: {e}"), "the embedded BPF object does not match the probe; please report this bug")
 }
 
-/// The system's error at the end of a chain of errors.
+/// Returns the OS error in a chain of errors.
 fn errno(error: &(dyn std::error::Error + 'static)) -> Option<Errno> {
     let mut next = Some(error);
     while let Some(e) = next {
@@ -165,9 +169,9 @@ fn errno(error: &(dyn std::error::Error + 'static)) -> Option<Errno> {
 fn refused(what: &str, e: &(dyn std::error::Error + 'static), capabilities: &str) -> Unavailable {
     match errno(e) {
         Some(Errno::EPERM | Errno::EACCES) => {
-            off(format!("{what} was refused"), format!("start the probe with {capabilities} (see `probe doctor`)"))
+            off(format!("no permission to {what}"), format!("start the probe with {capabilities} (see `probe doctor`)"))
         }
-        _ => off(format!("{what}: {e}"), "see `probe doctor`; a smaller cpu.rows_mib needs less memory"),
+        _ => off(format!("failed to {what}: {e}"), "see `probe doctor`; a smaller cpu.rows_mib needs less memory"),
     }
 }
 
@@ -176,16 +180,16 @@ fn no_clock(cpu: u32, hz: u32, e: &(dyn std::error::Error + 'static)) -> Unavail
     let paranoid: i32 = read("perf_event_paranoid").trim().parse().unwrap_or(0);
     match errno(e) {
         Some(Errno::EPERM | Errno::EACCES) if paranoid > 2 => off(
-            format!("kernel.perf_event_paranoid is {paranoid}, and then this kernel does not heed CAP_PERFMON"),
+            format!("kernel.perf_event_paranoid is {paranoid}, at which this kernel ignores CAP_PERFMON"),
             crate::doctor::paranoid_fix(),
         ),
         Some(Errno::EPERM | Errno::EACCES) => {
-            off(format!("sampling CPU {cpu} was refused"), "start the probe with CAP_PERFMON (see `probe doctor`)")
+            off(format!("no permission to sample CPU {cpu}"), "start the probe with CAP_PERFMON (see `probe doctor`)")
         }
         Some(Errno::EINVAL) => off(
-            format!("{hz} samples a second are more than kernel.perf_event_max_sample_rate allows"),
+            format!("the sampling rate of {hz} Hz exceeds kernel.perf_event_max_sample_rate"),
             "lower the rate with --hz, or raise the limit",
         ),
-        _ => off(format!("sampling CPU {cpu}: {e}"), "see `probe doctor`"),
+        _ => off(format!("failed to sample CPU {cpu}: {e}"), "see `probe doctor`"),
     }
 }

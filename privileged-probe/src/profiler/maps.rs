@@ -1,37 +1,35 @@
-//! `/proc/PID/maps`: the executable mappings of a process.
+//! Reads the executable mappings of a process from `/proc/PID/maps`.
 //!
-//! The process chooses the paths, so malformed lines are skipped and sizes are limited. It is read again when a walk ends with
-//! `NoMapping`.
+//! The process controls the paths, so malformed lines are skipped and sizes are limited. The file is read again when
+//! unwinding stops with `NoMapping`.
 
 use std::io::{self, BufRead, Read};
 
-/// Longest line that is looked at, bytes; a path has at most 4096, and newlines in it take four.
+/// The maximum length of a line. A path has at most 4096 bytes, and each newline in it is escaped to four.
 const LINE_BYTES_MAX: u64 = 32 * 1024;
-/// Most lines that are looked at.
 const LINES_MAX: usize = 100_000;
-/// User addresses end here; the kernel's vsyscall page is beyond.
+/// The end of the user address space. The kernel's vsyscall page lies above it.
 const USER_END: u64 = 1 << 47;
 
 /// One executable mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mapped {
-    /// First address.
     pub(super) start: u64,
-    /// First address after it.
+    /// The first address after the mapping.
     pub(super) end: u64,
-    /// Offset in the file.
+    /// The offset in the file.
     pub(super) offset: u64,
-    /// Inode as the kernel shows it here; 0: no file.
+    /// The inode, or 0 for an anonymous mapping.
     pub(super) inode: u64,
-    /// Device, major and minor.
+    /// The major and minor device number.
     pub(super) device: (u32, u32),
-    /// Path as the process sees it, `[vdso]`, or empty.
+    /// The path as the process sees it, `[vdso]`, or empty for an anonymous mapping.
     pub(super) path: Vec<u8>,
-    /// The path is gone or names another file now.
+    /// Whether the file was deleted or replaced.
     pub(super) deleted: bool,
 }
 
-/// Executable mappings, in the order of their addresses.
+/// Returns the executable mappings in address order.
 pub(super) fn executable(mut text: impl BufRead) -> io::Result<Vec<Mapped>> {
     let mut out = Vec::new();
     let mut line = Vec::new();
@@ -47,7 +45,7 @@ pub(super) fn executable(mut text: impl BufRead) -> io::Result<Vec<Mapped>> {
     Ok(out)
 }
 
-/// A run of memory without a file (code made at run time) counts as one, however finely it was mapped.
+/// Appends a mapping, and merges adjacent anonymous mappings (JIT-compiled code) into one.
 fn join(out: &mut Vec<Mapped>, new: Mapped) {
     match out.last_mut() {
         Some(last) if last.path.is_empty() && new.path.is_empty() && last.end == new.start => last.end = new.end,
@@ -81,7 +79,7 @@ fn parse(line: &[u8]) -> Option<Mapped> {
     Some(Mapped { start, end, offset, inode, device, path: unescape(path), deleted })
 }
 
-/// The kernel writes a newline in a path as `\012`, and nothing else so.
+/// Decodes `\012` to a newline, which is the only character that the kernel escapes in these paths.
 fn unescape(path: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(path.len());
     let mut rest = path;
@@ -105,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_executable_lines_count_and_unusual_paths_are_whole() {
+    fn only_executable_mappings_are_returned_and_unusual_paths_are_preserved() {
         let text = b"55d0-55e0 r--p 00000000 08:01 7   /usr/bin/a\n\
             1000-2000 r-xp 00003000 fd:1a 99                         /opt/my app\\012x (deleted)\n\
             7f00-7f10 r-xp 00000000 00:00 0 \n\
@@ -113,7 +111,7 @@ mod tests {
             8000-9000 r-xp 00000000 00:00 0                          [vdso]\n\
             ffffffffff600000-ffffffffff601000 --xp 00000000 00:00 0  [vsyscall]\n\
             rubbish\n\xff\xfe-1 r-xp\n9-8 r-xp 0 0:0 0\n";
-        let got = executable(&text[..]).expect("read");
+        let got = executable(&text[..]).expect("parse the mappings");
         assert_eq!(got.len(), 3, "{got:?}");
         assert_eq!(
             got[0],
@@ -133,9 +131,9 @@ mod tests {
 
     #[test]
     fn this_process_has_code_in_its_own_file() {
-        let file = std::fs::File::open("/proc/self/maps").expect("maps");
-        let got = executable(std::io::BufReader::new(file)).expect("read");
-        let exe = std::fs::read_link("/proc/self/exe").expect("exe");
+        let file = std::fs::File::open("/proc/self/maps").expect("open the file");
+        let got = executable(std::io::BufReader::new(file)).expect("parse the mappings");
+        let exe = std::fs::read_link("/proc/self/exe").expect("read the symlink");
         assert!(got.iter().any(|m| m.path == exe.as_os_str().as_encoded_bytes()));
         assert!(got.is_sorted_by(|a, b| a.end <= b.start));
     }

@@ -1,9 +1,10 @@
-//! CPU profiles of every process: sampled in the kernel, unwound by table, folded by window.
+//! Profiles all processes. Stacks are sampled in the kernel, unwound with tables, and aggregated per window.
 //!
-//! `ebpf/programs/cpu.bpf.c` samples each CPU at 97 Hz. Three threads share the rest ([`shared`]): [`drain`] empties the ring, [`scan`]
-//! finds out what sampled processes execute and fills the row table, [`WindowExporter`] closes a window each 15 s, names what is in it
-//! ([`fold`]) and hands it to the outbox. When the outbox fills, one sample in five is kept, then none, and that is counted. After the
-//! drop everything here works on descriptors alone; opening new executables needs SYS_PTRACE and nothing else. Limitation: x86-64 only.
+//! `ebpf/programs/cpu.bpf.c` samples each CPU at 97 Hz. Three threads with common state ([`shared`]) do the rest.
+//! [`drain`] empties the ring. [`scan`] finds the executables of sampled processes and fills the unwind table.
+//! [`WindowExporter`] closes a window every 15 s, symbolises it ([`fold`]) and passes it to the outbox. As the outbox
+//! fills, one sample in five is kept and then none, and the skipped samples are counted. After privileges are dropped,
+//! the profiler needs only its open descriptors, and SYS_PTRACE to open executables. Only x86-64 is supported.
 
 mod cells;
 mod cgroup;
@@ -42,35 +43,35 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Default size of the unwind table: 8 million rows.
+/// The default size of the unwind table, which holds 8 million rows.
 pub const ROWS_MIB: u32 = 32;
-/// Default length of a window.
+/// The default length of a window.
 pub const WINDOW: Duration = Duration::from_secs(15);
-/// Calls that the profiler's threads make after the drop, and why; the filter's list holds them all.
+/// The system calls that the profiler's threads make, each with its reason. The seccomp filter must allow all of them.
 pub const SYSCALLS: &[(&str, &str)] = &[
-    ("poll", "waiting for the stop, and for parsers"),
+    ("poll", "waiting for shutdown and for parsers"),
     ("futex", "locks, and waiting for requests"),
     ("openat", "/proc/PID/maps, cgroup, root, exe"),
     ("openat2", "executables, inside their process's root"),
     ("readlink", "/proc/PID/exe"),
-    ("statx", "executables; whether a process lives"),
-    ("read", "/proc files; answers of parsers"),
-    ("close", "all of these"),
-    ("fcntl", "descriptors kept longer; pipes that do not block"),
-    ("pipe2", "one for each question to a parser"),
-    ("sendmsg", "a question and a read-only descriptor to the parser sandbox"),
+    ("statx", "executables; whether a process still exists"),
+    ("read", "/proc files; parser replies"),
+    ("close", "descriptors"),
+    ("fcntl", "duplicating descriptors; non-blocking pipes"),
+    ("pipe2", "the reply pipe of each parser request"),
+    ("sendmsg", "a request and a read-only descriptor to the parser sandbox"),
     ("bpf", "the program's run time"),
     ("mmap", "memory"),
     ("clock_gettime", "time"),
 ];
 
-/// How often the window's thread wakes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Open files the probe requests; half of what it gets is for executables.
+/// The interval at which the window thread updates the status.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// The open file limit that the probe requests. Half of the granted limit is used for executables.
 const OPEN_FILES_WANTED: u64 = 8192;
-/// From this fill of the outbox on, one sample in [`REDUCED_RATE_DIVISOR`] is kept.
+/// At this fill ratio of the outbox, only one sample in [`REDUCED_RATE_DIVISOR`] is kept.
 const FILL_THIN: f64 = 0.5;
-/// From this fill on, none is.
+/// At this fill ratio of the outbox, no samples are kept.
 const FILL_STOP: f64 = 0.9;
 const RUNTIME_FAULTS: [(&str, Counter); 4] = [
     ("no_thread", Counter::NoThread),
@@ -78,23 +79,23 @@ const RUNTIME_FAULTS: [(&str, Counter); 4] = [
     ("bad_name", Counter::BadName),
     ("too_deep", Counter::TooDeep),
 ];
-/// 97 becomes 19.
+/// Reduces the default rate of 97 Hz to 19 Hz.
 const REDUCED_RATE_DIVISOR: u64 = 5;
 
 /// The profiler's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Samples a second and CPU.
+    /// The number of samples per second on each CPU.
     pub hz: u32,
-    /// Unwind by `.eh_frame` rows; otherwise follow frame pointers only.
+    /// Whether to unwind with `.eh_frame` tables instead of frame pointers only.
     pub tables: bool,
-    /// Name the frames of Python, Java, JavaScript, PHP and Ruby; needs `tables`.
+    /// Whether to name Python, Java, JavaScript, PHP and Ruby frames. Requires `tables`.
     pub languages: bool,
-    /// Size of the unwind table.
+    /// The size of the unwind table.
     pub rows_mib: u32,
-    /// The shortest sleep that off-CPU profiles count; `None`: they are off.
+    /// The shortest sleep that off-CPU profiles count, or `None` to disable them.
     pub off_cpu: Option<Duration>,
-    /// Length of a window.
+    /// The length of one profile.
     pub window: Duration,
 }
 
@@ -115,18 +116,16 @@ impl Default for Options {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{reason}: {fix}")]
 pub struct Unavailable {
-    /// Name of the feature, as in Hello.
+    /// The feature's name in the `Hello` message.
     pub feature: &'static str,
-    /// The cause.
     pub reason: String,
-    /// The fix.
     pub fix: String,
 }
 
-/// A thread's work; returns when the outbox stops.
+/// The name and body of a thread. The body returns when the outbox stops.
 pub type Job = (&'static str, Box<dyn FnOnce(&Outbox) + Send>);
 
-/// Loaded and attached; samples are taken from now on and wait in the ring.
+/// A loaded and attached profiler. Its samples accumulate in the ring until its threads start.
 pub struct Profiler {
     loaded: load::Loaded,
     options: Options,
@@ -135,7 +134,7 @@ pub struct Profiler {
 }
 
 impl Profiler {
-    /// Loads and attaches. Needs CAP_BPF and CAP_PERFMON; afterwards neither.
+    /// Loads and attaches the BPF programs. Only this call needs CAP_BPF and CAP_PERFMON.
     pub fn load(options: &Options, sandbox: Arc<ParserSandbox>) -> Result<Profiler, Unavailable> {
         let kernel = load::kernel().unwrap_or((0, 0));
         let mut loaded = load::load(options, kernel)?;
@@ -146,9 +145,9 @@ impl Profiler {
         };
         let mut features = vec![
             feature("cpu", true, ""),
-            feature("tables", options.tables, "switched off by configuration"),
-            feature("kernel_names", kernel >= KERNEL_NAMES, "kernel 5.13 or later is needed"),
-            feature("languages", options.tables && options.languages, "switched off by configuration"),
+            feature("tables", options.tables, "turned off in the configuration"),
+            feature("kernel_names", kernel >= KERNEL_NAMES, "kernel 5.13 or later is required"),
+            feature("languages", options.tables && options.languages, "turned off in the configuration"),
         ];
         if options.off_cpu.is_some() {
             let refusal = load::attach_off_cpu(&mut loaded.ebpf).err().map(|off| off.to_string());
@@ -158,12 +157,12 @@ impl Profiler {
         Ok(Profiler { loaded, options: *options, sandbox, features })
     }
 
-    /// What works, for Hello.
+    /// Returns the state of each feature for the `Hello` message.
     pub fn features(&self) -> Vec<Feature> {
         self.features.clone()
     }
 
-    /// The work, one thread each. Start all of them after the drop and before the filter.
+    /// Returns one job per thread. Start them after dropping capabilities and before installing the seccomp filter.
     pub fn jobs(self) -> Vec<Job> {
         let Profiler { loaded, options, sandbox, .. } = self;
         let shared = Arc::new(Shared::default());
@@ -193,7 +192,7 @@ impl Profiler {
     }
 }
 
-/// Raises the soft limit of open files as far as it goes; how many may be open.
+/// Raises the soft open file limit towards [`OPEN_FILES_WANTED`], and returns the new limit.
 fn open_files() -> usize {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 256 };
     let wanted = hard.min(OPEN_FILES_WANTED).max(soft);
@@ -207,7 +206,7 @@ struct WindowExporter {
     ebpf: Ebpf,
     counters: cells::Cells,
     table: Arc<table::Table>,
-    /// Of CPU and of off-CPU windows.
+    /// The perf map caches for CPU windows and for off-CPU windows.
     perf_maps: [naming::PerfMaps; 2],
     wake_ups_lost: u64,
     cpus: Vec<u32>,
@@ -222,12 +221,12 @@ impl WindowExporter {
     fn run(mut self, outbox: &Outbox) {
         let mut begun = (Instant::now(), unix_ns());
         loop {
-            let left = self.options.window.saturating_sub(begun.0.elapsed()).min(LOOK_EVERY);
+            let left = self.options.window.saturating_sub(begun.0.elapsed()).min(STATUS_INTERVAL);
             let mut fds = [PollFd::new(outbox.stop_fd(), PollFlags::POLLIN)];
-            // The loop checks for a stop and for the deadline, whatever ended the wait.
+            // The loop checks for a stop and for the deadline regardless of why `poll` returned.
             let _ = poll(&mut fds, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
             if outbox.stopping() {
-                // The last window goes to the outbox too: the socket may still be writing.
+                // Queue the last window too, because the socket thread may still be sending.
                 self.close(begun, outbox);
                 return;
             }
@@ -250,7 +249,7 @@ impl WindowExporter {
         }
         let asleep = self.shared.sleeps().take_window();
         let on_cpu = fold::WindowTimes { from_ns: begun.1, to_ns: unix_ns(), hz: self.hz(), off_cpu: false };
-        let off_cpu = fold::WindowTimes { hz: sleeps::COUNTS_A_SECOND, off_cpu: true, ..on_cpu };
+        let off_cpu = fold::WindowTimes { hz: sleeps::COUNTS_PER_SECOND, off_cpu: true, ..on_cpu };
         self.shared.mark_sampled(&window);
         for ((window, times), perf_maps) in [(window, on_cpu), (asleep, off_cpu)].iter().zip(&mut self.perf_maps) {
             for (stacks, bulk) in fold::fold(window, *times, &self.shared, &self.sandbox, perf_maps) {
@@ -260,7 +259,7 @@ impl WindowExporter {
         self.shared.forget(begun.0);
     }
 
-    /// The rate in force.
+    /// Returns the effective sampling rate.
     fn hz(&self) -> u32 {
         match self.keep_one_of {
             0 => 0,
@@ -268,13 +267,17 @@ impl WindowExporter {
         }
     }
 
-    /// Takes fewer samples while no gateway fetches them.
+    /// Lowers the sampling rate while no gateway is reading the stacks, and restores it afterwards.
     fn adjust_rate(&mut self, fill: f64) {
         let wanted = keep_one_of(fill);
         if wanted != self.keep_one_of {
             self.table.set(CELL_KEEP_ONE_OF, wanted);
             self.keep_one_of = wanted;
-            tracing::info!(hz = self.hz(), "the outbox is {:.0} % full: sampling rate changed", fill * 100.0);
+            tracing::info!(
+                hz = self.hz(),
+                "changed the sampling rate because the send buffer is {:.0} % full",
+                fill * 100.0
+            );
         }
     }
 
@@ -318,14 +321,14 @@ impl WindowExporter {
         });
     }
 
-    /// Zero unless the machine counts it (`sysctl kernel.bpf_stats_enabled=1`).
+    /// Returns the BPF program's run time, which is zero unless `kernel.bpf_stats_enabled` is 1.
     fn bpf_ns(&self) -> u64 {
         let info = self.ebpf.program(load::PROGRAM).and_then(|p| p.info().ok());
         info.map_or(0, |i| u64::try_from(i.run_time().as_nanos()).unwrap_or(u64::MAX))
     }
 }
 
-/// 1: all, 5: one in five, 0: none.
+/// Returns N such that one sample in N is kept, or 0 to keep none.
 fn keep_one_of(fill: f64) -> u64 {
     match fill {
         f if f >= FILL_STOP => 0,
@@ -339,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_filter_lets_through_what_the_profilers_threads_call() {
+    fn the_seccomp_filter_allows_the_profilers_system_calls() {
         let allowed: Vec<&str> =
             crate::seccomp::CALLS.iter().chain(crate::seccomp::CALLS_OF_ARCH).map(|c| c.name).collect();
         for (name, why) in SYSCALLS {
@@ -348,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_falls_with_the_outbox_and_comes_back() {
+    fn the_sampling_rate_falls_as_the_outbox_fills() {
         assert_eq!([0.0, 0.49, 0.5, 0.89, 0.9, 1.0].map(keep_one_of), [1, 1, 5, 5, 0, 0]);
     }
 }

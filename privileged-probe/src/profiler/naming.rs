@@ -1,6 +1,7 @@
-//! Has parsers name the native addresses of a window: one request a file, for at most [`NAMING_AT_MOST`].
+//! Resolves the native addresses of a window to names, with one parser request per file.
 //!
-//! Names come from the file, or from its debug file if the process's root has one. Code without a file is named by the process's `/tmp/perf-PID.map`.
+//! Names come from the file, or from its debug file if the process's root has one. Names of JIT-compiled code come from
+//! the process's `/tmp/perf-PID.map`.
 
 use super::files::Executable;
 use super::open::{Key, Opener};
@@ -15,13 +16,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Longest time one window's names may take.
-const NAMING_AT_MOST: Duration = Duration::from_secs(8);
+/// The time limit for resolving the names of one window.
+const NAMING_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Files per batch of requests.
 const FILES_PER_BATCH: usize = 16;
 
-/// The names from each process's map file, for as long as the file is unchanged and the process is sampled.
+/// The names from each process's perf map. They are cached while the file is unchanged and the process is sampled.
 pub(super) type PerfMaps = HashMap<ProcessKey, Arc<Executable>>;
 
 type Job = (Arc<Executable>, Arc<File>, ParseRequest);
@@ -36,41 +36,41 @@ pub(super) fn resolve(
     let mut in_files: BTreeMap<Key, (&Arc<Executable>, u32, BTreeSet<u64>)> = BTreeMap::new();
     let mut generated: BTreeMap<ProcessKey, BTreeSet<u64>> = BTreeMap::new();
     for raw in raws {
-        let Some(program) = programs.get(&raw.who) else { continue };
+        let Some(program) = programs.get(&raw.process_key) else { continue };
         for address in raw.user.iter().filter(|frame| frame.language.is_none()).map(|frame| frame.value) {
             match program.part(address).map(|(_, part)| &part.code) {
                 Some(Some((executable, bias))) => {
                     in_files
                         .entry(executable.key)
-                        .or_insert((executable, raw.who.0, BTreeSet::new()))
+                        .or_insert((executable, raw.process_key.0, BTreeSet::new()))
                         .2
                         .insert(address.wrapping_sub(*bias));
                 }
-                Some(None) => drop(generated.entry(raw.who).or_default().insert(address)),
+                Some(None) => drop(generated.entry(raw.process_key).or_default().insert(address)),
                 None => {}
             }
         }
     }
-    perf_maps.retain(|who, _| generated.contains_key(who));
+    perf_maps.retain(|process_key, _| generated.contains_key(process_key));
     let files = in_files.into_values().filter_map(|(executable, tgid, addresses)| {
         let request = ParseRequest::Names(unnamed(executable, addresses)?);
         Some((executable.clone(), debug_file(tgid, executable).or_else(|| executable.file())?, request))
     });
-    let maps = generated.into_iter().filter_map(|(who, addresses)| {
-        let (file, key) = perf_map(who.0, shared)?;
+    let maps = generated.into_iter().filter_map(|(process_key, addresses)| {
+        let (file, key) = perf_map(process_key.0, shared)?;
         let names = perf_maps
-            .get(&who)
+            .get(&process_key)
             .filter(|known| known.key == key)
             .cloned()
             .unwrap_or_else(|| Arc::new(Executable::names_only(key)));
-        perf_maps.insert(who, names.clone());
+        perf_maps.insert(process_key, names.clone());
         let request = ParseRequest::PerfMap(unnamed(&names, addresses)?);
         Some((names, Arc::new(file), request))
     });
     run(files.chain(maps), shared, sandbox);
 }
 
-/// `None`: there is nothing to request.
+/// Returns the addresses that still need a name, or `None` if there is nothing to request.
 fn unnamed(executable: &Executable, addresses: BTreeSet<u64>) -> Option<Vec<u64>> {
     let unnamed: Vec<u64> =
         addresses.into_iter().filter(|address| executable.function(*address).is_none()).take(ADDRESSES_MAX).collect();
@@ -82,13 +82,14 @@ fn proc(tgid: u32) -> PathBuf {
 }
 
 fn debug_file(tgid: u32, executable: &Executable) -> Option<Arc<File>> {
-    // All containers share the vdso's names, so none of them may supply these.
-    let (folder, name) = executable.build_id.split_at_checked(2).filter(|_| executable.key != Key::VDSO)?;
-    let path = format!("/usr/lib/debug/.build-id/{folder}/{name}.debug");
+    // All containers share the vDSO's names, so no container may supply them.
+    let (prefix, name) = executable.build_id.split_at_checked(2).filter(|_| executable.key != Key::VDSO)?;
+    let path = format!("/usr/lib/debug/.build-id/{prefix}/{name}.debug");
     Some(Arc::new(Opener::new(&proc(tgid)).ok()?.open_path(path.as_bytes()).ok()?.0))
 }
 
-/// The file has the pid that the process sees, and must belong to its user or to root, since any user can create it.
+/// Opens a process's perf map, which is named after the PID in the process's own namespace. It must be owned by the
+/// process's user or by root, because any user can create it.
 fn perf_map(tgid: u32, shared: &Shared) -> Option<(File, Key)> {
     let status = String::from_utf8_lossy(&std::fs::read(proc(tgid).join("status")).ok()?).into_owned();
     let last =
@@ -106,7 +107,7 @@ fn perf_map(tgid: u32, shared: &Shared) -> Option<(File, Key)> {
 
 fn run(mut jobs: impl Iterator<Item = Job>, shared: &Shared, sandbox: &ParserSandbox) {
     let begun = Instant::now();
-    while begun.elapsed() < NAMING_AT_MOST {
+    while begun.elapsed() < NAMING_TIMEOUT {
         let batch: Vec<Job> = jobs.by_ref().take(FILES_PER_BATCH).collect();
         if batch.is_empty() {
             return;
@@ -124,5 +125,5 @@ fn run(mut jobs: impl Iterator<Item = Job>, shared: &Shared, sandbox: &ParserSan
             }
         }
     }
-    tracing::warn!("naming functions takes too long; the rest of this window keeps addresses");
+    tracing::warn!("resolving function names timed out; the remaining frames of this window show addresses");
 }

@@ -1,8 +1,8 @@
-//! Opens the files that a process executes; the only use of SYS_PTRACE.
+//! Opens the files that a process executes. This is the probe's only use of SYS_PTRACE.
 //!
-//! Paths are resolved within `/proc/PID/root` (RESOLVE_IN_ROOT). The executable comes from `/proc/PID/exe`, which works after its
-//! deletion. Only regular files of limited size are opened, without blocking. Limitation: a library below a folder that the probe's
-//! user may not enter is not found; it has no table then.
+//! Paths are resolved within `/proc/PID/root` (RESOLVE_IN_ROOT). The main executable is opened through `/proc/PID/exe`,
+//! which works even after it was deleted. Only regular files of limited size are opened, without blocking. A library in
+//! a directory that the probe's user cannot enter gets no unwind table.
 
 use super::maps::Mapped;
 use crate::parser::FILE_BYTES_MAX;
@@ -23,10 +23,10 @@ pub(super) struct Key {
 }
 
 impl Key {
-    /// The vdso has no inode.
+    /// The key of the vDSO, which has no inode.
     pub(super) const VDSO: Key = Key { device: 0, inode: 0, size: 0, changed_ns: 0 };
 
-    /// Bytes of the file.
+    /// Returns the file's size in bytes.
     pub(super) fn size(&self) -> u64 {
         self.size
     }
@@ -37,10 +37,10 @@ impl Key {
     }
 }
 
-/// Why a file is not opened; the text is a metric label.
+/// The reason why a file was not opened, as a metric label value.
 pub(super) type Refused = &'static str;
 
-/// A process's files, seen from here.
+/// Opens files within the root directory of one process.
 #[derive(Debug)]
 pub(super) struct Opener {
     root: File,
@@ -49,7 +49,7 @@ pub(super) struct Opener {
 }
 
 impl Opener {
-    /// Errors: the process is gone, or SYS_PTRACE is missing.
+    /// Fails if the process has exited or SYS_PTRACE is missing.
     pub(super) fn new(proc: &Path) -> Result<Opener, Refused> {
         let flags = (OFlag::O_PATH | OFlag::O_DIRECTORY).bits();
         let root = OpenOptions::new().read(true).custom_flags(flags).open(proc.join("root")).map_err(|e| reason(&e))?;
@@ -95,8 +95,8 @@ fn regular(file: File) -> Result<(File, Key), Refused> {
 }
 
 fn same_file(mapped: &Mapped, (file, key): (File, Key)) -> Result<(File, Key), Refused> {
-    // Same device and another inode: the path names another file than the one that is mapped. (Overlay and btrfs show other device numbers here
-    // than there, so an unequal device proves nothing.)
+    // A different inode on the same device means that the mapped file was replaced. A different device proves nothing,
+    // because overlayfs and btrfs report other device numbers in `stat` than in `/proc/PID/maps`.
     let device = nix::sys::stat::makedev(u64::from(mapped.device.0), u64::from(mapped.device.1));
     if key.device == device && key.inode != mapped.inode { Err("replaced") } else { Ok((file, key)) }
 }
@@ -132,26 +132,26 @@ mod tests {
 
     #[test]
     fn only_regular_files_are_opened_and_a_pipe_is_not_waited_for() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let opener = Opener::new(Path::new("/proc/self")).expect("our own root");
-        let pipe = folder.path().join("pipe");
-        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let opener = Opener::new(Path::new("/proc/self")).expect("open the root of this process");
+        let pipe = dir.path().join("pipe");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).expect("create the FIFO");
         assert_eq!(opener.open(&mapped(&pipe)).unwrap_err(), "no_regular_file");
-        assert_eq!(opener.open(&mapped(folder.path())).unwrap_err(), "no_regular_file");
+        assert_eq!(opener.open(&mapped(dir.path())).unwrap_err(), "no_regular_file");
         assert_eq!(opener.open(&mapped(Path::new("/dev/null"))).unwrap_err(), "no_regular_file");
-        assert_eq!(opener.open(&mapped(&folder.path().join("nothing"))).unwrap_err(), "gone");
-        let file = folder.path().join("file");
-        std::fs::write(&file, "x").expect("written");
-        let (_, first) = opener.open(&mapped(&file)).expect("opened");
-        std::fs::write(&file, "xy").expect("written");
-        assert_ne!(opener.open(&mapped(&file)).expect("opened").1, first, "another size is another file");
-        let exe = std::fs::read_link("/proc/self/exe").expect("exe");
-        let (_, key) = opener.open(&mapped(&exe)).expect("this program");
-        assert_eq!(key, Key::of(&std::fs::metadata("/proc/self/exe").expect("exe")));
+        assert_eq!(opener.open(&mapped(&dir.path().join("nothing"))).unwrap_err(), "gone");
+        let file = dir.path().join("file");
+        std::fs::write(&file, "x").expect("write the file");
+        let (_, first) = opener.open(&mapped(&file)).expect("open the file");
+        std::fs::write(&file, "xy").expect("write the file");
+        assert_ne!(opener.open(&mapped(&file)).expect("open the file").1, first, "the key should change with the size");
+        let exe = std::fs::read_link("/proc/self/exe").expect("read the symlink");
+        let (_, key) = opener.open(&mapped(&exe)).expect("open the file");
+        assert_eq!(key, Key::of(&std::fs::metadata("/proc/self/exe").expect("read the file's metadata")));
         let mut gone = mapped(&file);
         gone.deleted = true;
         assert_eq!(opener.open(&gone).unwrap_err(), "deleted");
-        let meta = std::fs::metadata(&file).expect("meta");
+        let meta = std::fs::metadata(&file).expect("read the file's metadata");
         let mut other = mapped(&file);
         other.device = (nix::sys::stat::major(meta.dev()) as u32, nix::sys::stat::minor(meta.dev()) as u32);
         other.inode = meta.ino() + 1;
@@ -159,11 +159,11 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_followed_inside_the_processs_root_and_not_in_ours() {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::os::unix::fs::symlink("/etc/hostname", folder.path().join("link")).expect("linked");
+    fn a_symlink_is_resolved_within_the_root_of_the_process() {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        std::os::unix::fs::symlink("/etc/hostname", dir.path().join("link")).expect("create the symlink");
         let root =
-            OpenOptions::new().read(true).custom_flags(OFlag::O_PATH.bits()).open(folder.path()).expect("opened");
+            OpenOptions::new().read(true).custom_flags(OFlag::O_PATH.bits()).open(dir.path()).expect("open the file");
         let opener = Opener { root, exe_link: "/proc/self/exe".into(), exe: None };
         assert_eq!(opener.open(&mapped(Path::new("/link"))).unwrap_err(), "gone");
         assert_eq!(opener.open(&mapped(Path::new("/../../../../etc/hostname"))).unwrap_err(), "gone");

@@ -1,11 +1,11 @@
 //! Finds the PID namespace whose process ids `/proc` shows.
 //!
-//! The kernel side reports processes by their id in that namespace and skips those outside of it. Otherwise the probe
-//! would look up the machine's ids on a node that is itself a container (kind, k3d), and find other processes or none.
+//! The BPF program reports processes by their ID in that namespace and skips those outside it. Otherwise, on a node
+//! that is itself a container (kind, k3d), the probe would look up host IDs and find the wrong process or none.
 
 use std::os::unix::fs::MetadataExt;
 
-/// The kernel gives its first PID namespace this inode (`PROC_PID_INIT_INO`).
+/// The inode of the initial PID namespace (`PROC_PID_INIT_INO`).
 const INITIAL: u32 = 0xEFFF_FFFC;
 
 /// Returns the inode of the namespace, or `None` if it is that of the whole machine or cannot be determined.

@@ -1,6 +1,7 @@
-//! State of the profiler's three threads: the open window, scan requests, and known processes.
+//! The state shared by the profiler's three threads: the open window, scan requests and known processes.
 //!
-//! Each part has its own lock, held for a copy at most. A request that finds the queue full is dropped; the next sample repeats it.
+//! Each field has its own lock, which is held only briefly. If the queue is full, a request is dropped and the next
+//! sample repeats it.
 
 use super::cgroup::ContainerRef;
 use super::files::Executable;
@@ -13,9 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Maximum number of queued requests.
+/// The maximum number of queued scan requests.
 const REQUESTS_MAX: usize = 4096;
-/// Most control groups remembered by inode.
+/// The maximum number of cached cgroups.
 const CGROUPS_MAX: usize = 8192;
 
 /// With cgroup v1 alone every process has this id.
@@ -27,45 +28,45 @@ pub(super) struct MappedRange {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) offset: u64,
-    /// Path as the process sees it; empty for memory without a file.
+    /// The path as the process sees it, or an empty string for anonymous memory.
     pub(super) path: String,
-    /// The file and the bias of its addresses here, where both are known.
+    /// The mapped file and its load bias, if both are known.
     pub(super) code: Option<(Arc<Executable>, u64)>,
 }
 
-/// A process as long as it runs one program.
+/// The state of a process until it exits or calls exec.
 #[derive(Clone, Debug)]
 pub(super) struct Program {
-    /// Its executable mappings, sorted.
+    /// The executable mappings in address order.
     pub(super) parts: Vec<MappedRange>,
-    /// Container and pod.
     pub(super) owner: ContainerRef,
 }
 
 impl Program {
-    /// The mapping around a run-time address and its number.
+    /// Returns the index and the mapping that contains a run-time address.
     pub(super) fn part(&self, address: u64) -> Option<(usize, &MappedRange)> {
         let at = self.parts.partition_point(|p| p.end <= address);
         self.parts.get(at).filter(|p| p.start <= address).map(|p| (at, p))
     }
 }
 
-/// A process was sampled whose mappings are not known, or no longer right.
+/// A request to scan a process whose mappings are unknown or out of date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScanRequest {
     pub(super) space: u64,
-    /// Inode of the control group, as a key for [`Shared::containers`].
+    /// The inode of the cgroup, which is the key of [`Shared::containers`].
     pub(super) cgroup: u64,
 }
 
 #[derive(Debug)]
 struct ProgramEntry {
     program: Arc<Program>,
-    gone: Option<Instant>,
+    exited_at: Option<Instant>,
     sampled: Instant,
 }
 
-/// A process can move into a container between its sample and its scan, so one process does not prove which container a cgroup belongs to.
+/// A process can move into a container between its sample and its scan, so one process does not prove which container a
+/// cgroup belongs to.
 #[derive(Debug)]
 struct CgroupEntry {
     container: ContainerRef,
@@ -82,11 +83,11 @@ pub(super) struct Shared {
     request_added: Condvar,
     programs: Mutex<HashMap<ProcessKey, ProgramEntry>>,
     containers: Mutex<HashMap<u64, CgroupEntry>>,
-    /// Stacks by end reason, since the start.
+    /// The number of stacks by the reason why unwinding stopped.
     ends: [AtomicU64; UnwindEnd::ALL.len()],
-    /// Records of the ring that could not be read; a bug of ours.
+    /// The number of ring records that could not be parsed, which indicates a bug.
     pub(super) malformed: AtomicU64,
-    /// Executables that were not parsed, by reason, since the start.
+    /// The number of executables that were not parsed, by reason.
     pub(super) refused: Mutex<HashMap<&'static str, u64>>,
 }
 
@@ -112,12 +113,12 @@ impl Shared {
         let now = Instant::now();
         lock(&self.programs)
             .iter_mut()
-            .filter(|(who, _)| window.seen.contains_key(who))
+            .filter(|(process_key, _)| window.seen.contains_key(process_key))
             .for_each(|(_, entry)| entry.sampled = now);
     }
 
-    pub(super) fn last_sampled(&self, who: ProcessKey) -> Option<Instant> {
-        lock(&self.programs).get(&who).map(|entry| entry.sampled)
+    pub(super) fn last_sampled(&self, process_key: ProcessKey) -> Option<Instant> {
+        lock(&self.programs).get(&process_key).map(|entry| entry.sampled)
     }
 
     pub(super) fn count_end(&self, end: u16) {
@@ -126,7 +127,7 @@ impl Shared {
         }
     }
 
-    /// Reason and number, reasons never seen included.
+    /// Returns the count of every reason, including those with a count of zero.
     pub(super) fn ends(&self) -> impl Iterator<Item = (UnwindEnd, u64)> + '_ {
         UnwindEnd::ALL.iter().zip(&self.ends).map(|(end, cell)| (*end, cell.load(Ordering::Relaxed)))
     }
@@ -143,7 +144,7 @@ impl Shared {
         }
     }
 
-    /// All requests; waits for one, at most this long.
+    /// Takes all queued requests. If there are none, waits up to `at_most` for one.
     pub(super) fn take_requests(&self, at_most: Duration) -> HashMap<u32, ScanRequest> {
         let requests = lock(&self.requests);
         let (mut requests, _) = self
@@ -153,49 +154,51 @@ impl Shared {
         std::mem::take(&mut requests)
     }
 
-    pub(super) fn put_program(&self, who: ProcessKey, cgroup: u64, program: Arc<Program>) {
+    pub(super) fn put_program(&self, process_key: ProcessKey, cgroup: u64, program: Arc<Program>) {
         let mut cgroups = lock(&self.containers);
         if cgroups.len() >= CGROUPS_MAX {
             cgroups.clear();
         }
         match cgroups.get_mut(&cgroup) {
             _ if cgroup == ROOT_CGROUP || program.owner == ContainerRef::default() => {}
-            Some(known) if known.container == program.owner => known.is_confirmed |= known.first_process != who.0,
+            Some(known) if known.container == program.owner => {
+                known.is_confirmed |= known.first_process != process_key.0
+            }
             _ => {
                 cgroups.insert(
                     cgroup,
-                    CgroupEntry { container: program.owner.clone(), first_process: who.0, is_confirmed: false },
+                    CgroupEntry { container: program.owner.clone(), first_process: process_key.0, is_confirmed: false },
                 );
             }
         }
         drop(cgroups);
-        lock(&self.programs).insert(who, ProgramEntry { program, gone: None, sampled: Instant::now() });
+        lock(&self.programs).insert(process_key, ProgramEntry { program, exited_at: None, sampled: Instant::now() });
     }
 
-    /// The process ended or runs another program; its mappings are kept until its last window was folded.
-    pub(super) fn mark_exited(&self, who: ProcessKey) {
-        if let Some(kept) = lock(&self.programs).get_mut(&who) {
-            kept.gone.get_or_insert_with(Instant::now);
+    /// Records that a process exited or called exec. Its mappings are kept until its last window has been exported.
+    pub(super) fn mark_exited(&self, process_key: ProcessKey) {
+        if let Some(kept) = lock(&self.programs).get_mut(&process_key) {
+            kept.exited_at.get_or_insert_with(Instant::now);
         }
     }
 
-    pub(super) fn program(&self, who: ProcessKey) -> Option<Arc<Program>> {
-        lock(&self.programs).get(&who).map(|k| k.program.clone())
+    pub(super) fn program(&self, process_key: ProcessKey) -> Option<Arc<Program>> {
+        lock(&self.programs).get(&process_key).map(|k| k.program.clone())
     }
 
-    /// The container of this control group, for a process that exited before it could be scanned.
+    /// Returns the container of a cgroup, for a process that exited before it could be scanned.
     pub(super) fn owner(&self, cgroup: u64) -> Option<ContainerRef> {
         lock(&self.containers).get(&cgroup).filter(|known| known.is_confirmed).map(|known| known.container.clone())
     }
 
-    /// Forgets programs that were gone before `then`.
+    /// Removes the programs that exited before `then`.
     pub(super) fn forget(&self, then: Instant) {
-        lock(&self.programs).retain(|_, k| k.gone.is_none_or(|gone| gone >= then));
+        lock(&self.programs).retain(|_, k| k.exited_at.is_none_or(|exited_at| exited_at >= then));
     }
 
-    /// Programs that run.
+    /// Returns the number of running programs.
     pub(super) fn running(&self) -> u64 {
-        lock(&self.programs).values().filter(|k| k.gone.is_none()).count() as u64
+        lock(&self.programs).values().filter(|k| k.exited_at.is_none()).count() as u64
     }
 }
 
@@ -213,7 +216,7 @@ mod tests {
         };
         assert_eq!([scanned(1, 7, "moved"), scanned(1, 7, "moved"), scanned(2, 7, "a")], [None, None, None]);
         assert_eq!(scanned(3, 7, "a").as_deref(), Some("a"));
-        assert_eq!(scanned(4, 7, "").as_deref(), Some("a"), "it ended before its cgroup was read");
+        assert_eq!(scanned(4, 7, "").as_deref(), Some("a"), "a process without cgroup data should not reset the owner");
         assert_eq!([scanned(5, ROOT_CGROUP, "a"), scanned(6, ROOT_CGROUP, "a")], [None, None]);
     }
 }

@@ -1,23 +1,23 @@
-//! Off-CPU time: pairs the stack of a thread that goes to sleep with the moment it runs again.
+//! Measures off-CPU time by pairing the stack of a thread that goes to sleep with the time at which it runs again.
 //!
-//! A sleep that outlasts a window is charged to each window for its part, so a thread that hangs shows while it does. The stacks of sleeping threads
-//! take at most [`BYTES_MAX`].
+//! A sleep that spans several windows is split among them, so a hung thread is visible while it hangs. The stacks of
+//! sleeping threads use at most [`BYTES_MAX`].
 
 use super::window::Window;
 use ebpf_abi::{SampleHeader, WakeUp};
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// Counts of a window are tenths of a millisecond.
-pub(super) const COUNTS_A_SECOND: u32 = 10_000;
-const COUNT_NS: u64 = 1_000_000_000 / COUNTS_A_SECOND as u64;
+/// An off-CPU window counts time in units of 0.1 ms.
+pub(super) const COUNTS_PER_SECOND: u32 = 10_000;
+const COUNT_NS: u64 = 1_000_000_000 / COUNTS_PER_SECOND as u64;
 const BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug)]
 struct Sleep {
     header: SampleHeader,
     frames: Box<[u8]>,
-    /// CLOCK_MONOTONIC.
+    /// The CLOCK_MONOTONIC time in nanoseconds up to which the sleep has been counted.
     charged_until: u64,
 }
 
@@ -25,12 +25,12 @@ struct Sleep {
 pub(super) struct Sleeps {
     /// Shorter sleeps are ignored.
     pub(super) threshold: Duration,
-    /// The time of the newest sleep: earlier wake-ups have been seen.
+    /// The start of the newest sleep. All earlier wake-ups have been processed.
     read_until_ns: u64,
     by_thread: HashMap<u32, Sleep>,
     bytes: usize,
     window: Window,
-    /// Sleeps that exceeded the memory limit, or whose end is unknown.
+    /// The number of sleeps that exceeded the memory limit or whose end is unknown.
     pub(super) lost: u64,
 }
 
@@ -68,7 +68,7 @@ impl Sleeps {
         }
     }
 
-    /// After a lost wake-up, any of the threads may be running.
+    /// Discards all open sleeps, because after a lost wake-up any of their threads may be running.
     pub(super) fn forget_sleeping(&mut self) {
         self.lost += self.by_thread.drain().count() as u64;
         self.bytes = 0;
@@ -90,11 +90,11 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     fn counts(window: Window) -> Vec<(u32, u32)> {
-        window.stacks().map(|stack| (stack.who.0, stack.count)).collect()
+        window.stacks().map(|stack| (stack.process_key.0, stack.count)).collect()
     }
 
     #[test]
-    fn a_sleep_is_weighted_and_divided_among_windows_unless_it_is_short() {
+    fn a_sleep_is_weighted_and_split_among_windows_unless_it_is_short() {
         let mut sleeps = Sleeps { threshold: Duration::from_millis(5), ..Sleeps::default() };
         for tid in [1, 2] {
             sleeps.begin(SampleHeader { tgid: tid, tid, sleeps: 4, ..SampleHeader::default() }, &[]);

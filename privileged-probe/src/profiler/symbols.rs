@@ -1,13 +1,14 @@
-//! The names that the BPF program has sent, for kernel functions and the frames of runtimes.
+//! Caches the names that the BPF program has sent for kernel functions and language runtime frames.
 //!
-//! Memory is bounded by two generations. When the current one is full it replaces the previous one, and the program sends again what it still meets.
+//! Two generations bound the memory. When the current one is full it replaces the previous one, and the program resends
+//! the names that are still in use.
 
 use ebpf_abi::{Language, SymbolRecord, UserFrame};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 const GENERATION_BYTES: usize = 4 << 20;
-/// An entry of a hash table, with its unused capacity.
+/// The estimated size of a hash table entry, including unused capacity.
 const ENTRY_BYTES: usize = 96;
 
 #[derive(Clone, Debug)]
@@ -21,7 +22,7 @@ pub(super) struct Symbol {
 pub(super) struct Symbols {
     current: HashMap<u64, Symbol>,
     previous: HashMap<u64, Symbol>,
-    /// Those of `current`, each once.
+    /// The interned strings of `current`.
     texts: HashSet<Arc<str>>,
     bytes: usize,
     pub(super) generation: u64,
@@ -57,13 +58,13 @@ impl Symbols {
     }
 }
 
-/// As the language's own stack traces write it.
+/// Formats a name as the language's own stack traces do.
 fn display_name(SymbolRecord { frame, name, class, .. }: &SymbolRecord) -> Option<String> {
     Some(match UserFrame::from(*frame).language {
-        // "name [module]". The kernel prints the address if it has no name, and that must not leave the node.
+        // The format is "name [module]". Without a name the kernel prints the address, which must not be exported.
         None => name.split(' ').next().filter(|name| !name.is_empty() && !name.starts_with("0x"))?.to_owned(),
         Some(Language::Java) if !class.is_empty() => {
-            // Hidden classes end with an address or a number, which would make new functions at every start.
+            // Names of hidden classes end in an address or a number, which would differ after every restart.
             let end = class.find("$$Lambda").map(|at| at + "$$Lambda".len()).or_else(|| class.find("+0x"));
             format!("{}.{name}", class[..end.unwrap_or(class.len())].replace('/', "."))
         }

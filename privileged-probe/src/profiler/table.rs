@@ -1,7 +1,8 @@
-//! The table that is shared with the BPF program: its directory of processes, and the allocator of its blocks.
+//! Manages the table that is shared with the BPF program: its directory of processes and the allocation of its blocks.
 //!
-//! A [`Block`] frees its cells when it is dropped, and a [`Published`] process holds the blocks that it points to and leaves the directory first. So
-//! nothing leaks, and the directory never leads to a free block. Limitation: a walk that is under way while its block is reused gives one wrong stack.
+//! A [`Block`] frees its cells when it is dropped. A [`Published`] process owns the blocks that it points to, and is
+//! removed from the directory before they are freed. So nothing leaks, and the directory never points to a free block.
+//! If a block is reused while a stack is being unwound, that one stack is wrong.
 
 use super::cells::Cells;
 use super::shared::lock;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, Mutex};
 
-/// First cell, number of cells.
+/// The first cell and the number of cells.
 type Range = (u32, u32);
 
 #[derive(Debug)]
@@ -25,7 +26,7 @@ pub(super) struct Block {
     range: Range,
 }
 
-/// A process that the BPF program finds, until this is dropped.
+/// A process's entry in the directory. Dropping it removes the entry.
 #[derive(Debug)]
 pub(super) struct Published {
     slot: usize,
@@ -46,7 +47,7 @@ impl Table {
         self.cells[cell].store(value, Release);
     }
 
-    /// `None`: no free range is large enough.
+    /// Copies `content` into a new block. Returns `None` if no free range is large enough.
     pub(super) fn store(self: &Arc<Table>, content: &[u64]) -> Option<Block> {
         let count = u32::try_from(content.len()).ok()?;
         let first = lock(&self.free).take(count)?;
@@ -54,7 +55,7 @@ impl Table {
         Some(Block { table: self.clone(), range: (first, count) })
     }
 
-    /// Replaces an earlier entry of `tgid` atomically. `None`: its bucket is full.
+    /// Adds or atomically replaces the directory entry of `tgid`. Returns `None` if its bucket is full.
     pub(super) fn publish(&self, tgid: u32, block: Block, files: Vec<Arc<Block>>) -> Option<Published> {
         let bucket = CELL_DIRECTORY + tgid as usize % BUCKETS * BUCKET_CELLS;
         let slot_of = |tgid: u32| {
@@ -65,7 +66,7 @@ impl Table {
         Some(Published { slot, entry, block, files })
     }
 
-    /// Cells for blocks.
+    /// Returns the number of cells that can hold blocks.
     pub(super) fn capacity(&self) -> usize {
         self.cells.len() - CELL_BLOCKS
     }
@@ -94,13 +95,13 @@ impl Drop for Block {
 
 impl Drop for Published {
     fn drop(&mut self) {
-        // Fails if a newer entry of the process has the slot.
+        // The exchange fails if a newer entry of the process has replaced this one.
         let _ = self.block.table.cells[self.slot].compare_exchange(self.entry, 0, Release, Relaxed);
         self.files.clear();
     }
 }
 
-/// First cell to number of cells, first fit; adjacent ranges are always joined.
+/// A first-fit allocator that maps the first cell of each free range to its length. Adjacent ranges are always merged.
 #[derive(Debug)]
 struct FreeList(BTreeMap<u32, u32>);
 
@@ -162,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_row_is_given_twice_and_none_is_lost(steps in proptest::collection::vec((any::<bool>(), 1u32..40), 1..200)) {
+        fn no_cell_is_allocated_twice_or_leaked(steps in proptest::collection::vec((any::<bool>(), 1u32..40), 1..200)) {
             let mut free = FreeList::new(200);
             let mut held: Vec<Range> = Vec::new();
             for (take, n) in steps {

@@ -1,9 +1,10 @@
-//! The vdso: code that the kernel maps into every process, and that no file holds.
+//! Copies the vDSO, which the kernel maps into every process without a backing file.
 //!
-//! The probe copies its own into an anonymous file for a parser. Limitation: a 32-bit process has another one; its frames have no
-//! table.
+//! The probe copies its own vDSO into an anonymous file for a parser. 32-bit processes have a different vDSO, whose
+//! frames get no unwind table.
 //!
-//! Why unsafe: `/proc/self/mem` is closed to a process that may not be debugged, so the bytes are read where they are.
+//! This module needs `unsafe` because a non-dumpable process cannot open `/proc/self/mem`, so the bytes are read
+//! directly.
 
 #![allow(unsafe_code)]
 
@@ -11,22 +12,22 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::fs::File;
 use std::io::{self, Write};
 
-/// Path under which `/proc/PID/maps` shows it.
+/// The name of the vDSO in `/proc/PID/maps`.
 pub(super) const PATH: &[u8] = b"[vdso]";
-/// Largest vdso, bytes; today's have two pages.
+/// The maximum size of the vDSO. Current kernels use two pages.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// A copy of our vdso as a file.
+/// Returns an anonymous file with a copy of this process's vDSO.
 pub(super) fn copy() -> io::Result<File> {
     let maps = File::open("/proc/self/maps")?;
     let mapped = super::maps::executable(io::BufReader::new(maps))?;
-    let ours = mapped.iter().find(|m| m.path == PATH).ok_or_else(|| io::Error::other("no vdso is mapped"))?;
+    let ours = mapped.iter().find(|m| m.path == PATH).ok_or_else(|| io::Error::other("no vDSO is mapped"))?;
     let len = ours.end - ours.start;
     if len > BYTES_MAX {
-        return Err(io::Error::other("a vdso of absurd size"));
+        return Err(io::Error::other("the vDSO is larger than 1 MiB"));
     }
-    // SAFETY: the kernel has just reported that these bytes are mapped; the vdso is readable, never changes and is never unmapped by us. Its two ends
-    // come from one line of the kernel.
+    // SAFETY: the kernel has just reported this range as one mapping. The vDSO is readable, never changes, and is never
+    // unmapped by the probe.
     let bytes = unsafe { std::slice::from_raw_parts(ours.start as *const u8, len as usize) };
     let mut file = File::from(memfd_create(c"vdso", MFdFlags::MFD_CLOEXEC)?);
     file.write_all(bytes)?;
@@ -40,10 +41,10 @@ mod tests {
     #[test]
     fn the_vdso_is_an_elf_file_with_rows() {
         let mut bytes = Vec::new();
-        let mut file = super::copy().expect("a vdso");
-        std::io::Seek::rewind(&mut file).expect("rewound");
-        std::io::Read::read_to_end(&mut file, &mut bytes).expect("read");
-        let ParseReply::Layout(layout) = answer(&bytes[..], &ParseRequest::Layout) else { panic!("no layout") };
+        let mut file = super::copy().expect("copy the vDSO");
+        std::io::Seek::rewind(&mut file).expect("rewind the file");
+        std::io::Read::read_to_end(&mut file, &mut bytes).expect("read the file");
+        let ParseReply::Layout(layout) = answer(&bytes[..], &ParseRequest::Layout) else { panic!("expected a layout") };
         assert!(!layout.rows.is_empty());
         assert_eq!(layout.segments.len(), 1);
     }

@@ -1,64 +1,64 @@
-//! One window of samples, folded: equal stacks are one line with a count.
+//! Aggregates the samples of one window. Identical stacks are stored once, with a count.
 //!
-//! The window is bounded; once it is full, stacks never seen before in this window are only counted ([`Window::dropped`]).
+//! The window is bounded. Once it is full, new stacks are dropped and counted in [`Window::dropped`].
 
 use ebpf_abi::{HEADER_BYTES, SampleHeader, UserFrame};
 use ipc::stacks::UnwindEnd;
 use std::collections::HashMap;
 
-/// Most different stacks in one window.
+/// The maximum number of distinct stacks per window.
 const STACKS_MAX: usize = 65_536;
-/// Most bytes of stacks in one window.
+/// The maximum total size of the stacks in a window.
 const BYTES_MAX: usize = 16 << 20;
-/// Most different processes in one window.
+/// The maximum number of distinct processes per window.
 const PROCESSES_MAX: usize = 16_384;
 
-/// Which program: process id and address space.
+/// The process ID and address space, which together identify a program.
 pub(super) type ProcessKey = (u32, u64);
 
-/// What the samples themselves reported about a program.
+/// The details of a process that its samples carry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProcessInfo {
-    /// Process name.
+    /// The process name.
     pub(super) comm: String,
-    /// Inode of its control group.
+    /// The inode of the process's cgroup.
     pub(super) cgroup: u64,
 }
 
-/// One stack as it came.
+/// A stack whose addresses have not been resolved to names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RawStack {
-    /// The sampled process.
-    pub(super) who: ProcessKey,
-    /// Why the walk ended.
+    pub(super) process_key: ProcessKey,
+    /// The reason why unwinding stopped.
     pub(super) end: UnwindEnd,
     /// Kernel frames, leaf first.
     pub(super) kernel: Vec<u64>,
     /// User frames, leaf first.
     pub(super) user: Vec<UserFrame>,
-    /// Samples.
+    /// The number of samples.
     pub(super) count: u32,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// Key: `who`, end, frame counts, frames, as bytes.
+    /// The count of each stack. The key encodes the process, the end reason, the number of kernel frames and the
+    /// frames.
     stacks: HashMap<Box<[u8]>, u32>,
     bytes: usize,
-    /// Programs seen.
+    /// The processes that have samples in this window.
     pub(super) seen: HashMap<ProcessKey, ProcessInfo>,
-    /// Samples that were dropped because the window was full.
+    /// The number of samples that were dropped because the window was full.
     pub(super) dropped: u64,
-    /// Samples received.
+    /// The number of samples received, including dropped ones.
     pub(super) samples: u64,
     scratch: Vec<u8>,
 }
 
-/// Bytes of a key before its frames: tgid 4, space 8, end 2, kernel frames 2.
+/// The size of a key before its frames: tgid (4 bytes), space (8), end (2) and kernel frames (2).
 const KEY_HEAD: usize = 16;
 
 impl Window {
-    /// Counts one sample `weight` times. `frames` as [`SampleHeader::parse`] gave them.
+    /// Counts one sample `weight` times. `frames` is the slice returned by [`SampleHeader::parse`].
     pub(super) fn add(&mut self, header: &SampleHeader, frames: &[u8], weight: u32) {
         debug_assert_eq!(HEADER_BYTES % 8, 0);
         let mut key = std::mem::take(&mut self.scratch);
@@ -81,8 +81,8 @@ impl Window {
     }
 
     fn see(&mut self, header: &SampleHeader) -> bool {
-        let who = (header.tgid, header.space);
-        if self.seen.contains_key(&who) {
+        let process_key = (header.tgid, header.space);
+        if self.seen.contains_key(&process_key) {
             return true;
         }
         if self.seen.len() >= PROCESSES_MAX {
@@ -90,7 +90,7 @@ impl Window {
         }
         let end = header.comm.iter().position(|b| *b == 0).unwrap_or(header.comm.len());
         let comm = String::from_utf8_lossy(header.comm.get(..end).unwrap_or_default()).into_owned();
-        self.seen.insert(who, ProcessInfo { comm, cgroup: header.cgroup });
+        self.seen.insert(process_key, ProcessInfo { comm, cgroup: header.cgroup });
         true
     }
 
@@ -108,7 +108,7 @@ fn raw(key: &[u8], count: u32) -> Option<RawStack> {
     let words: Vec<u64> = frames.as_chunks::<8>().0.iter().map(|w| u64::from_ne_bytes(*w)).collect();
     let (kernel, user) = words.split_at_checked(usize::from(number(14)?))?;
     Some(RawStack {
-        who: (tgid, space),
+        process_key: (tgid, space),
         end,
         kernel: kernel.to_vec(),
         user: super::frames::user_frames(user, end),
@@ -142,24 +142,29 @@ mod tests {
     }
 
     #[test]
-    fn equal_stacks_are_one_line_and_different_ones_are_not() {
+    fn only_identical_stacks_are_merged() {
         let mut window = Window::default();
         window.add(&header(1, 1, 2), &bytes(&[9, 8, 7]), 1);
         window.add(&header(1, 1, 2), &bytes(&[9, 8, 7]), 1);
         window.add(&header(1, 2, 1), &bytes(&[9, 8, 7]), 1);
         window.add(&header(2, 1, 2), &bytes(&[9, 8, 7]), 1);
         let mut got: Vec<RawStack> = window.stacks().collect();
-        got.sort_by_key(|r| (r.who, r.kernel.len()));
+        got.sort_by_key(|r| (r.process_key, r.kernel.len()));
         assert_eq!(got.len(), 3);
-        let first =
-            RawStack { who: (1, 5), end: UnwindEnd::Gap, kernel: vec![9], user: vec![8.into(), 6.into()], count: 2 };
+        let first = RawStack {
+            process_key: (1, 5),
+            end: UnwindEnd::Gap,
+            kernel: vec![9],
+            user: vec![8.into(), 6.into()],
+            count: 2,
+        };
         assert_eq!(got[0], first);
         assert_eq!(window.seen[&(1, 5)], ProcessInfo { comm: "name".into(), cgroup: 6 });
         assert_eq!((window.samples, window.dropped), (4, 0));
     }
 
     #[test]
-    fn a_full_window_counts_what_it_cannot_hold_and_still_counts_what_it_knows() {
+    fn a_full_window_drops_new_stacks_and_still_counts_known_ones() {
         let mut window = Window::default();
         for i in 0..STACKS_MAX as u64 + 10 {
             window.add(&header(1, 0, 1), &bytes(&[i]), 1);

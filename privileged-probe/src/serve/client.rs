@@ -1,7 +1,8 @@
-//! One connection of the probe socket: the handshake, then frames out and acknowledgements in ([`AckValidator`]).
+//! Handles one connection on the probe socket. After the handshake it sends frames and receives acknowledgements
+//! ([`AckValidator`]).
 //!
-//! The socket never blocks; a frame that is not taken within its deadline ends the connection, so a client that stalls costs one frame
-//! of memory beyond the outbox.
+//! The socket is non-blocking. If the client does not read a frame within the timeout, the connection is closed, so a
+//! stalled client costs only one frame of memory beyond the outbox.
 
 use super::reconnect_delay::Limits;
 use super::{ready, status, wait};
@@ -16,13 +17,13 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Records read in one go; more wait in the socket.
+/// The maximum number of acknowledgements per read.
 const RECORDS_PER_READ: usize = 64;
 
 /// How a connection ended.
 #[derive(Debug)]
 pub(super) enum Disconnect {
-    /// The client broke a rule.
+    /// The client violated the protocol.
     ProtocolError(String),
     /// The client disconnected without a protocol error.
     Closed(String),
@@ -37,7 +38,7 @@ pub(super) struct Client<'a> {
     limits: Limits,
     /// The frame being written, the bytes written so far, and when writing began.
     out: Option<(OutgoingFrame, usize, Instant)>,
-    /// The beginning of a record whose rest has not come.
+    /// The bytes of an incomplete acknowledgement.
     partial: Vec<u8>,
     greeted: Instant,
     next_status: Instant,
@@ -93,13 +94,13 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// How long nothing may happen before something is due; an error if a deadline has passed.
+    /// Returns the time until the next deadline, or an error if a deadline has passed.
     fn due(&self, open: bool, now: Instant) -> Result<Duration, String> {
         let mut soonest = self.limits.status;
         if let Some((_, _, since)) = &self.out {
             let left = (*since + self.limits.send).saturating_duration_since(now);
             if left.is_zero() {
-                return Err(format!("it did not take a frame within {:?}", self.limits.send));
+                return Err(format!("the client did not read a frame within {:?}", self.limits.send));
             }
             soonest = soonest.min(left);
         }
@@ -108,7 +109,7 @@ impl<'a> Client<'a> {
         } else if !open {
             let left = (self.greeted + self.limits.first).saturating_duration_since(now);
             if left.is_zero() {
-                return Err(format!("it did not report what it holds within {:?}", self.limits.first));
+                return Err(format!("the client did not complete the handshake within {:?}", self.limits.first));
             }
             soonest = soonest.min(left);
         }
@@ -130,11 +131,13 @@ impl<'a> Client<'a> {
             Ok(head) => {
                 self.out = Some((OutgoingFrame { head, bulk: Arc::default(), number: None }, 0, Instant::now()));
             }
-            Err(e) => tracing::error!("a message for the gateway was left out: {e}; please report this"),
+            Err(e) => tracing::error!(
+                "failed to encode a message for the gateway and skipped it: {e}; please report this bug"
+            ),
         }
     }
 
-    /// One turn of the loop: wait, take what came, write what fits.
+    /// Waits for the socket, then reads the available acknowledgements and writes as much as fits.
     fn step(&mut self, wait_for: Duration) -> Result<(), Disconnect> {
         let flags = if self.out.is_some() { PollFlags::POLLIN | PollFlags::POLLOUT } else { PollFlags::POLLIN };
         let work = if self.out.is_some() { PollFlags::empty() } else { PollFlags::POLLIN };
@@ -143,7 +146,7 @@ impl<'a> Client<'a> {
             PollFd::new(self.outbox.stop_fd(), PollFlags::POLLIN),
             PollFd::new(self.outbox.work_fd(), work),
         ];
-        wait(&mut fds, wait_for).map_err(|e| Disconnect::ProtocolError(format!("waiting failed: {e}")))?;
+        wait(&mut fds, wait_for).map_err(|e| Disconnect::ProtocolError(format!("poll failed: {e}")))?;
         if !ready(&fds[0]) {
             return Ok(());
         }
@@ -151,29 +154,28 @@ impl<'a> Client<'a> {
         self.write()
     }
 
-    fn gone(&self, why: String) -> Disconnect {
+    fn disconnect(&self, why: String) -> Disconnect {
         // Disconnecting before the handshake is complete counts as a protocol error.
         if self.validator.is_synchronised() {
             Disconnect::Closed(why)
         } else {
-            Disconnect::ProtocolError(format!("{why} before it reported what it holds"))
+            Disconnect::ProtocolError(format!("{why} before the handshake was complete"))
         }
     }
 
     fn receive(&mut self) -> Result<(), Disconnect> {
         let mut buffer = [0u8; ACK_BYTES * RECORDS_PER_READ];
         let mut parts = [IoSliceMut::new(&mut buffer)];
-        // No buffer for ancillary data: descriptors that a client attaches are closed by the kernel and show as MSG_CTRUNC.
+        // Without a buffer for ancillary data, the kernel closes any descriptors that a client attaches and sets
+        // MSG_CTRUNC.
         let got = match recvmsg::<()>(self.stream.as_raw_fd(), &mut parts, None, MsgFlags::MSG_DONTWAIT) {
             Ok(got) => (got.bytes, got.flags.contains(MsgFlags::MSG_CTRUNC)),
             Err(Errno::EAGAIN | Errno::EINTR) => return Ok(()),
-            Err(e) => return Err(self.gone(e.to_string())),
+            Err(e) => return Err(self.disconnect(e.to_string())),
         };
         match got {
-            (_, true) => {
-                Err(Disconnect::ProtocolError("it attached something to its bytes; only numbers go this way".into()))
-            }
-            (0, _) => Err(self.gone("it closed the connection".into())),
+            (_, true) => Err(Disconnect::ProtocolError("the client sent ancillary data, which is not allowed".into())),
+            (0, _) => Err(self.disconnect("the client closed the connection".into())),
             (n, _) => self.records(&buffer[..n]),
         }
     }
@@ -191,14 +193,14 @@ impl<'a> Client<'a> {
             self.second.1 += 1;
             if self.second.1 > self.limits.records_per_second {
                 return Err(Disconnect::ProtocolError(format!(
-                    "more than {} numbers in a second",
+                    "the client sent more than {} acknowledgements in one second",
                     self.limits.records_per_second
                 )));
             }
             let (index, seq) = self
                 .validator
                 .validate(Ack::from_bytes(record))
-                .map_err(|lie| Disconnect::ProtocolError(lie.to_string()))?;
+                .map_err(|violation| Disconnect::ProtocolError(violation.to_string()))?;
             self.outbox.durable(index, seq);
         }
         Ok(())
@@ -220,7 +222,7 @@ impl<'a> Client<'a> {
             match send(self.stream.as_raw_fd(), rest, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL) {
                 Ok(n) => *done += n,
                 Err(Errno::EAGAIN | Errno::EINTR) => break,
-                Err(e) => return Err(self.gone(e.to_string())),
+                Err(e) => return Err(self.disconnect(e.to_string())),
             }
         }
         Ok(())

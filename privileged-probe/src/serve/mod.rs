@@ -1,7 +1,7 @@
 //! Serves the probe socket to one gateway at a time.
 //!
-//! The peer is checked once per connection. One thread polls the socket, the outbox and the stop signal. A protocol violation delays
-//! the next connection.
+//! The peer is checked once per connection. One thread polls the socket, the outbox and the stop signal. A protocol
+//! violation delays the next connection.
 
 mod client;
 mod listen;
@@ -25,23 +25,21 @@ use std::time::{Duration, Instant};
 /// The server of the probe socket.
 #[derive(Debug)]
 pub struct SocketServer {
-    /// The listening socket.
     pub listener: UnixListener,
-    /// Peers that may connect.
+    /// The user and group that may connect.
     pub rule: PeerPolicy,
     /// The first message to each client.
     pub hello: Hello,
-    /// Times and sizes.
     pub limits: Limits,
 }
 
-/// Rounds a wait up to whole milliseconds, so that a loop never spins through the last one.
+/// Rounds a timeout up to whole milliseconds, so that the loop does not spin during the last one.
 fn timeout(wait: Duration) -> PollTimeout {
     let ms = wait.as_micros().div_ceil(1000);
     i32::try_from(ms).ok().and_then(|ms| PollTimeout::try_from(ms).ok()).unwrap_or(PollTimeout::MAX)
 }
 
-/// `poll` that takes an interruption as "nothing happened".
+/// Calls `poll`, and treats EINTR as a timeout.
 fn wait(fds: &mut [PollFd<'_>], for_: Duration) -> nix::Result<()> {
     match poll(fds, timeout(for_)) {
         Ok(_) | Err(Errno::EINTR) => Ok(()),
@@ -54,17 +52,16 @@ fn ready(fd: &PollFd<'_>) -> bool {
 }
 
 impl SocketServer {
-    /// Serves one client after another until the outbox stops. An error of the listening socket itself ends it.
+    /// Serves one client after another until the outbox stops or the listening socket fails.
     pub fn run(self, outbox: &Outbox) -> std::io::Result<()> {
         self.listener.set_nonblocking(true)?;
         let began = Instant::now();
-        let (mut validator, mut pace) = (AckValidator::default(), ReconnectDelay::new(self.limits));
+        let (mut validator, mut delay) = (AckValidator::default(), ReconnectDelay::new(self.limits));
         loop {
-            let pause = pace.pause(began.elapsed());
+            let pause = delay.pause(began.elapsed());
             let listen = if pause.is_zero() { PollFlags::POLLIN } else { PollFlags::empty() };
             let mut fds =
                 [PollFd::new(self.listener.as_fd(), listen), PollFd::new(outbox.stop_fd(), PollFlags::POLLIN)];
-            // The status is kept current for the next client.
             wait(&mut fds, if pause.is_zero() { Duration::from_secs(60) } else { pause })?;
             if outbox.stopping() {
                 return Ok(());
@@ -80,21 +77,21 @@ impl SocketServer {
                 {
                     continue;
                 }
-                // Out of descriptors or memory: a temporary condition, the listener still works.
+                // Running out of descriptors or memory is temporary, and the listener still works.
                 Err(e) => {
-                    tracing::warn!("cannot take a connection: {e}");
-                    pace.ended(&Disconnect::ProtocolError(e.to_string()), began.elapsed());
+                    tracing::warn!("failed to accept a connection: {e}");
+                    delay.ended(&Disconnect::ProtocolError(e.to_string()), began.elapsed());
                     continue;
                 }
             };
             let ended = self.client(stream, outbox, &mut validator);
-            pace.ended(&ended, began.elapsed());
+            delay.ended(&ended, began.elapsed());
             match ended {
                 Disconnect::ProtocolError(why) => tracing::warn!(
-                    wait_ms = u64::try_from(pace.pause(began.elapsed()).as_millis()).unwrap_or(u64::MAX),
+                    wait_ms = u64::try_from(delay.pause(began.elapsed()).as_millis()).unwrap_or(u64::MAX),
                     "closed a connection on the probe socket: {why}"
                 ),
-                Disconnect::Closed(why) => tracing::info!("the gateway left: {why}"),
+                Disconnect::Closed(why) => tracing::info!("the gateway disconnected: {why}"),
                 Disconnect::Stopping => return Ok(()),
             }
         }
@@ -103,7 +100,7 @@ impl SocketServer {
     fn client(&self, stream: UnixStream, outbox: &Outbox, validator: &mut AckValidator) -> Disconnect {
         let peer = match Peer::of(&stream) {
             Ok(peer) => peer,
-            Err(e) => return Disconnect::ProtocolError(format!("its credentials cannot be read: {e}")),
+            Err(e) => return Disconnect::ProtocolError(format!("cannot read the client's credentials: {e}")),
         };
         if !self.rule.allows(&peer) {
             return Disconnect::ProtocolError(format!(
@@ -123,7 +120,7 @@ impl SocketServer {
     }
 }
 
-/// The current status, including the process's own figures.
+/// Returns the current status, including the process's own resource use.
 pub(crate) fn status(outbox: &Outbox) -> ipc::Status {
     outbox.status(process_status::update);
     let mut status = outbox.snapshot();

@@ -5,20 +5,20 @@
 use super::client::Disconnect;
 use std::time::Duration;
 
-/// Times and sizes of the socket.
+/// The timeouts and limits of the probe socket.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// First pause after a bad client; doubles each time.
+    /// The delay after the first protocol violation. It doubles with each further one.
     pub delay_first: Duration,
-    /// Longest pause.
+    /// The maximum delay after a protocol violation.
     pub delay_max: Duration,
-    /// A whole frame must be taken within this.
+    /// The timeout for writing one frame.
     pub send: Duration,
-    /// The first records must be there within this.
+    /// The timeout for the client's first acknowledgements.
     pub first: Duration,
-    /// Between two Status messages.
+    /// The interval between `Status` messages.
     pub status: Duration,
-    /// Most records of one client within a second.
+    /// The maximum number of acknowledgements that a client may send per second.
     pub records_per_second: u32,
 }
 
@@ -38,9 +38,9 @@ impl Default for Limits {
 #[derive(Debug)]
 pub(super) struct ReconnectDelay {
     limits: Limits,
-    /// Bad clients in a row.
+    /// The number of consecutive protocol violations.
     bad: u32,
-    /// No client is accepted before this time since the start.
+    /// The time, measured from the server's start, before which no client is accepted.
     until: Duration,
 }
 
@@ -49,7 +49,7 @@ impl ReconnectDelay {
         ReconnectDelay { limits, bad: 0, until: Duration::ZERO }
     }
 
-    /// How long from `now` until a client is accepted.
+    /// Returns the time from `now` until the next client is accepted.
     pub(super) fn pause(&self, now: Duration) -> Duration {
         self.until.saturating_sub(now)
     }
@@ -71,31 +71,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_doubles_up_to_its_cap_and_a_good_client_ends_it() {
-        let mut pace = ReconnectDelay::new(Limits::default());
+    fn the_delay_doubles_up_to_its_maximum_and_a_valid_client_resets_it() {
+        let mut delay = ReconnectDelay::new(Limits::default());
         let mut now = Duration::from_secs(10);
-        assert_eq!(pace.pause(now), Duration::ZERO);
+        assert_eq!(delay.pause(now), Duration::ZERO);
         let mut seen = vec![];
         for _ in 0..12 {
-            pace.ended(&Disconnect::ProtocolError("x".into()), now);
-            seen.push(pace.pause(now).as_millis());
-            now += pace.pause(now);
-            assert_eq!(pace.pause(now), Duration::ZERO);
+            delay.ended(&Disconnect::ProtocolError("x".into()), now);
+            seen.push(delay.pause(now).as_millis());
+            now += delay.pause(now);
+            assert_eq!(delay.pause(now), Duration::ZERO);
         }
         assert_eq!(seen, [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000, 30_000]);
-        pace.ended(&Disconnect::Closed("x".into()), now);
-        assert_eq!(pace.pause(now), Duration::ZERO);
-        pace.ended(&Disconnect::ProtocolError("x".into()), now);
-        assert_eq!(pace.pause(now).as_millis(), 100);
+        delay.ended(&Disconnect::Closed("x".into()), now);
+        assert_eq!(delay.pause(now), Duration::ZERO);
+        delay.ended(&Disconnect::ProtocolError("x".into()), now);
+        assert_eq!(delay.pause(now).as_millis(), 100);
     }
 
     #[test]
-    fn ten_thousand_bad_clients_cost_days_not_memory() {
-        let mut pace = ReconnectDelay::new(Limits::default());
+    fn ten_thousand_protocol_violations_take_days() {
+        let mut delay = ReconnectDelay::new(Limits::default());
         let mut now = Duration::ZERO;
         for _ in 0..10_000 {
-            pace.ended(&Disconnect::ProtocolError("x".into()), now);
-            now += pace.pause(now);
+            delay.ended(&Disconnect::ProtocolError("x".into()), now);
+            now += delay.pause(now);
         }
         assert!(now > Duration::from_secs(3 * 24 * 3600), "{now:?}");
     }

@@ -1,4 +1,5 @@
-//! Hostile clients on a real socket: whatever they send, no position moves and the next client is served.
+//! Tests misbehaving clients on a real socket. They must not advance a position or keep the next client from being
+//! served.
 
 use super::*;
 use ipc::{ACK_BYTES, Ack, Decoder, Frame, LogBytes, Message, Opened, Root, StreamId};
@@ -8,33 +9,33 @@ use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
-/// Nothing in these tests takes this long unless it is broken.
+/// A timeout that is reached only if a test fails.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct TestServer {
     outbox: Outbox,
     path: PathBuf,
     thread: Option<JoinHandle<std::io::Result<()>>>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl TestServer {
     fn new(limits: Limits, rule: PeerPolicy) -> TestServer {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("probe.sock");
-        let probe_socket = ListeningSocket::open(&path, &rule).expect("a socket");
-        let outbox = Outbox::new().expect("an outbox");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let path = dir.path().join("probe.sock");
+        let probe_socket = ListeningSocket::open(&path, &rule).expect("open the probe socket");
+        let outbox = Outbox::new().expect("create the outbox");
         let hello = Hello { version: 1, start: [3; 16], ..Hello::default() };
         let serve = SocketServer { listener: probe_socket.listener, rule, hello, limits };
         let theirs = outbox.clone();
         let thread = Some(std::thread::spawn(move || serve.run(&theirs)));
-        TestServer { outbox, path, thread, _folder: folder }
+        TestServer { outbox, path, thread, _dir: dir }
     }
 
     fn connect(&self) -> TestClient {
-        let stream = UnixStream::connect(&self.path).expect("the probe socket listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
-        stream.set_write_timeout(Some(TIMEOUT)).expect("set");
+        let stream = UnixStream::connect(&self.path).expect("connect to the listener");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set the read timeout");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("set the write timeout");
         TestClient { stream, decoder: Decoder::new(), bytes: vec![] }
     }
 
@@ -50,9 +51,9 @@ impl TestServer {
 impl Drop for TestServer {
     fn drop(&mut self) {
         self.outbox.stop();
-        let ended = self.thread.take().expect("once").join();
+        let ended = self.thread.take().expect("the thread should be joined only once").join();
         if !std::thread::panicking() {
-            ended.expect("no panic").expect("no error");
+            ended.expect("the server thread should not panic").expect("the server should not fail");
         }
     }
 }
@@ -64,11 +65,11 @@ struct TestClient {
 }
 
 impl TestClient {
-    /// The next frame; `None` when the socket closed.
+    /// Returns the next frame, or `None` if the socket was closed.
     fn next(&mut self) -> Option<Frame> {
         loop {
             let mut rest = &self.bytes[..];
-            let frame = self.decoder.feed(&mut rest).expect("the probe speaks well");
+            let frame = self.decoder.feed(&mut rest).expect("decode the frame");
             self.bytes = rest.to_vec();
             if frame.is_some() {
                 return frame;
@@ -79,13 +80,13 @@ impl TestClient {
                 Err(e) if matches!(e.kind(), std::io::ErrorKind::ConnectionReset | std::io::ErrorKind::BrokenPipe) => {
                     return None;
                 }
-                Err(e) => panic!("neither a frame nor the end: {e}"),
+                Err(e) => panic!("failed to read from the socket: {e}"),
                 Ok(n) => self.bytes.extend_from_slice(&buffer[..n]),
             }
         }
     }
 
-    /// The next frame that is no Status.
+    /// Returns the next frame that is not a `Status`.
     fn next_but_status(&mut self) -> Option<Frame> {
         loop {
             match self.next() {
@@ -111,7 +112,8 @@ impl TestClient {
     }
 }
 
-/// No delays, so that a test of ten thousand connections takes seconds; the delays are tested in `reconnect_delay`.
+/// Returns limits without reconnect delays, so that ten thousand connections take seconds. `reconnect_delay` tests the
+/// delays.
 fn quick() -> Limits {
     Limits { delay_first: Duration::ZERO, ..Limits::default() }
 }
@@ -139,7 +141,7 @@ fn opened(file: u32) -> Opened {
 fn bytes(frame: Option<Frame>) -> (u64, LogBytes, Vec<u8>) {
     match frame {
         Some(Frame { seq, message: Message::LogBytes(b), bulk }) => (seq, b, bulk),
-        other => panic!("wanted log bytes, got {other:?}"),
+        other => panic!("expected log bytes, got {other:?}"),
     }
 }
 
@@ -150,10 +152,10 @@ fn hello_comes_first_and_the_first_acknowledgements_decide_what_follows() {
     fixture.outbox.log_bytes(1, 0, b"one\n".to_vec());
     fixture.outbox.log_bytes(1, 4, b"two\n".to_vec());
     let mut client = fixture.connect();
-    let Some(Frame { message: Message::Hello(hello), seq: 0, .. }) = client.next() else { panic!("hello") };
+    let Some(Frame { message: Message::Hello(hello), seq: 0, .. }) = client.next() else { panic!("expected Hello") };
     assert_eq!(hello.start, [3; 16]);
     assert!(client.reports(0, 0));
-    let Some(Frame { message: Message::Status(status), .. }) = client.next() else { panic!("status") };
+    let Some(Frame { message: Message::Status(status), .. }) = client.next() else { panic!("expected Status") };
     assert_eq!(status.uid, nix::unistd::geteuid().as_raw());
     assert_eq!(status.log.waiting, 8);
     assert!(matches!(client.next_but_status(), Some(Frame { message: Message::Opened(o), .. }) if o.file == 1));
@@ -161,21 +163,23 @@ fn hello_comes_first_and_the_first_acknowledgements_decide_what_follows() {
     assert_eq!(bytes(client.next_but_status()), (2, LogBytes { file: 1, offset: 4 }, b"two\n".to_vec()));
     assert!(client.sends(&Ack::new(StreamId::Logs, 1).to_bytes()));
     let mut fds = [PollFd::new(fixture.outbox.durable_fd(), PollFlags::POLLIN)];
-    wait(&mut fds, TIMEOUT).expect("poll");
+    wait(&mut fds, TIMEOUT).expect("poll the descriptor");
     assert_eq!(fixture.outbox.take_durable(), [(1, 4)]);
     drop(client);
 
-    // A second connection of the same probe start: it holds frame 2 already.
+    // The gateway reconnects to the same probe process, and already has frame 2.
     let mut client = fixture.connect();
-    client.next().expect("hello");
+    client.next().expect("the probe should send Hello");
     assert!(client.reports(2, 0));
-    let Some(Frame { message: Message::Opened(o), .. }) = client.next_but_status() else { panic!("announced again") };
+    let Some(Frame { message: Message::Opened(o), .. }) = client.next_but_status() else {
+        panic!("expected the file to be announced again")
+    };
     assert_eq!(o.position, 8);
     assert_eq!(fixture.outbox.take_durable(), [(1, 8)]);
 }
 
 #[test]
-fn no_bytes_move_a_position_and_the_next_client_is_served() {
+fn random_bytes_move_no_position_and_the_next_client_is_served() {
     let fixture = TestServer::new(quick(), own());
     fixture.outbox.opened(opened(1));
     fixture.outbox.log_bytes(1, 0, b"one\n".to_vec());
@@ -186,8 +190,8 @@ fn no_bytes_move_a_position_and_the_next_client_is_served() {
     };
     for round in 0..500 {
         let mut client = fixture.connect();
-        client.next().expect("hello");
-        // Half of them begin well. The last record is always invalid.
+        client.next().expect("the probe should send Hello");
+        // Half of the clients complete the handshake. The last record is always invalid.
         if round % 2 == 0 {
             client.reports(0, 0);
         }
@@ -196,18 +200,18 @@ fn no_bytes_move_a_position_and_the_next_client_is_served() {
         client.sends(&[0xff; 2 * ACK_BYTES]);
         assert!(client.expect_disconnect());
     }
-    assert!(fixture.outbox.take_durable().is_empty(), "nothing became durable");
+    assert!(fixture.outbox.take_durable().is_empty(), "nothing should become durable");
     assert_eq!(fixture.outbox.snapshot().log.waiting, 4);
     assert!(fixture.serves());
 }
 
 #[test]
-fn a_number_ahead_of_what_was_sent_ends_the_connection_and_moves_nothing() {
+fn acknowledging_an_unsent_frame_closes_the_connection_and_moves_no_position() {
     let fixture = TestServer::new(quick(), own());
     fixture.outbox.opened(opened(1));
     for first in [true, false] {
         let mut client = fixture.connect();
-        client.next().expect("hello");
+        client.next().expect("the probe should send Hello");
         if first {
             assert!(client.reports(1, 0));
         } else {
@@ -223,10 +227,10 @@ fn a_number_ahead_of_what_was_sent_ends_the_connection_and_moves_nothing() {
 #[test]
 fn a_descriptor_that_is_passed_is_not_kept_and_ends_the_connection() {
     let fixture = TestServer::new(quick(), own());
-    let (mut ours, theirs) = UnixStream::pair().expect("a pair");
-    ours.set_read_timeout(Some(TIMEOUT)).expect("set");
+    let (mut ours, theirs) = UnixStream::pair().expect("create a socket pair");
+    ours.set_read_timeout(Some(TIMEOUT)).expect("set the read timeout");
     let mut client = fixture.connect();
-    client.next().expect("hello");
+    client.next().expect("the probe should send Hello");
     assert!(client.reports(0, 0));
     let zero = Ack::new(StreamId::Logs, 0).to_bytes();
     let many = [theirs.as_raw_fd(); 50];
@@ -237,18 +241,22 @@ fn a_descriptor_that_is_passed_is_not_kept_and_ends_the_connection() {
         MsgFlags::empty(),
         None,
     )
-    .expect("sent");
+    .expect("send the descriptors");
     assert!(client.expect_disconnect());
     drop(theirs);
-    assert_eq!(ours.read(&mut [0]).expect("closed on the other side"), 0, "no copy of the descriptor lives");
+    assert_eq!(
+        ours.read(&mut [0]).expect("the peer should have closed the socket"),
+        0,
+        "the probe should keep no copy of the descriptor"
+    );
     assert!(fixture.serves());
 }
 
 #[test]
-fn ten_thousand_connections_leave_the_socket_as_it_was() {
+fn the_socket_still_works_after_ten_thousand_connections() {
     let fixture = TestServer::new(quick(), own());
     for _ in 0..10_000 {
-        drop(UnixStream::connect(&fixture.path).expect("the probe socket listens"));
+        drop(UnixStream::connect(&fixture.path).expect("connect to the listener"));
     }
     assert!(fixture.serves());
 }
@@ -262,28 +270,28 @@ fn the_wrong_user_receives_nothing() {
 }
 
 #[test]
-fn a_client_that_takes_a_byte_now_and_then_is_closed_after_the_send_deadline() {
+fn a_slow_client_is_disconnected_after_the_send_timeout() {
     let fixture = TestServer::new(Limits { send: Duration::from_millis(300), ..quick() }, own());
     fixture.outbox.opened(opened(1));
     fixture.outbox.log_bytes(1, 0, vec![b'x'; 2 * 1024 * 1024]);
     let mut client = fixture.connect();
-    client.next().expect("hello");
+    client.next().expect("the probe should send Hello");
     assert!(client.reports(0, 0));
-    // A stream that is not read fills the socket's buffer, far below 2 MiB; single bytes do not empty it in time.
+    // The socket's buffer is far smaller than 2 MiB, and reading single bytes does not drain it in time.
     let began = Instant::now();
     let mut byte = [0];
     while matches!(client.stream.write(&[]), Ok(0)) && began.elapsed() < Duration::from_millis(900) {
-        client.stream.read_exact(&mut byte).expect("still bytes in the buffer");
-        client.decoder.feed(&mut &byte[..]).expect("well formed");
-        // The client's slowness is what is tested; the result does not depend on this duration.
+        client.stream.read_exact(&mut byte).expect("read from the socket");
+        client.decoder.feed(&mut &byte[..]).expect("decode the frame");
+        // This sleep simulates the slow client. The result does not depend on its duration.
         std::thread::sleep(Duration::from_millis(30));
     }
     let mut got = 0;
     while let Some(frame) = client.next() {
         got += frame.bulk.len();
     }
-    assert!(got < 2 * 1024 * 1024, "it was closed before all was taken");
-    assert_eq!(fixture.outbox.snapshot().log.waiting, 2 * 1024 * 1024, "what was not acknowledged is kept");
+    assert!(got < 2 * 1024 * 1024, "the connection should close before all bytes are read");
+    assert_eq!(fixture.outbox.snapshot().log.waiting, 2 * 1024 * 1024, "unacknowledged bytes should be kept");
     assert!(fixture.serves());
 }
 
@@ -293,9 +301,9 @@ fn a_silent_client_is_closed() {
     let client = fixture.connect();
     assert!(client.expect_disconnect());
     let mut half = fixture.connect();
-    half.next().expect("hello");
+    half.next().expect("the probe should send Hello");
     assert!(half.sends(&Ack::new(StreamId::Logs, 0).to_bytes()));
-    assert!(half.expect_disconnect(), "one of two records is not enough");
+    assert!(half.expect_disconnect(), "the handshake should require both acknowledgements");
     assert!(fixture.serves());
 }
 
@@ -303,7 +311,7 @@ fn a_silent_client_is_closed() {
 fn a_flood_of_valid_acknowledgements_ends_the_connection() {
     let fixture = TestServer::new(Limits { records_per_second: 100, ..quick() }, own());
     let mut client = fixture.connect();
-    client.next().expect("hello");
+    client.next().expect("the probe should send Hello");
     for _ in 0..200 {
         client.sends(&Ack::new(StreamId::Logs, 0).to_bytes());
         client.sends(&Ack::new(StreamId::Profiles, 0).to_bytes());
@@ -316,27 +324,27 @@ fn a_flood_of_valid_acknowledgements_ends_the_connection() {
 fn a_second_client_waits_until_the_first_has_left() {
     let fixture = TestServer::new(quick(), own());
     let mut first = fixture.connect();
-    first.next().expect("hello");
+    first.next().expect("the probe should send Hello");
     assert!(first.reports(0, 0));
     assert!(first.next().is_some());
     let mut second = fixture.connect();
-    second.stream.set_nonblocking(true).expect("set");
-    assert!(second.stream.read(&mut [0]).is_err(), "no hello while the first is there");
-    second.stream.set_nonblocking(false).expect("set");
+    second.stream.set_nonblocking(true).expect("set the blocking mode");
+    assert!(second.stream.read(&mut [0]).is_err(), "no Hello should arrive while the first client is connected");
+    second.stream.set_nonblocking(false).expect("set the blocking mode");
     drop(first);
     assert!(second.next().is_some());
 }
 
 #[test]
 fn a_stale_socket_is_replaced_but_not_an_active_one_or_a_file() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("deep/probe.sock");
-    let probe_socket = ListeningSocket::open(&path, &own()).expect("makes the folder");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let path = dir.path().join("deep/probe.sock");
+    let probe_socket = ListeningSocket::open(&path, &own()).expect("create the socket and its directory");
     assert!(matches!(ListeningSocket::open(&path, &own()), Err(ListenError::Taken(_))));
     drop(probe_socket);
-    ListeningSocket::open(&path, &own()).expect("the dead one is replaced");
-    let file = folder.path().join("file");
-    std::fs::write(&file, "x").expect("written");
+    ListeningSocket::open(&path, &own()).expect("the stale socket should be replaced");
+    let file = dir.path().join("file");
+    std::fs::write(&file, "x").expect("write the file");
     assert!(matches!(ListeningSocket::open(&file, &own()), Err(ListenError::Foreign(_))));
-    assert_eq!(std::fs::read(&file).expect("still there"), b"x");
+    assert_eq!(std::fs::read(&file).expect("read the file"), b"x");
 }

@@ -1,6 +1,7 @@
-//! A fake gateway within the test: it stores the received bytes by file, trims repeats, and acknowledges on request.
+//! An in-process fake gateway. It stores the received bytes by file, trims duplicates, and acknowledges them
+//! immediately or on request.
 
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part of it")]
+#![allow(dead_code, unreachable_pub, reason = "each test binary uses only part of this module")]
 
 use ipc::{Closed, Opened, Root, Status};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -16,13 +17,13 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Longest wait for anything.
+/// The timeout of every wait.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One generation of one file.
 pub type Key = ([u8; 16], u32);
 
-/// What came, in order.
+/// A message that the gateway received.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     Opened(Opened),
@@ -32,10 +33,10 @@ pub enum Event {
 
 #[derive(Default)]
 pub struct Received {
-    /// New bytes only; what was held already is trimmed.
+    /// The received messages in order, with duplicate bytes trimmed.
     pub events: Vec<Event>,
     pub open: BTreeMap<u32, Opened>,
-    /// All bytes of a stream, which must come without a gap.
+    /// All bytes of each stream. They must arrive without a gap.
     pub streams: BTreeMap<Key, Vec<u8>>,
     pub trimmed: u64,
     pub status: Status,
@@ -44,7 +45,7 @@ pub struct Received {
     numbers: BTreeMap<u32, Key>,
 }
 
-/// The gateway. Cloning shares.
+/// The fake gateway. Clones share the same state.
 #[derive(Clone)]
 pub struct FakeGateway(Arc<Inner>);
 
@@ -54,13 +55,13 @@ struct Inner {
     durable: EventFd,
     stop: EventFd,
     stopping: AtomicBool,
-    /// Acknowledges immediately.
+    /// Whether bytes are acknowledged immediately.
     prompt: AtomicBool,
 }
 
 impl FakeGateway {
     pub fn new() -> FakeGateway {
-        let event = || EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC).expect("an event");
+        let event = || EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC).expect("create an eventfd");
         FakeGateway(Arc::new(Inner {
             held: Mutex::default(),
             changed: Condvar::new(),
@@ -71,7 +72,7 @@ impl FakeGateway {
         }))
     }
 
-    /// The same gateway for the next start of the probe: what it holds stays, numbers begin again.
+    /// Returns the gateway as a restarted probe sees it: the stored data is kept, and file numbers start over.
     pub fn reconnect(&self) -> FakeGateway {
         let next = FakeGateway::new();
         {
@@ -89,7 +90,7 @@ impl FakeGateway {
         self
     }
 
-    /// Acknowledges everything that came.
+    /// Acknowledges everything received so far.
     pub fn ack(&self) {
         let mut held = self.0.held.lock().unwrap();
         let waiting = std::mem::take(&mut held.waiting);
@@ -98,11 +99,11 @@ impl FakeGateway {
         let _ = self.0.durable.write(1);
     }
 
-    pub fn with<T>(&self, look: impl FnOnce(&Received) -> T) -> T {
-        look(&self.0.held.lock().unwrap())
+    pub fn with<T>(&self, inspect: impl FnOnce(&Received) -> T) -> T {
+        inspect(&self.0.held.lock().unwrap())
     }
 
-    /// Waits until `holds`; panics with what there is when it never does.
+    /// Waits until `holds` returns true. On timeout, panics with the last events.
     pub fn until(&self, what: &str, mut holds: impl FnMut(&Received) -> bool) {
         let end = Instant::now() + TIMEOUT;
         let mut held = self.0.held.lock().unwrap();
@@ -110,7 +111,7 @@ impl FakeGateway {
             let left = end.saturating_duration_since(Instant::now());
             assert!(
                 !left.is_zero(),
-                "{what}: not after {TIMEOUT:?}; last events: {:?}; status {:?}",
+                "timed out after {TIMEOUT:?} waiting for {what}; last events: {:?}; status {:?}",
                 held.events.iter().rev().take(4).collect::<Vec<_>>(),
                 held.status
             );
@@ -118,7 +119,7 @@ impl FakeGateway {
         }
     }
 
-    /// Text of all streams of a path, in the order in which they came.
+    /// Returns the text of all streams of a path in order of arrival.
     pub fn text(&self, path: &str) -> String {
         self.with(|held| {
             let of = |key: &Key| held.path_of(key) == path.as_bytes();
@@ -162,7 +163,7 @@ impl FakeGateway {
 }
 
 impl Received {
-    /// The new bytes of all streams, in the order in which they came.
+    /// Returns the new bytes of all streams in order of arrival.
     pub fn all(&self) -> String {
         let bytes = self.events.iter().filter_map(|e| match e {
             Event::Bytes { bytes, .. } => Some(String::from_utf8_lossy(bytes)),
@@ -171,7 +172,7 @@ impl Received {
         bytes.collect()
     }
 
-    /// The first name under which a stream was announced.
+    /// Returns the first path under which a stream was announced.
     pub fn path_of(&self, key: &Key) -> Vec<u8> {
         let opened = self.events.iter().find_map(|e| match e {
             Event::Opened(o) if (o.id, o.generation) == *key => Some(o.path.clone()),
@@ -204,7 +205,7 @@ impl LogSink for FakeGateway {
         let key = (opened.id, opened.generation);
         assert!(held.numbers.insert(opened.file, key).is_none(), "number {} is used twice", opened.file);
         let have = held.streams.entry(key).or_default().len() as u64;
-        assert!(opened.position <= have, "reading begins beyond what is safe: {opened:?}, held {have}");
+        assert!(opened.position <= have, "reading starts beyond the {have} stored bytes: {opened:?}");
         held.open.insert(opened.file, opened.clone());
         held.events.push(Event::Opened(opened));
         self.0.changed.notify_all();
@@ -223,15 +224,15 @@ impl LogSink for FakeGateway {
             return false;
         }
         let mut held = self.0.held.lock().unwrap();
-        assert!(held.open.contains_key(&file), "bytes of a file that is not open");
+        assert!(held.open.contains_key(&file), "received bytes of a file that is not open");
         assert!(!bytes.is_empty() && bytes.len() <= 1 << 20, "{} bytes", bytes.len());
         let key = held.numbers[&file];
         let end = offset + bytes.len() as u64;
-        let stream = held.streams.get_mut(&key).expect("announced");
+        let stream = held.streams.get_mut(&key).expect("the file should be announced on this connection");
         let have = stream.len() as u64;
-        assert!(offset <= have, "a gap: {have} held, {offset} comes");
+        assert!(offset <= have, "gap in the stream: {have} bytes are stored, but the next offset is {offset}");
         let known = usize::try_from((have - offset).min(bytes.len() as u64)).unwrap();
-        assert!(stream[offset as usize..][..known] == bytes[..known], "other bytes under the same numbers");
+        assert!(stream[offset as usize..][..known] == bytes[..known], "resent bytes differ from the stored ones");
         stream.extend_from_slice(&bytes[known..]);
         held.trimmed += known as u64;
         if known < bytes.len() {
@@ -269,15 +270,15 @@ impl LogSink for FakeGateway {
     }
 }
 
-/// Decompresses on threads; the sandboxed processes take part in the end-to-end tests.
+/// Decompresses on threads. The end-to-end tests cover the sandboxed processes.
 struct Threads;
 
 impl Sandbox for Threads {
     fn gunzip(&self, file: &File, request: &Request) -> std::io::Result<File> {
-        let (file, request, (answer, mut out)) = (file.try_clone()?, request.clone(), std::io::pipe()?);
-        fcntl(&answer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        let (file, request, (reply, mut out)) = (file.try_clone()?, request.clone(), std::io::pipe()?);
+        fcntl(&reply, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         std::thread::spawn(move || serve(&file, &request, &mut out));
-        Ok(OwnedFd::from(answer).into())
+        Ok(OwnedFd::from(reply).into())
     }
 }
 
@@ -289,16 +290,16 @@ pub struct Reader {
 
 impl Reader {
     pub fn start(gateway: &FakeGateway, options: &Options) -> Reader {
-        let (logs, sink) = (LogTailer::open(options, Arc::new(Threads)).expect("roots"), gateway.clone());
+        let (logs, sink) = (LogTailer::open(options, Arc::new(Threads)).expect("open the roots"), gateway.clone());
         let thread = std::thread::spawn(move || logs.run(&sink));
         Reader { gateway: gateway.clone(), thread: Some(thread) }
     }
 
-    /// Ends it as a stop does; panics if it panicked.
+    /// Stops the reader as a shutdown does, and propagates its panic.
     pub fn stop(mut self) {
         self.gateway.stop();
         if let Some(thread) = self.thread.take() {
-            thread.join().expect("the reader's own assertions hold");
+            thread.join().expect("the reader thread should not panic");
         }
     }
 }
@@ -311,30 +312,30 @@ impl Drop for Reader {
 
 pub const POD: &str = "shop_cart_0d1c2b3a-0000-4000-8000-00000000abcd";
 
-/// A folder with a pods' root, plain files and a state folder.
+/// A temporary directory with a pod root, a directory of plain files and a state directory.
 pub struct Node {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Node {
     pub fn new() -> Node {
-        let node = Node { folder: tempfile::tempdir().expect("a folder") };
+        let node = Node { dir: tempfile::tempdir().expect("create a temporary directory") };
         for name in ["pods", "plain", "state"] {
-            std::fs::create_dir(node.path(name)).expect("a folder");
+            std::fs::create_dir(node.path(name)).expect("create the directory");
         }
-        std::fs::create_dir_all(node.container()).expect("a container");
+        std::fs::create_dir_all(node.container()).expect("create the directory");
         node
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     pub fn container(&self) -> PathBuf {
         self.path("pods").join(POD).join("web")
     }
 
-    /// As the probe names it.
+    /// Returns the path of a container's file as the probe reports it.
     pub fn shown(&self, file: &str) -> String {
         format!("{POD}/web/{file}")
     }
@@ -352,11 +353,11 @@ impl Node {
     }
 }
 
-/// Appends to a file as a writer does that opened it once.
+/// Appends text to a file, and creates the file if it is missing.
 pub fn append(path: &Path, text: &str) {
     use std::io::Write;
-    let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path).expect("a file");
-    file.write_all(text.as_bytes()).expect("written");
+    let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path).expect("open the file");
+    file.write_all(text.as_bytes()).expect("write the data");
 }
 
 pub fn root_name(root: &Root) -> &str {

@@ -1,4 +1,4 @@
-/* Valid as C and as C++. With an argument it spends its time in system calls. */
+/* This file is valid as C and as C++. With an argument, the program spends its time in system calls. */
 #include <unistd.h>
 
 #define FRAME static __attribute__((noipa)) void

@@ -1,4 +1,4 @@
-/* Passes for CPython 3.11. Its frames form a cycle: one has unmapped code, the other a name and a line table of enormous length. */
+/* Imitates CPython 3.11 with a cycle of two frames. One has unmapped code, the other a huge name and line table. */
 #include <pthread.h>
 
 long _PyRuntime[8], PyCode_Type;

@@ -1,4 +1,4 @@
-/* `spawn PERIOD_US WORK_US` starts a copy of itself once a period; each copy computes for WORK_US and ends. */
+/* `spawn PERIOD_US WORK_US` starts a copy of itself once per period. Each copy computes for WORK_US and exits. */
 #include <spawn.h>
 #include <stdlib.h>
 #include <sys/wait.h>

@@ -1,4 +1,4 @@
-//! Rotated files that are compressed by `gzip` before, while or after they are read.
+//! Tests rotated files that `gzip` compresses before, while or after they are read.
 
 use crate::common::{FakeGateway, Node, Reader, append};
 use std::fs;
@@ -13,13 +13,13 @@ fn records(numbers: Range<u32>) -> String {
 /// Renames a file by appending `suffix`, and compresses it.
 fn rotate(live: &Path, suffix: &str) -> PathBuf {
     let rotated = format!("{}.{suffix}", live.display());
-    fs::rename(live, &rotated).expect("renamed");
-    assert!(Command::new("gzip").arg(&rotated).status().expect("gzip").success());
+    fs::rename(live, &rotated).expect("rename the file");
+    assert!(Command::new("gzip").arg(&rotated).status().expect("run the command").success());
     (rotated + ".gz").into()
 }
 
 #[test]
-fn files_that_were_compressed_while_the_probe_was_away_are_read_on_in_order() {
+fn files_that_were_compressed_while_the_probe_was_stopped_are_resumed_in_order() {
     for keeps_positions in [true, false] {
         let (node, gateway) = (Node::new(), FakeGateway::new());
         let live = node.container().join("0.log");
@@ -35,7 +35,7 @@ fn files_that_were_compressed_while_the_probe_was_away_are_read_on_in_order() {
         append(&node.container().join("0.log.20260101-000020.tmp"), "an unfinished archive\n");
         append(&live, &records(20_050..20_060));
         if !keeps_positions {
-            fs::remove_file(node.path("state/positions")).expect("positions");
+            fs::remove_file(node.path("state/positions")).expect("remove the file");
         }
         let gateway = gateway.reconnect();
         let reader = Reader::start(&gateway, &node.options());
@@ -61,12 +61,12 @@ fn a_file_that_was_read_is_not_read_again_once_it_is_compressed() {
 }
 
 #[test]
-fn a_cut_archive_gives_its_readable_part_and_is_reported() {
+fn a_truncated_archive_gives_its_readable_part_and_is_reported() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let live = node.container().join("0.log");
     append(&live, &records(0..10_000));
-    let archive = fs::File::options().write(true).open(rotate(&live, "20260101-000000")).expect("the archive");
-    archive.set_len(archive.metadata().expect("its size").len() / 2).expect("cut");
+    let archive = fs::File::options().write(true).open(rotate(&live, "20260101-000000")).expect("open the file");
+    archive.set_len(archive.metadata().expect("read the file's metadata").len() / 2).expect("set the file's length");
     append(&live, &records(10_000..10_001));
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_text(&node.shown("0.log"), &records(10_000..10_001));

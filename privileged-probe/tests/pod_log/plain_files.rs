@@ -1,4 +1,4 @@
-//! Plain log files as jobs, logrotate, editors and deployments treat them.
+//! Tests plain log files that are changed by jobs, logrotate, editors and deployments.
 
 use crate::common::{FakeGateway, Node, Reader, append};
 use std::fs;
@@ -13,10 +13,10 @@ fn a_file_written_again_with_the_same_first_line_is_read_from_its_beginning() {
     append(&file, nights[0]);
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_all(nights[0]);
-    fs::write(&file, nights[1]).expect("longer");
+    fs::write(&file, nights[1]).expect("write the file");
     gateway.until_all(&nights[..2].concat());
     reader.stop();
-    fs::write(&file, nights[2]).expect("as long");
+    fs::write(&file, nights[2]).expect("write the file");
     let gateway = gateway.reconnect();
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_all(&nights.concat());
@@ -27,46 +27,46 @@ fn a_file_written_again_with_the_same_first_line_is_read_from_its_beginning() {
 fn the_hole_of_a_truncated_file_is_not_read() {
     for lines in [20, 200_000] {
         let (node, gateway) = (Node::new(), FakeGateway::new());
-        let mut file = fs::File::create(node.path("plain/app.log")).expect("a file");
+        let mut file = fs::File::create(node.path("plain/app.log")).expect("create the file");
         let old = "old order\n".repeat(lines);
-        file.write_all(old.as_bytes()).expect("written");
+        file.write_all(old.as_bytes()).expect("write the data");
         let reader = Reader::start(&gateway, &node.options());
         gateway.until_all(&old);
-        file.set_len(0).expect("truncated");
-        file.write_all(b"payment 4711 refused\n").expect("written at the old offset");
+        file.set_len(0).expect("set the file's length");
+        file.write_all(b"payment 4711 refused\n").expect("write the data");
         gateway.until_all(&(old + "payment 4711 refused\n"));
         reader.stop();
     }
 }
 
 #[test]
-fn a_pattern_follows_a_folder_that_is_replaced_and_a_link_that_is_switched() {
+fn a_pattern_follows_a_directory_that_is_replaced_and_a_link_that_is_switched() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let release = |name: &str, line: &str| {
-        fs::create_dir(node.path(name)).expect("a folder");
+        fs::create_dir(node.path(name)).expect("create the directory");
         append(&node.path(name).join("app.log"), line);
-        symlink(name, node.path("next")).expect("a link");
-        fs::rename(node.path("next"), node.path("current")).expect("switched");
+        symlink(name, node.path("next")).expect("create the symlink");
+        fs::rename(node.path("next"), node.path("current")).expect("rename the file");
     };
     release("1", "one\n");
     let reader = Reader::start(&gateway, &node.options_for("current/*.log"));
     gateway.until_all("one\n");
     release("2", "two\n");
     gateway.until_all("one\ntwo\n");
-    fs::remove_dir_all(node.path("2")).expect("removed");
+    fs::remove_dir_all(node.path("2")).expect("remove the directory");
     release("2", "three\n");
     gateway.until_all("one\ntwo\nthree\n");
     reader.stop();
 }
 
 #[test]
-fn a_link_is_followed_beneath_its_own_folder_only() {
+fn a_link_is_followed_beneath_its_own_directory_only() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     append(&node.path("plain/app.20260101"), "inside\n");
     append(&node.path("secret"), "outside\n");
-    symlink("app.20260101", node.path("plain/app.log")).expect("a link");
-    symlink("../secret", node.path("plain/relative.log")).expect("a link");
-    symlink(node.path("secret"), node.path("plain/absolute.log")).expect("a link");
+    symlink("app.20260101", node.path("plain/app.log")).expect("create the symlink");
+    symlink("../secret", node.path("plain/relative.log")).expect("create the symlink");
+    symlink(node.path("secret"), node.path("plain/absolute.log")).expect("create the symlink");
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_refused("link", 2);
     gateway.until_all("inside\n");
@@ -74,7 +74,7 @@ fn a_link_is_followed_beneath_its_own_folder_only() {
 }
 
 #[test]
-fn quiet_text_without_a_newline_is_sent_and_the_file_is_read_on() {
+fn quiet_text_without_a_newline_is_sent_and_the_file_is_read_further() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let file = node.path("plain/result.log");
     append(&file, "giving up");
@@ -89,21 +89,21 @@ fn quiet_text_without_a_newline_is_sent_and_the_file_is_read_on() {
 }
 
 #[test]
-fn of_a_copy_only_the_unread_lines_are_read() {
+fn only_the_unread_lines_of_a_copy_are_read() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let (live, options) = (node.path("plain/app.log"), node.options_for("plain/app.log*"));
     append(&live, "1\n2\n");
     let reader = Reader::start(&gateway, &options);
     gateway.until_all("1\n2\n");
-    // copytruncate, with a line that was written just before it.
+    // Simulate copytruncate, with a line that was written just before it.
     append(&node.path("plain/app.log.1"), "1\n2\n3\n");
-    fs::write(&live, "").expect("truncated");
+    fs::write(&live, "").expect("write the file");
     gateway.until_all("1\n2\n3\n");
     append(&live, "4\n");
     gateway.until_all("1\n2\n3\n4\n");
-    // As `sed -i` saves.
+    // Replace the file as `sed -i` does.
     append(&node.path("plain/sed0001"), "4\n5\n");
-    fs::rename(node.path("plain/sed0001"), &live).expect("replaced");
+    fs::rename(node.path("plain/sed0001"), &live).expect("rename the file");
     gateway.until_all("1\n2\n3\n4\n5\n");
     reader.stop();
 }
@@ -116,13 +116,13 @@ fn two_programs_that_write_the_same_lines_are_both_read() {
     gateway.until_all("started\n");
     append(&node.path("plain/checkout.log"), "started\n");
     gateway.until_all("started\nstarted\n");
-    // Nor is a file that is written after a truncation a copy of what was truncated.
-    fs::write(node.path("plain/cart.log"), "new\n").expect("truncated");
+    // A file that is written after a truncation is not a copy of the truncated content either.
+    fs::write(node.path("plain/cart.log"), "new\n").expect("write the file");
     gateway.until_all("started\nstarted\nnew\n");
-    let mut later = fs::File::create(node.path("later")).expect("a file");
-    later.write_all(b"started\n").expect("written");
-    later.set_modified(std::time::SystemTime::now()).expect("finer than the file system's clock");
-    fs::rename(node.path("later"), node.path("plain/stock.log")).expect("renamed");
+    let mut later = fs::File::create(node.path("later")).expect("create the file");
+    later.write_all(b"started\n").expect("write the data");
+    later.set_modified(std::time::SystemTime::now()).expect("set a precise modification time");
+    fs::rename(node.path("later"), node.path("plain/stock.log")).expect("rename the file");
     gateway.until_all("started\nstarted\nnew\nstarted\n");
     reader.stop();
 }

@@ -13,16 +13,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Samples of each program that are enough to measure one percent.
-const ENOUGH: u64 = 300;
-/// The longest wait; eight programs share the processors, and other processes may too.
-const AT_MOST: Duration = Duration::from_secs(150);
+/// The number of samples per program that is needed to measure to one percent.
+const MIN_SAMPLES: u64 = 300;
+/// The overall timeout. It is long because eight programs share the CPUs, possibly with other processes.
+const TIMEOUT: Duration = Duration::from_secs(150);
 /// The rate is measured over at least this long.
-const MEASURED: Duration = Duration::from_secs(20);
+const MIN_MEASUREMENT: Duration = Duration::from_secs(20);
 const WINDOW: Duration = Duration::from_secs(1);
 const HZ: u32 = 97;
 
-/// One program after its tables were loaded.
+/// The samples of one program after its tables were loaded.
 #[derive(Default)]
 pub(crate) struct Seen {
     samples: u64,
@@ -38,34 +38,34 @@ pub(crate) struct Observed {
     programs: BTreeMap<String, Seen>,
     started: Vec<&'static str>,
     status: Status,
-    /// Samples a second and CPU.
+    /// The measured samples per second on each CPU.
     rate: f64,
-    /// Of the profiler without tables: samples by end.
+    /// The samples of the profiler without tables, by end reason.
     plain: BTreeMap<&'static str, u64>,
     kernel_named: (u64, u64),
-    /// By program, the start of the window with its first complete stack.
+    /// The start of the window with each program's first complete stack.
     first_complete: BTreeMap<String, u64>,
 }
 
 type Missing = (String, String);
 
-/// Loads the profilers, drops capabilities, starts the programs, and samples until there is enough of each.
+/// Loads the profilers, drops capabilities, starts the programs, and samples until each program has enough samples.
 pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Observed, Missing> {
     if !wanted {
-        return Err(("not asked for".into(), "run without a filter".into()));
+        return Err(("excluded by the filter".into(), "run without a filter".into()));
     }
     let off = |off: probe::profiler::Unavailable| (off.reason, off.fix);
     let options = Options { hz: HZ, window: WINDOW, ..Options::default() };
     let profiler = Profiler::load(&options, sandbox.clone()).map_err(off)?;
     if let Some(f) = profiler.features().into_iter().find(|f| !f.on) {
-        return Err((f.reason, "kernel 5.13 or later".into()));
+        return Err((f.reason, "use kernel 5.13 or later".into()));
     }
     let plain = Profiler::load(&Options { tables: false, ..options }, sandbox.clone()).map_err(off)?;
     only_ptrace().map_err(|e| (e, "run as root".into()))?;
-    let (outbox, plain_outbox) = (Outbox::new().expect("outbox"), Outbox::new().expect("outbox"));
+    let (outbox, plain_outbox) = (Outbox::new().expect("create the outbox"), Outbox::new().expect("create the outbox"));
     let mut threads = spawn(profiler, &outbox);
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut waiting = programs::all(folder.path());
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut waiting = programs::all(dir.path());
     let mut running = Vec::new();
     let mut observed = Observed {
         programs: BTreeMap::new(),
@@ -77,13 +77,13 @@ pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Obse
         first_complete: BTreeMap::new(),
     };
     watch(&mut observed, &outbox, &mut waiting, &mut running);
-    // Only now: it would request every file a second time while the programs wait for their tables.
+    // Start the second profiler only now. Earlier, its parser requests would delay the tables of the first.
     threads.extend(spawn(plain, &plain_outbox));
     without_tables(&mut observed, &plain_outbox);
     drop(running);
     outbox.stop();
     plain_outbox.stop();
-    threads.into_iter().for_each(|t| t.join().expect("a thread that ended well"));
+    threads.into_iter().for_each(|t| t.join().expect("the profiler thread should not panic"));
     observed.status = outbox.snapshot();
     report(&observed);
     Ok(observed)
@@ -110,10 +110,10 @@ fn spawn(profiler: Profiler, outbox: &Outbox) -> Vec<std::thread::JoinHandle<()>
 
 fn without_tables(observed: &mut Observed, outbox: &Outbox) {
     let begun = Instant::now();
-    while begun.elapsed() < AT_MOST && observed.plain.values().sum::<u64>() < ENOUGH {
+    while begun.elapsed() < TIMEOUT && observed.plain.values().sum::<u64>() < MIN_SAMPLES {
         let _ = nix::poll::poll(&mut [], PollTimeout::from(20u16));
         for (_, bulk) in outbox.take_stacks() {
-            for stack in Table::decode(&bulk).expect("a table").stacks {
+            for stack in Table::decode(&bulk).expect("decode the stack table").stacks {
                 *observed.plain.entry(stack.end.name()).or_default() += u64::from(stack.count);
             }
         }
@@ -125,29 +125,29 @@ fn watch(observed: &mut Observed, outbox: &Outbox, waiting: &mut Vec<Waiting>, r
     let mut mark: Option<(Instant, u64)> = None;
     let total = |outbox: &Outbox| outbox.snapshot().cpus.iter().map(|c| c.samples).sum::<u64>();
     let mut last = total(outbox);
-    while begun.elapsed() < AT_MOST {
+    while begun.elapsed() < TIMEOUT {
         let _ = nix::poll::poll(&mut [], PollTimeout::from(20u16));
-        // The numbers change once a second; both ends of the measurement are taken at a change.
+        // The counters change once per second, so both ends of the measurement are taken at a change.
         let now = total(outbox);
         if now != last {
             last = now;
             let (since, then) = *mark.get_or_insert((Instant::now(), now));
             let seconds = since.elapsed().as_secs_f64();
-            if since.elapsed() >= MEASURED {
+            if since.elapsed() >= MIN_MEASUREMENT {
                 observed.rate = (now - then) as f64 / seconds / outbox.snapshot().cpus.len() as f64;
             }
         }
         for (stacks, bulk) in outbox.take_stacks() {
-            let table = Table::decode(&bulk).expect("a table the gateway can read");
+            let table = Table::decode(&bulk).expect("decode the stack table");
             add(observed, running, &stacks, &table);
         }
-        // One after the other: each has the parser to itself.
+        // Start the programs one at a time, so that they do not compete for parsers.
         let settled = |r: &Running| observed.first_complete.contains_key(r.comm);
         if running.last().is_none_or(settled) && !waiting.is_empty() {
             running.extend(waiting.remove(0).start());
             observed.started = running.iter().map(|r| r.comm).collect();
         }
-        let enough = |c: &str| c == "bhshort" || observed.programs.get(c).is_some_and(|s| s.samples >= ENOUGH);
+        let enough = |c: &str| c == "bhshort" || observed.programs.get(c).is_some_and(|s| s.samples >= MIN_SAMPLES);
         if waiting.is_empty() && observed.rate > 0.0 && observed.started.iter().all(|c| enough(c)) {
             return;
         }
@@ -158,7 +158,7 @@ fn add(observed: &mut Observed, running: &[Running], stacks: &Stacks, table: &Ta
     let text = |n: u32| table.strings[n as usize].clone();
     for stack in &table.stacks {
         let process = &stacks.processes[stack.process as usize];
-        // Other users run node and python too.
+        // Other node and python processes may be running on the machine.
         if !running.iter().any(|r| r.pid() == process.tgid && r.comm == process.comm) {
             continue;
         }
@@ -203,12 +203,12 @@ fn report(observed: &Observed) {
         let per = |a: u64| a as f64 / s.samples.max(1) as f64;
         println!("{comm:10} {:>8} {:>10.2} {:>8.1}  {:?}", s.samples, 100.0 * per(s.complete), per(s.frames), s.ends);
     }
-    println!("{:.1} samples a second and CPU; lost: {:?}", observed.rate, observed.status.lost);
+    println!("{:.1} samples per second per CPU; lost: {:?}", observed.rate, observed.status.lost);
 }
 
 pub(crate) fn tests(seen: &Observed) -> Vec<Test<'_>> {
     let mut out: Vec<Test<'_>> = vec![
-        ("kernel_samples_come_at_the_rate_asked_for", Box::new(|| rate(seen))),
+        ("kernel_samples_arrive_at_the_requested_rate", Box::new(|| rate(seen))),
         ("kernel_no_sample_is_lost", Box::new(|| lost(seen))),
         ("kernel_functions_have_names", Box::new(|| kernel_names(seen))),
         ("kernel_without_tables_no_stack_claims_to_be_complete", Box::new(|| plain(seen))),
@@ -236,7 +236,7 @@ pub(crate) fn tests(seen: &Observed) -> Vec<Test<'_>> {
 
 fn rate(seen: &Observed) {
     let off = (seen.rate - f64::from(HZ)).abs() / f64::from(HZ);
-    assert!(off < 0.05, "{:.2} samples a second and CPU; wanted {HZ}", seen.rate);
+    assert!(off < 0.05, "{:.2} samples per second per CPU; expected {HZ}", seen.rate);
 }
 
 fn lost(seen: &Observed) {
@@ -251,26 +251,26 @@ fn kernel_names(seen: &Observed) {
 }
 
 fn plain(seen: &Observed) {
-    assert!(seen.plain.get("no_table").is_some_and(|n| *n > ENOUGH / 2), "{:?}", seen.plain);
+    assert!(seen.plain.get("no_table").is_some_and(|n| *n > MIN_SAMPLES / 2), "{:?}", seen.plain);
     assert!(seen.plain.keys().all(|k| ["no_table", "kernel_only"].contains(k)), "{:?}", seen.plain);
 }
 
 fn complete(seen: &Observed, comm: &str) {
     let s = seen.programs.get(comm).unwrap_or_else(|| panic!("{comm} was never sampled after its tables were loaded"));
-    assert!(s.samples >= ENOUGH, "{comm}: {} samples", s.samples);
+    assert!(s.samples >= MIN_SAMPLES, "{comm}: {} samples", s.samples);
     assert!(s.complete * 100 >= s.samples * 99, "{comm}: {} of {} complete: {:?}", s.complete, s.samples, s.ends);
 }
 
 fn chain(seen: &Observed, comm: &str) {
     let s = seen.programs.get(comm).unwrap_or_else(|| panic!("{comm} was never sampled after its tables were loaded"));
-    let (stack, n) = s.stacks.iter().max_by_key(|(_, n)| **n).expect("a stack");
-    assert!(n * 100 >= s.samples * 80, "{comm}: the commonest stack is {n} of {}", s.samples);
+    let (stack, n) = s.stacks.iter().max_by_key(|(_, n)| **n).expect("the program should have a stack");
+    assert!(n * 100 >= s.samples * 80, "{comm}: the most common stack has only {n} of {} samples", s.samples);
     let want: Vec<String> = std::iter::once("leaf".to_owned())
         .chain((1..=20).rev().map(|i| format!("f{i}")))
         .chain(std::iter::once("main".to_owned()))
         .collect();
     assert_eq!(stack.get(..want.len()), Some(&want[..]), "{stack:?}");
-    assert_eq!(stack.len(), 25, "leaf, twenty, main, three start frames: {stack:?}");
+    assert_eq!(stack.len(), 25, "expected leaf, 20 callers, main and 3 startup frames: {stack:?}");
     assert_eq!(stack.last().map(String::as_str), Some("_start"));
     assert_eq!(s.unnamed, 0, "{comm}: {} of {} frames have no name", s.unnamed, s.user_frames);
 }

@@ -1,8 +1,8 @@
-//! Stacks on a real kernel, and parsers in real processes.
+//! Tests stack sampling on the real kernel, and parsers in real processes.
 //!
-//! A program of its own, like the probe: the sandboxes are forked before any thread exists, the profilers are loaded, every capability but SYS_PTRACE
-//! is given up, and only then do the programs start whose stacks must be complete: what is proven is what holds after the drop. Without BPF, PERFMON
-//! or root the kernel's part is skipped and reports it; the parsers' part never is.
+//! This test has its own `main`, so that it can start like the probe. It forks the sandboxes before any thread exists,
+//! loads the profilers, and drops every capability except SYS_PTRACE before it starts the sampled programs. Without
+//! BPF, PERFMON or root, the kernel tests print SKIP. The parser tests always run.
 
 mod kernel;
 mod parsers;
@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 pub(crate) type Test<'a> = (&'static str, Box<dyn FnOnce() + 'a>);
 
-/// Shown by `make test`; written past the capture of other harnesses for the same reason.
+/// Prints a SKIP line for `make test`, directly to stderr as the other tests do.
 pub(crate) fn skip(name: &str, missing: &str, fix: &str) {
     let _ = writeln!(std::io::stderr(), "SKIP {name}: {missing}: {fix}");
 }
@@ -29,8 +29,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let filter: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
-    let sandbox = std::sync::Arc::new(ParserSandbox::start().expect("a sandbox"));
-    let killed = ParserSandbox::start().expect("a second sandbox");
+    let sandbox = std::sync::Arc::new(ParserSandbox::start().expect("start the sandbox"));
+    let killed = ParserSandbox::start().expect("start the second sandbox");
     let seen = kernel::observe(&sandbox, filter.is_empty() || filter.iter().any(|f| "kernel".contains(f.as_str())));
     let mut tests = parsers::tests(&sandbox, killed);
     match &seen {

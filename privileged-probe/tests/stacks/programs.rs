@@ -1,14 +1,14 @@
-//! The programs whose stacks are looked at.
+//! The programs whose stacks are sampled.
 
 use crate::skip;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Argument that turns this test into one of the busy programs: this project's own code, built as everything else is.
+/// The argument that turns this test binary into a busy program, so that the project's own code is sampled too.
 pub(crate) const BUSY: &str = "--busy";
 
-/// Twenty nested calls, the last with a frame of half a megabyte; with an argument it ends after that many rounds, with a second it becomes that
-/// program.
+/// A program with twenty nested calls, the last with a frame of half a megabyte. It stops after the number of rounds in
+/// its first argument, and then executes its second argument.
 const DEEP: &str = r"
 #include <stdint.h>
 #include <stdlib.h>
@@ -27,7 +27,7 @@ int main(int argc, char **argv) {
 }
 ";
 
-/// Nothing but system calls.
+/// A program that spends its time in system calls.
 const CALLS: &str = r#"
 #include <fcntl.h>
 #include <unistd.h>
@@ -35,7 +35,7 @@ static __attribute__((noinline)) void one(int fd) { char c; if (pread(fd, &c, 1,
 int main(void) { int fd = open("/proc/self/exe", O_RDONLY); for (;;) one(fd); }
 "#;
 
-/// A program and the name its samples carry.
+/// A running program, with the process name that its samples carry.
 pub(crate) struct Running {
     pub(crate) comm: &'static str,
     child: Child,
@@ -49,21 +49,21 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The program may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// How all but one are built: nothing helps the walker.
-const HARD: [&str; 2] = ["-O2", "-fomit-frame-pointer"];
-/// Same source, other code at the same addresses.
-const OTHER: [&str; 2] = ["-O0", "-fno-omit-frame-pointer"];
+/// The default compiler flags, which leave no frame pointers for the unwinder.
+const NO_FRAME_POINTERS: [&str; 2] = ["-O2", "-fomit-frame-pointer"];
+/// Compiler flags that produce different code at the same addresses.
+const UNOPTIMISED: [&str; 2] = ["-O0", "-fno-omit-frame-pointer"];
 
-fn build(folder: &Path, name: &str, source: &str, how: [&str; 2]) -> Option<PathBuf> {
-    let (input, output) = (folder.join(format!("{name}.c")), folder.join(name));
-    std::fs::write(&input, source).expect("written");
-    let run = Command::new("gcc").args(how).arg("-o").arg(&output).arg(&input).status();
+fn build(dir: &Path, name: &str, source: &str, flags: [&str; 2]) -> Option<PathBuf> {
+    let (input, output) = (dir.join(format!("{name}.c")), dir.join(name));
+    std::fs::write(&input, source).expect("write the file");
+    let run = Command::new("gcc").args(flags).arg("-o").arg(&output).arg(&input).status();
     run.is_ok_and(|s| s.success()).then_some(output)
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Starts it; `None`, and reports it, where this machine does not have it.
+    /// Starts the program. If it is not installed, prints SKIP and returns `None`.
     pub(crate) fn start(mut self) -> Option<Running> {
         let quiet = self.command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         match quiet.spawn() {
@@ -87,8 +87,8 @@ impl Waiting {
     }
 }
 
-/// All programs, the one with the most rows first.
-pub(crate) fn all(folder: &Path) -> Vec<Waiting> {
+/// Returns all programs, beginning with the one that has the most unwind rows.
+pub(crate) fn all(dir: &Path) -> Vec<Waiting> {
     let mut out = Vec::new();
     let mut add = |comm: &'static str, program: &Path, args: &[&str]| {
         let mut command = Command::new(program);
@@ -96,25 +96,26 @@ pub(crate) fn all(folder: &Path) -> Vec<Waiting> {
         out.push(Waiting { comm, command });
     };
     add("node", Path::new("node"), &["-e", "function f(n){return n<2?n:f(n-1)+f(n-2)} for(;;) f(24)"]);
-    let own = folder.join("bhown");
-    std::fs::copy("/proc/self/exe", &own).expect("a copy of this program");
+    let own = dir.join("bhown");
+    std::fs::copy("/proc/self/exe", &own).expect("copy the test binary");
     add("bhown", &own, &[BUSY]);
     let python = "def f(n):\n    return n if n < 2 else f(n - 1) + f(n - 2)\nwhile True:\n    f(22)\n";
     add("python3", Path::new("/usr/bin/python3"), &["-c", python]);
     // The name of a process is the last element of the path it was started by.
-    let ciphers = folder.join("bhsha");
-    std::os::unix::fs::symlink("/usr/bin/python3", &ciphers).expect("a link");
+    let ciphers = dir.join("bhsha");
+    std::os::unix::fs::symlink("/usr/bin/python3", &ciphers).expect("create the symlink");
     let hash = "import hashlib\nd = b'x' * (1 << 20)\nwhile True:\n    hashlib.sha512(d).digest()\n";
     add("bhsha", &ciphers, &["-c", hash]);
-    let built = ["bhdeep", "bhshort", "bhexec"].map(|name| build(folder, name, DEEP, HARD));
-    match (built, build(folder, "bhcalls", CALLS, HARD), build(folder, "bhbefore", DEEP, OTHER)) {
+    let built = ["bhdeep", "bhshort", "bhexec"].map(|name| build(dir, name, DEEP, NO_FRAME_POINTERS));
+    match (built, build(dir, "bhcalls", CALLS, NO_FRAME_POINTERS), build(dir, "bhbefore", DEEP, UNOPTIMISED)) {
         ([Some(deep), Some(short), Some(exec)], Some(calls), Some(before)) => {
             add("bhdeep", &deep, &[]);
             add("bhcalls", &calls, &[]);
-            // Sampled as another program first, under the same number and, without randomisation, at the same addresses.
+            // This process is first sampled as another program, with the same PID and, without ASLR, the same
+            // addresses.
             let (before, exec) = (before.to_string_lossy(), exec.to_string_lossy());
             add("bhexec", Path::new("setarch"), &["x86_64", "-R", &before, "5000", &exec]);
-            // Exits in the middle of a window.
+            // This program exits in the middle of a window.
             add("bhshort", &short, &["20000"]);
         }
         _ => skip("stacks of C programs", "gcc", "apt-get install gcc"),
@@ -122,7 +123,7 @@ pub(crate) fn all(folder: &Path) -> Vec<Waiting> {
     out
 }
 
-/// Work of the kind the probe itself does, for ever.
+/// Encodes and decodes stack tables forever, as a workload typical of the probe.
 pub(crate) fn busy() -> ! {
     let mut table = ipc::stacks::Table::default();
     for n in 0..64u64 {

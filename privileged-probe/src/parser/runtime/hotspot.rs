@@ -1,4 +1,5 @@
-//! HotSpot, for `struct jvm`. Its file has the names in the tables that describe its fields and types; the values are filled in when it starts.
+//! Describes HotSpot for `struct jvm`. The file contains the names in the JVM's tables of fields and types, but the
+//! values are filled in only at startup.
 
 use super::{Image, Runtime, c_string, narrow};
 use ebpf_abi::Language;
@@ -6,7 +7,8 @@ use object::Object;
 use object::ReadRef;
 use std::collections::HashMap;
 
-/// `Type.field` is an offset, or for the first [`STATICS`] an address; `Type` is a size. `?`: some versions lack it. `|`: it was renamed.
+/// `Type.field` is an offset (an address for the first [`STATICS`]), and `Type` is a size. `?` marks a field that some
+/// versions lack, and `|` separates the names of a renamed field.
 const FIELDS: [&str; 40] = [
     "?CodeCache._heaps",
     "?CodeCache._heap",
@@ -53,7 +55,7 @@ const STATICS: usize = 3;
 const ENTRIES_MAX: usize = 8192;
 const FIELD_ENTRY_BYTES: usize = 48;
 const TYPE_ENTRY_BYTES: usize = 40;
-/// Within an entry: the offset or size, and the address of a static field.
+/// The positions within a table entry of the offset or size, and of a static field's address.
 const VALUE: u64 = 32;
 const ADDRESS: u64 = 40;
 

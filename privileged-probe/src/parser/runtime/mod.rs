@@ -18,14 +18,14 @@ use std::ops::Range;
 const PREFIXES: [&str; 8] =
     ["_PyRuntime", "_PyEval_EvalFrameDefault", "Py", "gHotSpotVM", "v8dbg_", "execut", "zend_execute", "ruby_version"];
 
-/// A file as its process sees it before relocation.
+/// The memory image of a file before relocation.
 struct Image<'a, 'd, R: ReadRef<'d>> {
     elf: &'a Elf<'d, R>,
-    /// The defined ones that begin with one of [`PREFIXES`].
+    /// The defined symbols that begin with one of [`PREFIXES`].
     symbols: BTreeMap<&'d str, Range<u64>>,
 }
 
-/// Errors: the file has a runtime of a version or build that cannot be walked.
+/// Returns the language runtime in a file, if any. Fails if its version or build is not supported.
 pub(super) fn recognise<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<Runtime>, String> {
     let image = Image::of(elf);
     let (runtime, supported) = if image.has("_PyRuntime") && image.has("_PyEval_EvalFrameDefault") {
@@ -41,7 +41,7 @@ pub(super) fn recognise<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<R
     } else {
         return Ok(None);
     };
-    runtime.map(Some).ok_or_else(|| format!("the probe supports {supported}"))
+    runtime.map(Some).ok_or_else(|| format!("the probe supports only {supported}"))
 }
 
 impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
@@ -74,7 +74,7 @@ impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
         self.symbols.get(symbol).map(|range| range.start)
     }
 
-    /// Up to `length` bytes; none in `.bss`.
+    /// Returns up to `length` bytes at `address`, or an empty slice for `.bss`.
     fn bytes(&self, address: u64, length: u64) -> &'d [u8] {
         let mut loaded = self.elf.elf_program_headers().iter().filter(|header| header.p_type(LittleEndian) == PT_LOAD);
         let found = loaded.find_map(|header| {
@@ -94,7 +94,7 @@ fn c_string(bytes: &[u8]) -> Option<&str> {
     std::ffi::CStr::from_bytes_until_nul(bytes).ok()?.to_str().ok()
 }
 
-/// `None`: one of the values does not fit.
+/// Converts the values to a smaller integer type, or returns `None` if one does not fit.
 fn narrow<T: TryFrom<u64>>(values: &[u64]) -> Option<Vec<T>> {
     values.iter().map(|value| T::try_from(*value).ok()).collect()
 }

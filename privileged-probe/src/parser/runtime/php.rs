@@ -1,10 +1,10 @@
-//! PHP, for `struct php`.
+//! Describes PHP for `struct php`.
 
 use super::{Image, Runtime, narrow};
 use ebpf_abi::Language;
 use object::ReadRef;
 
-/// No symbol has the version.
+/// No symbol contains the version, so it is read from the text that follows this string.
 const BEFORE_VERSION: &[u8] = b"X-Powered-By: PHP/";
 
 pub(super) fn describe<'d, R: ReadRef<'d>>(image: &Image<'_, 'd, R>) -> Option<Runtime> {

@@ -1,11 +1,11 @@
-//! CPython, for `struct python`.
+//! Describes CPython for `struct python`.
 
 use super::{Image, Runtime, narrow};
 use ebpf_abi::Language;
 use object::ReadRef;
 
-/// One column for each of 3.8 to 3.14. Up to 3.12 these are the offsets. From 3.13 on `_PyRuntime` begins with a list of offsets, and these are
-/// the positions in it.
+/// The columns are versions 3.8 to 3.14. Up to 3.12 the values are offsets. Since 3.13 `_PyRuntime` begins with a list
+/// of offsets, and the values are positions in that list.
 #[rustfmt::skip]
 const FIELDS: [[u64; 7]; 16] = [
     [ 32,  32,  32,  40,  40,  40,  40], // runtime_interpreters
@@ -28,7 +28,7 @@ const FIELDS: [[u64; 7]; 16] = [
 const POSITION_OF_FREE_THREADED: u64 = 16;
 
 pub(super) fn describe<'d, R: ReadRef<'d>>(image: &Image<'_, 'd, R>) -> Option<Runtime> {
-    // Before 3.11 the version shows in the functions that it introduced.
+    // `Py_Version` exists since 3.11. Older versions are identified by the functions that they introduced.
     let introduced = [(10, "PyGC_Enable"), (9, "PyFrame_GetBack"), (8, "PyConfig_Read")];
     let minor = match image.address("Py_Version") {
         Some(version) => image.number(version, 4) >> 16 & 0xff,

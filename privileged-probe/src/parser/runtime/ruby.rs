@@ -1,4 +1,4 @@
-//! CRuby, for `struct ruby`.
+//! Describes CRuby for `struct ruby`.
 
 use super::{Image, Runtime};
 use ebpf_abi::Language;

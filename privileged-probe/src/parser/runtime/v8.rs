@@ -1,4 +1,4 @@
-//! V8, for `struct v8`. Its file publishes offsets and type tags as symbols `v8dbg_*`.
+//! Describes V8 for `struct v8`. V8 exports its offsets and type tags as `v8dbg_*` symbols.
 
 use super::{Image, Runtime, narrow};
 use ebpf_abi::Language;

@@ -1,6 +1,7 @@
-//! Applies scans and change notifications: opens new and changed files, follows renames, reports what is not read.
+//! Applies scans and change notifications. It opens new and changed files, follows renames and reports refused files.
 //!
-//! When all descriptors are in use, the files that have been idle for longest are closed. A write to one opens it again.
+//! When all descriptors are in use, the files that have been idle longest are closed. A write to such a file reopens
+//! it.
 
 use super::{Inode, Name, OpenFiles};
 use crate::pod_log::compressed::Compressed;
@@ -11,14 +12,14 @@ use crate::pod_log::tailed::TailedFile;
 use crate::pod_log::{LogSink, Now};
 use std::collections::HashSet;
 
-/// One in so many open files is closed when a descriptor is needed, so that choosing them is rare.
+/// When a descriptor is needed, 1/N of the open files are closed at once, so that the costly selection runs rarely.
 const EVICT_ONE_IN: usize = 16;
 
 impl OpenFiles {
     pub(in crate::pod_log) fn apply_scan(&mut self, mut scanned: ScanResult, sink: &dyn LogSink, now: Now) {
         self.scans += 1;
         self.is_scan_stale = false;
-        // A container's files in their order; a file under its own name before a link to it.
+        // Sort a container's files in reading order, and a file before the symlinks to it.
         scanned.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
         let mut seen: HashSet<Inode> = HashSet::with_capacity(scanned.files.len());
         self.by_name.clear();
@@ -72,7 +73,7 @@ impl OpenFiles {
         }
     }
 
-    /// A file was written to.
+    /// Handles a notification that a file was written to.
     pub(in crate::pod_log) fn written(&mut self, name: &Name, sink: &dyn LogSink, now: Now) {
         let Some(&inode) = self.by_name.get(name) else { return };
         if self.open.contains_key(&inode) {
@@ -82,19 +83,19 @@ impl OpenFiles {
             && let Ok(Some(found)) = self.places[name.0].find(name.0, &name.1)
             && (found.device, found.inode) == inode
         {
-            // No file has this size: it is queued once, and again by the next scan if it still waits then.
+            // This impossible size makes the file queue only once. The next scan queues it again if it is still closed.
             closed.len = u64::MAX;
             self.queued.push_back(found);
         }
     }
 
-    /// Whether a container's file waits for a scan that finds or confirms it.
+    /// Returns whether a container's file is waiting for a scan to find or confirm it.
     pub(in crate::pod_log) fn wants_scan(&self) -> bool {
         let mut files = self.unresolved.keys().filter_map(|inode| self.open.get(inode));
         self.is_scan_stale || files.any(|file| file.scan >= self.scans && self.is_pods(file))
     }
 
-    /// Opens queued files while there are descriptors. True: there was one.
+    /// Opens queued files while descriptors are available. Returns whether the queue became shorter.
     pub(super) fn open_queued(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let before = self.queued.len();
         while !self.queued.is_empty()
@@ -133,7 +134,7 @@ impl OpenFiles {
             .and_then(|key| self.positions.get(&key))
             .is_some_and(|known| !known.ended && known.highest_read <= file.len)
         {
-            // It was only closed for its descriptor, and needs no second scan.
+            // The file was closed only to free its descriptor, so it needs no second scan.
             file.scan = 0;
         }
         if is_gzip(&file.path) {
@@ -146,7 +147,8 @@ impl OpenFiles {
         self.sort_group(&group, now);
     }
 
-    /// A file was renamed or compressed since the scan. Its container's later files wait for the next scan, which finds it again.
+    /// Postpones a container's later files until the next scan, because `missed` was renamed or compressed since the
+    /// last one.
     fn postpone_later_files(&mut self, missed: &FoundFile) {
         if self.places[missed.place].is_pods() {
             let log = (missed.place, container_log(&missed.path));
@@ -155,7 +157,7 @@ impl OpenFiles {
         }
     }
 
-    /// Closes some of the files that have nothing to read. False: there is none.
+    /// Closes some of the files that have nothing to read. Returns `false` if there are none.
     fn evict(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let idle = self.open.iter().filter(|(inode, file)| self.is_read(**inode, file) && !self.ending.contains(inode));
         let mut idle: Vec<(i128, Inode)> = idle.map(|(inode, file)| (file.modified, *inode)).collect();
@@ -173,7 +175,7 @@ impl OpenFiles {
         if self.refusals.insert((name.clone(), why.name())) {
             *self.refused.entry(why.name()).or_default() += 1;
             let (path, remedy) = (place.absolute(&name.1), place.remedy(&name.1, why));
-            tracing::warn!(?path, reason = why.name(), remedy, "a log file is not read");
+            tracing::warn!(?path, reason = why.name(), remedy, "skipping a log file");
         }
     }
 }

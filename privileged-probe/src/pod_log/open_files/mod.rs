@@ -1,10 +1,10 @@
 //! The set of open log files, from discovery to acknowledgement.
 //!
-//! [`discover`] opens what a scan found, [`resume`] decides where each file is read from, [`send`] hands chunks over in turn. This module
-//! follows changes of open files and closes them.
+//! [`discover`] opens the files that a scan found, [`resume`] decides where to start reading each, and [`send`] queues
+//! their chunks round-robin. This module tracks changes to open files and closes them.
 //!
-//! Invariants: a container's file is announced only when all its earlier files are closed; a position belongs to at most one open file;
-//! at most [`FILES_MAX`] files are open. Work for a chunk does not depend on the number of files.
+//! A container's file is announced only after all its earlier files are closed. A position belongs to at most one open
+//! file, and at most [`FILES_MAX`] files are open. The work per chunk does not depend on the number of files.
 
 mod discover;
 mod resume;
@@ -24,23 +24,24 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 pub(super) const FILES_MAX: usize = 4096;
-/// A file is final when it has not changed for so long since another one continues it, since it was deleted, or since it was moved out of
-/// its pattern: its writer may not know yet.
+/// How long a file must be unchanged after it was rotated, deleted or moved out of its pattern before it is final. Its
+/// writer may still have it open.
 const ROTATED_QUIET_MS: u64 = 1_000;
 const DELETED_QUIET_MS: u64 = 2_000;
 const MOVED_QUIET_MS: u64 = 10_000;
-/// Text without a newline is a line when its file has not changed for so long. A container runtime leaves such text only when it dies.
+/// How long a plain file or a container log must be unchanged before text without a newline counts as a line. A
+/// container runtime leaves such text only when it crashes.
 const LINE_QUIET_MS: u64 = 3_000;
 const RECORD_QUIET_MS: u64 = 10_000;
 
 /// Device and inode.
 type Inode = (u64, u64);
-/// Index of a root, and a path beneath it.
+/// The index of a root, and a path relative to that root.
 pub(super) type Name = (usize, Vec<u8>);
 /// Counts by reason.
 pub(super) type Counts = BTreeMap<&'static str, u64>;
 
-/// A file with nothing to read that is not open. It is opened again when it changes.
+/// A closed file with nothing left to read. It is reopened when it changes.
 struct ClosedFile {
     len: u64,
     modified: i128,
@@ -56,27 +57,27 @@ pub(super) struct OpenFiles {
     closed: HashMap<Inode, ClosedFile>,
     /// Files that wait for a descriptor.
     queued: VecDeque<FoundFile>,
-    /// As of the last scan.
+    /// The inode of each path in the last scan.
     by_name: HashMap<Name, Inode>,
-    /// The file that had a position last; see [`OpenFiles::holder`].
+    /// The file that last used each position. See [`OpenFiles::holder`].
     by_key: HashMap<Id, Inode>,
     /// Open files of each group in reading order.
     groups: HashMap<Vec<u8>, Vec<Inode>>,
-    /// Open files with content and without a stream, and when to try each again. Monotonic milliseconds.
+    /// Open files that have content but no stream yet, with the time of their next retry in monotonic milliseconds.
     unresolved: HashMap<Inode, u64>,
     /// Open files that are closed once they are final and read.
     ending: HashSet<Inode>,
-    /// Files that wait for a decompressing process.
+    /// Files that wait for a decompression process.
     stalled: HashSet<Inode>,
     turns: Turns,
     unacked: HashMap<u32, Unacked>,
     unacked_bytes: u64,
     next_number: u32,
     scans: u64,
-    /// A file of the last scan was rotated before it could be opened.
+    /// Whether a file of the last scan was rotated before it could be opened.
     is_scan_stale: bool,
     opened: u64,
-    /// Refusals of the last scan: each is reported once.
+    /// The refusals of the last scan, kept so that each is logged only once.
     refusals: HashSet<(Name, &'static str)>,
     pub(super) refused: Counts,
     pub(super) dropped: Counts,
@@ -126,30 +127,31 @@ impl OpenFiles {
         self.unacked_bytes > 0
     }
 
-    /// Whether some file waits for time to pass.
+    /// Returns whether any file is waiting for a timeout.
     pub(super) fn is_waiting(&self) -> bool {
         !(self.unresolved.is_empty() && self.ending.is_empty() && self.queued.is_empty())
     }
 
-    /// Pipes whose output lets a file continue.
+    /// Returns the pipes of the decompression processes that stalled files are waiting for.
     pub(super) fn pipes(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.stalled.iter().filter_map(|inode| self.open.get(inode)?.compressed.as_ref()?.pipe())
     }
 
-    /// Opens, reads and closes what can be now. True: there is more to do immediately.
+    /// Opens, reads and closes all files that are ready. Returns whether there is more work to do immediately.
     pub(super) fn advance(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         std::mem::take(&mut self.stalled).into_iter().for_each(|inode| self.wake(inode));
         let has_opened = self.open_queued(sink, now);
         let has_resolved = self.resolve_all(sink, now);
         let has_more = self.send(sink, now);
-        // An outbox that is stopping may have refused a file's last bytes: its end would then cut the line that they continue.
+        // A stopping outbox may have refused a file's last bytes. Closing the file would then split the line that they
+        // belong to.
         if sink.stopping() {
             return false;
         }
         self.close_finished(sink, now) || has_opened || has_resolved || has_more
     }
 
-    /// Looks for changes of all open files.
+    /// Checks all open files for changes.
     pub(super) fn poll_all(&mut self, sink: &dyn LogSink, now: Now) {
         let inodes: Vec<Inode> = self.open.keys().copied().collect();
         inodes.into_iter().for_each(|inode| self.poll(inode, sink, now));
@@ -173,9 +175,10 @@ impl OpenFiles {
         self.wake(inode);
     }
 
-    /// The file has new content, which is read from its beginning. The old position is kept for a copy of the old content.
+    /// Restarts a rewritten file from its beginning. The old position is kept in case a copy of the old content
+    /// appears.
     fn rewritten(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
-        // A read may notice it before a poll does. An error shows again when the file is resolved.
+        // A read may detect the rewrite before a poll does. An error here recurs when the file is resolved.
         let _ = self.open.get_mut(&inode).map(|file| file.poll(now.mono));
         let Some(stream) = self.open.get_mut(&inode).and_then(TailedFile::take_stream) else { return };
         self.close_stream(&stream, "truncated", false, sink);
@@ -186,15 +189,15 @@ impl OpenFiles {
     fn unreadable(&mut self, inode: Inode, error: &io::Error, sink: &dyn LogSink, now: Now) {
         let Some(file) = self.open.get(&inode) else { return };
         let path = self.places[file.place].absolute(&file.path);
-        tracing::warn!(?path, %error, "a log file cannot be read; it is tried again when it changes or the probe starts");
+        tracing::warn!(?path, %error, "cannot read a log file; retrying when it changes or the probe restarts");
         *self.refused.entry("unreadable").or_default() += 1;
         self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }
 
-    /// The file has no name within its pattern any more.
+    /// Records that a file no longer has a name that matches its pattern.
     fn mark_gone(&mut self, inode: Inode, now: Now) {
         let Some(file) = self.open.get(&inode).filter(|file| file.gone_since.is_none()) else { return };
-        // It may never have been seen under its rotated name; it keeps its place behind the files before it.
+        // The file may never have been seen under its rotated name, so keep it ordered after the earlier files.
         let rank = self.earlier(inode, file).chain([file]).map(|file| &file.rank).max().cloned().unwrap_or_default();
         let Some(file) = self.open.get_mut(&inode) else { return };
         (file.gone_since, file.rank) = (Some(now.mono), rank);
@@ -205,23 +208,25 @@ impl OpenFiles {
         self.places[file.place].is_pods()
     }
 
-    /// The open files of its group that are read before a file.
+    /// Returns the open files of the same group that are read before `file`.
     fn earlier<'a>(&'a self, inode: Inode, file: &TailedFile) -> impl Iterator<Item = &'a TailedFile> + use<'a> {
         let group = self.groups.get(&file.group).into_iter().flatten();
         group.take_while(move |other| **other != inode).filter_map(|other| self.open.get(other))
     }
 
-    /// Whether an earlier file of its group comes first.
+    /// Returns whether a file has to wait for an earlier file of its group.
     fn is_blocked(&self, inode: Inode, file: &TailedFile) -> bool {
         match self.is_pods(file) {
-            // A scan that meets a rotation may see the newest file and miss the one before, so a second scan must confirm it.
+            // A scan during a rotation may see the newest file but miss the previous one, so a second scan must confirm
+            // it.
             true => file.scan >= self.scans || self.earlier(inode, file).next().is_some(),
             // A plain file may be written to long after it was moved away.
             false => self.earlier(inode, file).any(TailedFile::is_ready),
         }
     }
 
-    /// Orders a container's files: rotated ones by name, which ends in a time, then the live one. Plain files stay in order of discovery.
+    /// Orders a container's rotated files by name, which ends in a timestamp, and puts the live file last. Plain files
+    /// stay in order of discovery.
     fn sort_group(&mut self, group: &[u8], now: Now) {
         let Some(mut inodes) = self.groups.remove(group) else { return };
         inodes.retain(|inode| self.open.contains_key(inode));
@@ -253,18 +258,18 @@ impl OpenFiles {
         }
     }
 
-    /// Whether text at the end of a file is a line although it has no newline.
+    /// Returns whether text at the end of a file counts as a line although it has no newline.
     fn can_flush(&self, file: &TailedFile, now: Now) -> bool {
         let quiet_ms = if self.is_pods(file) { RECORD_QUIET_MS } else { LINE_QUIET_MS };
         now.mono.saturating_sub(file.changed_at) >= quiet_ms || self.is_final(file, now)
     }
 
-    /// Whether all that is in a file now has been handed over.
+    /// Returns whether the file's current content has been passed to the outbox completely.
     fn is_read(&self, inode: Inode, file: &TailedFile) -> bool {
         !self.unresolved.contains_key(&inode) && (file.stream.is_none() || file.unread() == 0)
     }
 
-    /// Closes the files that are final and read. True: there was one.
+    /// Closes the files that are final and fully read. Returns whether there were any.
     fn close_finished(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let can_end = |file: &TailedFile| file.next_since.or(file.gone_since).is_some() || file.compressed.is_some();
         self.ending.retain(|inode| self.open.get(inode).is_some_and(can_end));
@@ -289,7 +294,7 @@ impl OpenFiles {
         self.open.len() < before
     }
 
-    /// `is_ended`: it was read to its end and will not grow.
+    /// Closes a file and its stream. `is_ended` means that it was read to its end and will not grow.
     fn close_file(&mut self, inode: Inode, reason: &'static str, is_ended: bool, sink: &dyn LogSink, now: Now) {
         let stream = self.open.get_mut(&inode).and_then(|file| file.stream.take());
         if let Some(stream) = &stream {
@@ -298,7 +303,7 @@ impl OpenFiles {
         self.release(inode, stream.map(|stream| stream.key), now);
     }
 
-    /// Gives up the descriptor of a file that has no stream. `key`: of its position.
+    /// Closes the descriptor of a file that has no stream. `key` is the key of its position.
     fn release(&mut self, inode: Inode, key: Option<Id>, now: Now) {
         let Some(file) = self.open.remove(&inode) else { return };
         self.unresolved.remove(&inode);
@@ -309,7 +314,7 @@ impl OpenFiles {
         self.sort_group(&file.group, now);
     }
 
-    /// The file, open or closed, that holds the content of a position.
+    /// Returns the open or closed file that holds the content of a position.
     fn holder(&self, key: &Id) -> Option<Inode> {
         let inode = self.by_key.get(key)?;
         let open = self.open.get(inode).and_then(|file| file.stream.as_ref()).map(|stream| stream.key);
@@ -317,7 +322,7 @@ impl OpenFiles {
     }
 }
 
-/// Whether a file has the name under which it is written.
+/// Returns whether a file still has the name under which it is written.
 fn is_live(file: &TailedFile) -> bool {
     file.gone_since.is_none() && file.compressed.is_none() && container_log(&file.path) == file.path
 }

@@ -1,8 +1,10 @@
-//! Decides where a file is read from: at its own position, at that of the file it is a copy of, or from its beginning.
+//! Decides where to start reading a file: at its own position, at the position of its original if it is a copy, or at
+//! its beginning.
 //!
-//! A position applies if the first line and the tail before it are the same ([`crate::pod_log::identity`]). Two programs may write equal
-//! bytes, so the position of another file also needs a sign of rotation: the file is compressed, is named after the other, has replaced
-//! it, or the other was just truncated. In doubt a file is read again: lines may come twice rather than never.
+//! A position applies if the first line and the tail before the position are unchanged ([`crate::pod_log::identity`]).
+//! Two programs may write identical bytes, so using another file's position also requires evidence of rotation: the
+//! file is compressed, is named after the other or has replaced it, or the other was just truncated. If in doubt, the
+//! file is read again, because duplicate lines are better than lost ones.
 
 use super::{Inode, OpenFiles};
 use crate::gzip::{OFFSETS_MAX, Survey};
@@ -13,45 +15,46 @@ use crate::pod_log::tailed::TailedFile;
 use crate::pod_log::{LogSink, Now};
 use std::io::{self, ErrorKind};
 
-/// Pause before a file that has to wait is checked again.
+/// The delay before a waiting file is checked again.
 const RETRY_MS: u64 = 200;
-/// A file that may be a copy has this long to be completed, and its original to be truncated.
+/// How long to wait for a possible copy to be completed and for its original to be truncated.
 const SETTLE_MS: u64 = 1_000;
 /// How long a growing file may count as a copy in progress, if it is not named after its original.
 const COPYING_MS: u64 = 10_000;
-/// A damaged compressed file that was written to so lately may be unfinished.
+/// A damaged compressed file that was modified within this time may still be being written.
 const COMPRESSING_MS: u64 = 5_000;
-/// How long after a truncation its copy is expected under any name, and under a name of rotation.
+/// How long after a truncation a copy is expected under any name, and under a rotated name.
 const TRUNCATED_ANY_NAME_S: u64 = 10;
 const TRUNCATED_S: u64 = 600;
-/// Positions with the same first line that are looked at, and compared; each needs two offsets of a survey, as do a file's own three.
+/// The maximum numbers of positions with the same first line that are considered and compared. Each compared position
+/// needs two survey offsets, as does each of the file's own three keys.
 const ALIKE_MAX: usize = 1_024;
 const CANDIDATES_MAX: usize = OFFSETS_MAX / 2 - 3;
 
-/// The keys under which a file's position may be kept.
+/// The keys under which a file's position may be stored.
 struct Keys {
-    /// Of its set or container, and its first line.
+    /// The hash of the file's set name or container path, and its first line.
     content: Id,
-    /// Of its location and its first line.
+    /// The hash of the file's location and its first line.
     own: Id,
-    /// Of its location alone, for a file whose first line was incomplete when it was read.
+    /// The hash of the location alone, used if the first line was incomplete when the file was read.
     early: Id,
-    /// No other content has this first line: `content` is its key.
+    /// Whether no other file can have this first line, in which case `content` is the key.
     is_unique: bool,
 }
 
 enum Verdict {
-    /// Nothing of it has been read.
+    /// No part of the file has been read.
     New,
-    /// It has the content of this position.
+    /// The file continues the content of this position.
     Continues(Id),
-    /// All of it has been read from another file.
+    /// The whole content was already read from another file.
     Duplicate,
     Wait,
 }
 
 impl OpenFiles {
-    /// True: some file was announced or closed.
+    /// Resolves all files that are due. Returns whether any was announced or closed.
     pub(super) fn resolve_all(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let due = self.unresolved.iter().filter(|(_, at)| **at <= now.mono);
         let due = due.filter_map(|(inode, _)| Some((*inode, self.open.get(inode)?)));
@@ -102,7 +105,7 @@ impl OpenFiles {
         Ok(())
     }
 
-    /// None: there is not enough of it yet.
+    /// Returns the head of a file, or `None` if the file cannot be identified yet.
     fn read_head(&mut self, inode: Inode, now: Now) -> io::Result<Option<Head>> {
         let Some(file) = self.open.get_mut(&inode) else { return Ok(None) };
         file.poll(now.mono)?;
@@ -111,7 +114,7 @@ impl OpenFiles {
             self.release(inode, None, now);
             return Ok(None);
         }
-        // The kubelet renames a compressed file into its place; logrotate writes it there.
+        // The kubelet renames a finished archive into place, but logrotate writes it in place.
         if is_compressed && !self.places[file.place].is_pods() && quiet_ms(file, now) < SETTLE_MS {
             return Ok(None);
         }
@@ -134,25 +137,26 @@ impl OpenFiles {
         }
     }
 
-    /// Whether a compressed file needs no decompressing, as is the rule after a rotation.
+    /// Returns whether a compressed file was fully read before it was compressed, which is usual after a rotation.
     fn was_read_whole(&self, file: &TailedFile, key: &Id) -> bool {
         let Some(position) = self.positions.get(key).filter(|_| file.compressed.is_some()) else { return false };
         let is_ending = || self.unacked.values().any(|unacked| unacked.key == *key && unacked.is_ended);
         (position.ended || is_ending()) && file.states_size(position.sent_end)
     }
 
-    /// Positions of other files with the same first line; those with a sign of rotation first.
+    /// Returns the positions of other files with the same first line, beginning with those that show evidence of
+    /// rotation.
     fn candidates(&self, file: &TailedFile, keys: &Keys, now: Now) -> Vec<Id> {
         let alike = self.positions.with_content(&keys.content).take(ALIKE_MAX);
         let others = alike.filter(|(key, _)| ![keys.own, keys.early].contains(key));
         let (related, unrelated): (Vec<_>, Vec<_>) = others.partition(|(_, other)| is_related(file, other, now));
-        // An open file may yet be truncated.
+        // An open file may still be truncated.
         let is_open = |key: &Id| self.holder(key).is_some_and(|holder| self.open.contains_key(&holder));
         let open = unrelated.into_iter().filter(|(key, _)| is_open(key));
         related.into_iter().chain(open).map(|(key, _)| key).take(CANDIDATES_MAX).collect()
     }
 
-    /// Gives a position to a file that has none. None: not yet.
+    /// Assigns a position to a file that has none, and returns its key. Returns `None` if the file has to wait.
     fn assign(
         &mut self,
         inode: Inode,
@@ -185,7 +189,7 @@ impl OpenFiles {
                 if generation > 0
                     && let Err(error) = self.positions.save()
                 {
-                    tracing::error!(%error, "positions cannot be written; a rewritten file waits");
+                    tracing::error!(%error, "failed to save the read positions; postponing a rewritten log file");
                     self.positions.take(&key);
                     return None;
                 }
@@ -223,7 +227,8 @@ impl OpenFiles {
         {
             return Verdict::Continues(*key);
         }
-        // The tail of a copy that is shorter than what was read is not known: lines came between copy and truncation, or a `.gz` is cut.
+        // The tail hash is unknown for a copy that is shorter than the position. This happens if lines were written
+        // between copy and truncation, or if a `.gz` file is truncated.
         let is_shorter_copy = |other: &FilePosition| {
             let is_expected =
                 other.was_truncated_within(TRUNCATED_S, now.wall_s()) && is_named_after(&file.path, &other.path);
@@ -235,7 +240,7 @@ impl OpenFiles {
             .map_or(Verdict::New, |(key, _)| Verdict::Continues(*key))
     }
 
-    /// Compares with a file that is being read. None: it is not a copy of that one.
+    /// Compares a file with one that is being read. Returns `None` if it is not a copy of that file.
     fn compare_open(
         &self,
         file: &TailedFile,
@@ -278,7 +283,8 @@ impl OpenFiles {
         let Some(mut position) = self.positions.get(&key).cloned() else { return };
         let file = &self.open[&inode];
         if position.highest_read > survey.size {
-            // Offsets beyond its end belong to other bytes already, so it must not be read further if it grows.
+            // Offsets beyond its end are already used for other bytes, so the file must not be read further if it
+            // grows.
             (position.highest_read, position.is_copy) = (survey.size, true);
             (position.end, position.sent_end) = (position.end.min(survey.size), position.sent_end.min(survey.size));
         }
@@ -294,9 +300,10 @@ impl OpenFiles {
         }
     }
 
-    /// A position's file has other content now. `truncated`: see [`FilePosition::truncated`].
+    /// Moves a position to another key because its file has new content. See [`FilePosition::truncated`] for
+    /// `truncated`.
     pub(super) fn retire(&mut self, key: Id, truncated: Option<u64>) {
-        /// Earlier contents that are remembered of one file and first line.
+        /// The number of earlier generations that are remembered per file and first line.
         const KEPT: u32 = 4;
         let Some(position) = self.positions.current(&key) else { return };
         let retired = id_of(&[&key, &(position.generation % KEPT).to_le_bytes()]);
@@ -311,7 +318,7 @@ impl OpenFiles {
     }
 }
 
-/// Whether there is a sign that a file was made from the one of another position.
+/// Returns whether there is evidence that `file` was created from the file of position `other`.
 fn is_related(file: &TailedFile, other: &FilePosition, now: Now) -> bool {
     if file.path == other.path {
         return !other.ended;
@@ -323,12 +330,12 @@ fn is_related(file: &TailedFile, other: &FilePosition, now: Now) -> bool {
         || is_older && other.was_truncated_within(TRUNCATED_ANY_NAME_S, now.wall_s())
 }
 
-/// Since its content was first seen.
+/// Returns the time since the file's content was first seen.
 fn age_ms(file: &TailedFile, now: Now) -> u64 {
     now.mono.saturating_sub(file.new_since.unwrap_or(now.mono))
 }
 
-/// Since its last write.
+/// Returns the time since the file was last written to.
 fn quiet_ms(file: &TailedFile, now: Now) -> u64 {
     now.age_ms(file.modified).max(now.mono.saturating_sub(file.changed_at))
 }

@@ -1,7 +1,7 @@
-//! Hands chunks to the outbox in turn, and moves positions when the gateway acknowledges them.
+//! Passes chunks to the outbox round-robin, and advances positions when the gateway acknowledges them.
 //!
-//! Pods take turns of one chunk, and within a pod its files do, so a busy one gets no more than a quiet one. At most [`UNACKED_BYTES_MAX`]
-//! are unacknowledged; the rest waits in the files.
+//! Each pod sends one chunk per turn, as does each file within a pod, so a busy pod cannot starve a quiet one. At most
+//! [`UNACKED_BYTES_MAX`] bytes are unacknowledged; the rest stays in the files.
 
 use super::{Inode, Name, OpenFiles, is_live};
 use crate::pod_log::identity::{Head, Id};
@@ -13,18 +13,18 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStringExt;
 
-/// What the outbox takes without blocking.
+/// The number of bytes that the outbox accepts without blocking.
 const UNACKED_BYTES_MAX: u64 = 4 << 20;
-/// Chunks handed over before other work is done.
-const CHUNKS_A_ROUND: usize = 64;
+/// The number of chunks that are sent before other work is done.
+const CHUNKS_PER_ROUND: usize = 64;
 
 /// A stream that is open or has unacknowledged bytes.
 pub(super) struct Unacked {
     pub(super) key: Id,
-    /// Id and generation: a key may belong to another stream by the time the acknowledgement comes.
+    /// The ID and generation. The key may belong to another stream by the time the acknowledgement arrives.
     stream: (Id, u32),
-    given: u64,
-    safe: u64,
+    sent_offset: u64,
+    acked_offset: u64,
     is_closed: bool,
     pub(super) is_ended: bool,
 }
@@ -64,14 +64,14 @@ impl Turns {
 }
 
 impl OpenFiles {
-    /// Gives a file a turn if it has something to read.
+    /// Schedules a file if it has something to read.
     pub(super) fn wake(&mut self, inode: Inode) {
         if let Some(file) = self.open.get(&inode).filter(|file| file.is_ready() && !self.stalled.contains(&inode)) {
             self.turns.push(inode, file);
         }
     }
 
-    /// Announces a file, whose reading continues at the position `key`. `tail`: the hash there.
+    /// Announces a file and continues reading at the position `key`. `tail` is the tail hash at that position.
     pub(super) fn open_stream(&mut self, inode: Inode, key: Id, head: Head, tail: u64, sink: &dyn LogSink) {
         let (Some(file), Some(position)) = (self.open.get_mut(&inode), self.positions.get(&key)) else { return };
         let (number, at, stream) = (self.next_number, position.sent_end, (position.id, position.generation));
@@ -95,7 +95,10 @@ impl OpenFiles {
             text: Text { mark: Mark::of(&head.line), flushed_at: position.is_flushed.then_some(position.highest_read) },
         });
         file.stream = Some(Stream { number, key, head, at, tail });
-        self.unacked.insert(number, Unacked { key, stream, given: at, safe: at, is_closed: false, is_ended: false });
+        self.unacked.insert(
+            number,
+            Unacked { key, stream, sent_offset: at, acked_offset: at, is_closed: false, is_ended: false },
+        );
         self.by_key.insert(key, inode);
         self.unresolved.remove(&inode);
         self.wake(inode);
@@ -105,10 +108,10 @@ impl OpenFiles {
         sink.closed(Closed { file: stream.number, end: stream.at, reason: reason.to_owned() });
         let Some(mut unacked) = self.unacked.remove(&stream.number) else { return };
         (unacked.is_closed, unacked.is_ended) = (true, is_ended);
-        if unacked.safe < unacked.given {
+        if unacked.acked_offset < unacked.sent_offset {
             self.unacked.insert(stream.number, unacked);
         } else if is_ended {
-            // Bytes of an earlier announcement may be unacknowledged still.
+            // Bytes of an earlier announcement may still be unacknowledged.
             self.positions.change(&stream.key, |position| position.ended = position.end >= stream.at);
         }
     }
@@ -116,10 +119,10 @@ impl OpenFiles {
     pub(in crate::pod_log) fn apply_acks(&mut self, sink: &dyn LogSink) {
         for (number, end) in sink.take_durable() {
             let Some(unacked) = self.unacked.get_mut(&number) else { continue };
-            let end = end.clamp(unacked.safe, unacked.given);
-            self.unacked_bytes -= end - unacked.safe;
-            unacked.safe = end;
-            let is_done = unacked.is_closed && end == unacked.given;
+            let end = end.clamp(unacked.acked_offset, unacked.sent_offset);
+            self.unacked_bytes -= end - unacked.acked_offset;
+            unacked.acked_offset = end;
+            let is_done = unacked.is_closed && end == unacked.sent_offset;
             self.positions.change(&unacked.key, |position| {
                 if (position.id, position.generation) == unacked.stream {
                     position.end = position.end.max(end);
@@ -132,9 +135,9 @@ impl OpenFiles {
         }
     }
 
-    /// Hands over chunks while the outbox has space. True: there is more to read, and space for it.
+    /// Sends chunks while the outbox has space. Returns whether there is more to read and space for it.
     pub(super) fn send(&mut self, sink: &dyn LogSink, now: Now) -> bool {
-        for _ in 0..CHUNKS_A_ROUND {
+        for _ in 0..CHUNKS_PER_ROUND {
             if self.unacked_bytes + PIECE_BYTES as u64 > UNACKED_BYTES_MAX || sink.stopping() {
                 return false;
             }
@@ -147,7 +150,7 @@ impl OpenFiles {
             let (can_flush, is_final) = (self.can_flush(file, now), self.is_final(file, now));
             match self.open.get_mut(&inode).map_or(Ok(Chunk::Nothing), |file| file.read(can_flush)) {
                 Ok(Chunk::Rest(bytes)) if !is_final => self.flush(inode, bytes, sink),
-                Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.give(inode, bytes, false, sink),
+                Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.send_chunk(inode, bytes, false, sink),
                 Ok(Chunk::Nothing) => {}
                 Ok(Chunk::Rewritten) => self.rewritten(inode, sink, now),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
@@ -158,24 +161,25 @@ impl OpenFiles {
         true
     }
 
-    /// Hands over text without a newline. Closing the stream makes it a line at the gateway; a new one continues behind it.
+    /// Sends text without a newline. Closing the stream makes the gateway treat it as a line, and a new stream
+    /// continues after it.
     fn flush(&mut self, inode: Inode, bytes: Vec<u8>, sink: &dyn LogSink) {
-        self.give(inode, bytes, true, sink);
+        self.send_chunk(inode, bytes, true, sink);
         let Some(stream) = self.open.get_mut(&inode).and_then(|file| file.stream.take()) else { return };
         self.close_stream(&stream, "quiet", false, sink);
         self.open_stream(inode, stream.key, stream.head, stream.tail, sink);
     }
 
-    /// Hands over the bytes that were just read.
-    fn give(&mut self, inode: Inode, bytes: Vec<u8>, is_flushed: bool, sink: &dyn LogSink) {
+    /// Sends the bytes that were just read.
+    fn send_chunk(&mut self, inode: Inode, bytes: Vec<u8>, is_flushed: bool, sink: &dyn LogSink) {
         let Some(stream) = self.open.get(&inode).and_then(|file| file.stream.as_ref()) else { return };
         let len = bytes.len() as u64;
-        // An outbox that is stopping takes nothing; the bytes stay unacknowledged, and the next start reads them again.
+        // A stopping outbox refuses the bytes. They stay unacknowledged and are read again after a restart.
         sink.log_bytes(stream.number, stream.at - len, bytes);
         self.read_bytes += len;
         self.unacked_bytes += len;
         if let Some(unacked) = self.unacked.get_mut(&stream.number) {
-            unacked.given = stream.at;
+            unacked.sent_offset = stream.at;
         }
         self.positions.change(&stream.key, |position| {
             position.sent_end = stream.at;

@@ -1,12 +1,12 @@
-//! The thread that finds out what a sampled process executes.
+//! The thread that finds the executables of sampled processes.
 //!
-//! It has the files parsed and publishes the mappings to the BPF program. The pause between scans of an unchanged process doubles from
-//! 100 ms to 10 s; ended processes are removed every 5 s.
+//! It sends the files to parsers and publishes the mappings to the BPF program. The delay between scans of an unchanged
+//! process doubles from 100 ms to 10 s, and exited processes are removed every 5 s. The first samples of a process are
+//! taken before its table exists.
 //!
-//! Equal files share one block of rows. A file's rows are freed a minute after its last process, since short-lived programs return, and earlier if the
-//! table is full; then processes without a recent sample give theirs up too.
-//!
-//! Limitation: the first samples of a process precede its table.
+//! Identical files share one block of rows. A file's rows are kept for a minute after its last process exits, because
+//! short-lived programs tend to run again. If the table is full they are freed earlier, as are the rows of processes
+//! without a recent sample.
 
 use super::cgroup::{self, ContainerRef};
 use super::files::Executable;
@@ -28,30 +28,29 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Pause before the same program is scanned again; doubled each time.
+/// The initial delay before a program is scanned again. It doubles after each scan.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
-/// Longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How often processes that have ended are removed.
+/// The interval at which exited processes are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 /// How long the thread sleeps without a request.
 const SLEEP: Duration = Duration::from_millis(500);
-/// How long parser replies are waited for before the request queue is checked again.
-const ANSWER_LOOK: Duration = Duration::from_millis(20);
-/// Most files known at one time.
+/// How long to wait for parser replies before checking the request queue again.
+const REPLY_WAIT: Duration = Duration::from_millis(20);
+/// The maximum number of cached files.
 const FILES_MAX: usize = 4096;
 /// After this time a file without a process is unused, and a process without a sample is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(60);
-/// A parser may have been ended only because the probe was short of processor time.
+/// The delay before a failed parser is retried. It may have been killed only because the probe was short of CPU time.
 const RETRY_DIED_AFTER: Duration = Duration::from_secs(600);
-/// Files leave this part of the table to the blocks of processes.
+/// Files must leave 1/N of the table free for the blocks of processes.
 const RESERVE_ONE_OF: usize = 32;
 
 struct KnownProcess {
-    who: ProcessKey,
+    process_key: ProcessKey,
     next: Instant,
     pause: Duration,
-    /// The files that it maps; they are not evicted.
+    /// The files that the process maps, which must not be evicted.
     files: Vec<Key>,
     published: Option<Published>,
 }
@@ -60,14 +59,14 @@ struct CachedExecutable {
     executable: Arc<Executable>,
     runtime: Option<Runtime>,
     rows: Option<Arc<Block>>,
-    /// If the table was full or the parser died: when the file is parsed again.
+    /// When to parse the file again, if the table was full or the parser crashed.
     retry: Option<Instant>,
     used: Instant,
 }
 
-/// A process that waits until its files are known.
+/// A process whose files have not all been parsed yet.
 struct PendingProcess {
-    who: ProcessKey,
+    process_key: ProcessKey,
     cgroup: u64,
     owner: ContainerRef,
     files: Vec<(Mapped, Option<Key>)>,
@@ -76,14 +75,14 @@ struct PendingProcess {
 /// A file that has not been parsed yet.
 struct UnparsedFile {
     file: File,
-    /// As its first process sees it.
+    /// The path as the first process that mapped the file sees it.
     path: String,
     requested: bool,
 }
 
-/// Everything the thread owns.
+/// The state of the scan thread.
 pub(super) struct ProcessScanner {
-    /// `None`: stacks follow frame pointers.
+    /// The unwind table, or `None` if stacks are unwound with frame pointers only.
     table: Option<Arc<Table>>,
     shared: Arc<Shared>,
     sandbox: Arc<ParserSandbox>,
@@ -104,7 +103,9 @@ impl ProcessScanner {
         sandbox: Arc<ParserSandbox>,
         files_open_max: usize,
     ) -> ProcessScanner {
-        let vdso = vdso::copy().inspect_err(|e| tracing::warn!("the vdso has no unwind rows: {e}")).ok();
+        let vdso = vdso::copy()
+            .inspect_err(|e| tracing::warn!("failed to copy the vDSO, so it has no unwind table: {e}"))
+            .ok();
         let (live, executables, pending, unknown, parsers) = Default::default();
         ProcessScanner { table, shared, sandbox, files_open_max, live, executables, pending, unknown, parsers, vdso }
     }
@@ -118,7 +119,7 @@ impl ProcessScanner {
                 self.handle_request(tgid, request);
             }
             self.send_requests();
-            self.take_answers();
+            self.collect_replies();
             self.finish_ready();
             if swept.elapsed() >= SWEEP_EVERY {
                 swept = Instant::now();
@@ -129,47 +130,47 @@ impl ProcessScanner {
 
     /// Handles a request, unless the same program was scanned a moment ago.
     fn handle_request(&mut self, tgid: u32, request: ScanRequest) {
-        let (who, now) = ((tgid, request.space), Instant::now());
+        let (process_key, now) = ((tgid, request.space), Instant::now());
         let mut pause = PAUSE_FIRST;
         if let Some(live) = self.live.get(&tgid) {
-            if live.who != who {
-                self.shared.mark_exited(live.who);
+            if live.process_key != process_key {
+                self.shared.mark_exited(live.process_key);
             } else if now < live.next {
                 return;
             } else {
                 pause = (live.pause * 2).min(PAUSE_MAX);
             }
         }
-        self.pending.retain(|p| p.who != who);
-        // Until the new scan is complete, the last one stays in force.
+        self.pending.retain(|p| p.process_key != process_key);
+        // The previous scan stays in effect until the new one is complete.
         let (files, published) = self
             .live
             .remove(&tgid)
-            .filter(|live| live.who == who)
+            .filter(|live| live.process_key == process_key)
             .map(|live| (live.files, live.published))
             .unwrap_or_default();
-        self.live.insert(tgid, KnownProcess { who, next: now + pause, pause, files, published });
-        if let Err(reason) = self.look(who, request.cgroup) {
+        self.live.insert(tgid, KnownProcess { process_key, next: now + pause, pause, files, published });
+        if let Err(reason) = self.read_mappings(process_key, request.cgroup) {
             self.shared.refuse(reason);
         }
     }
 
     /// Reads the process's executable mappings and opens their files.
-    fn look(&mut self, who: ProcessKey, cgroup: u64) -> Result<(), &'static str> {
-        let proc = PathBuf::from(format!("/proc/{}", who.0));
+    fn read_mappings(&mut self, process_key: ProcessKey, cgroup: u64) -> Result<(), &'static str> {
+        let proc = PathBuf::from(format!("/proc/{}", process_key.0));
         let file = File::open(proc.join("maps")).map_err(|_| "no_maps")?;
         let mapped = maps::executable(BufReader::new(file)).map_err(|_| "no_maps")?;
         if mapped.is_empty() {
-            // It is exiting. An earlier scan still names its samples.
+            // The process is exiting. Its samples are still named from an earlier scan.
             return Err("no_maps");
         }
         let owner = read_container(&proc);
         let keys = self.keys_of(&proc, &mapped);
-        self.pending.push(PendingProcess { who, cgroup, owner, files: mapped.into_iter().zip(keys).collect() });
+        self.pending.push(PendingProcess { process_key, cgroup, owner, files: mapped.into_iter().zip(keys).collect() });
         Ok(())
     }
 
-    /// Processes all of whose files are known get their tables.
+    /// Publishes the processes whose files have all been parsed.
     fn finish_ready(&mut self) {
         let unknown = &self.unknown;
         let ready =
@@ -181,8 +182,8 @@ impl ProcessScanner {
     }
 
     fn finish(&mut self, pending: PendingProcess) {
-        let who = pending.who;
-        self.note_news(&pending);
+        let process_key = pending.process_key;
+        self.reset_delay_if_changed(&pending);
         let part = |(m, key): (Mapped, Option<Key>)| {
             let executable = key.and_then(|key| self.executables.get(&key)).map(|cached| cached.executable.clone());
             let code = executable.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
@@ -196,13 +197,14 @@ impl ProcessScanner {
         };
         let files = pending.files.iter().filter_map(|(_, key)| *key).collect();
         let program = Arc::new(Program { parts: pending.files.into_iter().map(part).collect(), owner: pending.owner });
-        self.shared.put_program(who, pending.cgroup, program.clone());
-        // It may have ended while its files were parsed. Its samples still need the names, and nothing else would remove it.
-        if self.live.get(&who.0).is_none_or(|live| live.who != who) {
-            return self.shared.mark_exited(who);
+        self.shared.put_program(process_key, pending.cgroup, program.clone());
+        // The process may have exited while its files were parsed. Its samples still need the names, and nothing else
+        // would remove it.
+        if self.live.get(&process_key.0).is_none_or(|live| live.process_key != process_key) {
+            return self.shared.mark_exited(process_key);
         }
-        let published = self.publish(who, &program.parts);
-        self.live.entry(who.0).and_modify(|live| (live.files, live.published) = (files, published));
+        let published = self.publish(process_key, &program.parts);
+        self.live.entry(process_key.0).and_modify(|live| (live.files, live.published) = (files, published));
     }
 
     fn cached(&self, part: &MappedRange) -> Option<(&CachedExecutable, u64)> {
@@ -210,32 +212,32 @@ impl ProcessScanner {
         Some((self.executables.get(&executable.key)?, *bias))
     }
 
-    fn publish(&self, who: ProcessKey, parts: &[MappedRange]) -> Option<Published> {
+    fn publish(&self, process_key: ProcessKey, parts: &[MappedRange]) -> Option<Published> {
         let table = self.table.as_ref()?;
         let cached = || parts.iter().filter_map(|part| self.cached(part));
         let runtime = cached()
             .find_map(|(file, bias)| file.runtime.as_ref().map(|runtime| (runtime.language, runtime.words(bias))));
         let files = cached().filter_map(|(file, _)| file.rows.clone()).collect();
-        let block = table.store(&process_block(who.1, &self.mappings(parts), runtime));
-        let published = block.and_then(|block| table.publish(who.0, block, files));
+        let block = table.store(&process_block(process_key.1, &self.mappings(parts), runtime));
+        let published = block.and_then(|block| table.publish(process_key.0, block, files));
         if published.is_none() {
             self.shared.refuse("too_many_processes");
         }
         published
     }
 
-    /// A process that maps more code (a just-in-time compiler that warms up) is scanned again soon.
-    fn note_news(&mut self, pending: &PendingProcess) {
-        let Some(before) = self.shared.program(pending.who) else { return };
+    /// Resets the scan delay if the mappings have changed, for example while a JIT compiler warms up.
+    fn reset_delay_if_changed(&mut self, pending: &PendingProcess) {
+        let Some(before) = self.shared.program(pending.process_key) else { return };
         let then = before.parts.iter().map(|p| (p.start, p.end));
         if !then.eq(pending.files.iter().map(|(m, _)| (m.start, m.end)))
-            && let Some(live) = self.live.get_mut(&pending.who.0)
+            && let Some(live) = self.live.get_mut(&pending.process_key.0)
         {
             (live.pause, live.next) = (PAUSE_FIRST, Instant::now() + PAUSE_FIRST);
         }
     }
 
-    /// The mappings for the BPF unwinder; files before anonymous memory when not all fit.
+    /// Returns the mappings for the BPF unwinder. If there are too many, files take precedence over anonymous memory.
     fn mappings(&self, parts: &[MappedRange]) -> Vec<Mapping> {
         let mut chosen: Vec<&MappedRange> = parts.iter().collect();
         if chosen.len() > MAPPINGS_MAX {
@@ -256,7 +258,7 @@ impl ProcessScanner {
             .collect()
     }
 
-    /// The file of each mapping, opened; new ones wait for a parser.
+    /// Opens the file of each mapping and returns its key. New files are queued for a parser.
     fn keys_of(&mut self, proc: &Path, mapped: &[Mapped]) -> Vec<Option<Key>> {
         let opener = Opener::new(proc).inspect_err(|reason| self.shared.refuse(reason)).ok();
         let mut keys: HashMap<&[u8], Option<Key>> = HashMap::new();
@@ -302,17 +304,17 @@ impl ProcessScanner {
         }
     }
 
-    fn take_answers(&mut self) {
-        for (key, answer) in self.parsers.wait(&self.sandbox, ANSWER_LOOK) {
+    fn collect_replies(&mut self) {
+        for (key, reply) in self.parsers.wait(&self.sandbox, REPLY_WAIT) {
             let Some(UnparsedFile { file, path, .. }) = self.unknown.remove(&key) else { continue };
-            let has_died = matches!(answer, Err(ParseFailure::ParserDied));
-            let layout = match answer {
+            let has_died = matches!(reply, Err(ParseFailure::ParserDied));
+            let layout = match reply {
                 Ok(ParseReply::Layout(layout)) => layout,
                 Ok(_) | Err(ParseFailure::ParserDied) => {
-                    self.without(&path, "parser_died", "its parser died or was ended")
+                    self.without(&path, "parser_died", "the parser crashed or was killed")
                 }
                 Err(ParseFailure::Rejected(why)) => self.without(&path, "not_understood", &why),
-                // The probe is about to end.
+                // The probe is about to exit.
                 Err(ParseFailure::SandboxGone) => continue,
             };
             self.cache_executable(key, file, path, layout, Instant::now());
@@ -323,7 +325,7 @@ impl ProcessScanner {
     }
 
     fn without(&self, path: &str, reason: &'static str, why: &str) -> Layout {
-        tracing::info!(file = path, "no unwind rows and no names: {why}");
+        tracing::info!(file = path, "cannot load the unwind table and symbols of an executable: {why}");
         self.shared.refuse(reason);
         Layout::default()
     }
@@ -331,19 +333,23 @@ impl ProcessScanner {
     fn cache_executable(&mut self, key: Key, file: File, path: String, layout: Layout, now: Instant) {
         let content = file_block(&layout.rows);
         if layout.too_many_rows || content.is_none() && !layout.rows.is_empty() {
-            tracing::warn!(file = path, "more unwind rows than one file may have: stacks in it follow frame pointers");
+            tracing::warn!(file = path, "the file has too many unwind rows; unwinding it with frame pointers only");
             self.shared.refuse("too_many_rows");
         }
         drop(layout.rows);
         if !layout.unsupported.is_empty() {
-            tracing::warn!(file = path, "only native frames of this runtime are named: {}", layout.unsupported);
+            tracing::warn!(
+                file = path,
+                "unsupported language runtime, showing only its native frames: {}",
+                layout.unsupported
+            );
             self.shared.refuse("unsupported_runtime");
         }
         let stored = self.table.clone().zip(content).map(|(table, content)| self.store_rows(&table, &content, now));
         let retry = matches!(stored, Some(None)).then(|| {
             tracing::warn!(
                 file = path,
-                "the unwind table is full, so stacks in this file follow frame pointers: raise cpu.rows_mib"
+                "the unwind table is full; unwinding this file with frame pointers only; increase cpu.rows_mib"
             );
             self.shared.refuse("row_table_full");
             now + IDLE_AFTER
@@ -374,7 +380,7 @@ impl ProcessScanner {
     }
 
     fn store_rows(&mut self, table: &Arc<Table>, content: &[u64], now: Instant) -> Option<Arc<Block>> {
-        // Each container of an image shows its files on another device.
+        // Containers of the same image see identical files on different devices.
         if let Some(equal) =
             self.executables.values().filter_map(|cached| cached.rows.as_ref()).find(|block| block.equals(content))
         {
@@ -398,7 +404,7 @@ impl ProcessScanner {
         self.live.values().flat_map(|live| &live.files).copied().chain(pending).collect()
     }
 
-    /// Removes the file that has been unused for longest; `false` if all are in use.
+    /// Evicts the least recently used file. Returns `false` if all files are in use.
     fn evict_one(&mut self) -> bool {
         let in_use = self.files_in_use();
         let unused = self.executables.iter().filter(|(key, _)| !in_use.contains(key));
@@ -406,10 +412,11 @@ impl ProcessScanner {
         oldest.is_some_and(|key| self.executables.remove(&key).is_some())
     }
 
-    /// Takes idle processes out of the table; their next sample has them scanned again. `false`: there are none.
+    /// Removes idle processes from the table; their next sample triggers a new scan. Returns `false` if there are none.
     fn withdraw_idle(&mut self, now: Instant) -> bool {
         let is_idle = |live: &&mut KnownProcess| {
-            !live.files.is_empty() && self.shared.last_sampled(live.who).is_some_and(|at| at + IDLE_AFTER <= now)
+            !live.files.is_empty()
+                && self.shared.last_sampled(live.process_key).is_some_and(|at| at + IDLE_AFTER <= now)
         };
         let idle: Vec<_> = self.live.values_mut().filter(is_idle).collect();
         let has_any = !idle.is_empty();
@@ -417,10 +424,10 @@ impl ProcessScanner {
         has_any
     }
 
-    /// Removes processes that have ended and unused files, and retries the files that found the table full.
+    /// Removes exited processes and unused files, and retries the files that did not fit into the table.
     fn sweep(&mut self, now: Instant) {
         for (_, ended) in self.live.extract_if(|tgid, _| std::fs::symlink_metadata(format!("/proc/{tgid}")).is_err()) {
-            self.shared.mark_exited(ended.who);
+            self.shared.mark_exited(ended.process_key);
         }
         let in_use = self.files_in_use();
         self.executables.retain(|key, cached| {

@@ -1,4 +1,4 @@
-//! The table's space through the lifetimes of processes, with a file in place of the kernel's memory.
+//! Tests how table space is used as processes start and exit. A file stands in for the BPF map.
 
 use super::*;
 use crate::parser::Segment;
@@ -6,10 +6,10 @@ use crate::profiler::cells::Cells;
 use ebpf_abi::UnwindRow;
 use ebpf_abi::table::CELL_BLOCKS;
 
-/// Above the kernel's largest pid, so the process has ended at the next sweep.
+/// A PID above the kernel's maximum, so the next sweep treats the process as exited.
 const ENDED: u32 = 5_000_000;
 
-/// Its table has space for two files of [`parsed`].
+/// Returns a scanner whose table has space for two files of [`parsed`].
 fn scanner() -> (ProcessScanner, Arc<Table>) {
     let (file, cells) = (tempfile::tempfile().unwrap(), CELL_BLOCKS + 1_200);
     file.set_len(cells as u64 * 8).unwrap();
@@ -17,23 +17,24 @@ fn scanner() -> (ProcessScanner, Arc<Table>) {
     (ProcessScanner::new(Some(table.clone()), Arc::default(), Arc::new(ParserSandbox::disconnected()), 100), table)
 }
 
-/// A process with one file of its own, which is not parsed yet.
+/// Adds a process that maps one new, unparsed file.
 fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> Key {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.as_file_mut().set_len(tgid.into()).unwrap();
     let (file, key) =
         Opener::new(Path::new("/proc/self")).unwrap().open_path(file.path().as_os_str().as_encoded_bytes()).unwrap();
     let mapped = maps::executable(&b"1000-2000 r-xp 00000000 08:01 7 /bin/work\n"[..]).unwrap().remove(0);
-    let (who, files) = ((tgid, 1), vec![(mapped, Some(scanner.known(key, file, b"/bin/work")))]);
+    let (process_key, files) = ((tgid, 1), vec![(mapped, Some(scanner.known(key, file, b"/bin/work")))]);
     scanner.live.insert(
         tgid,
-        KnownProcess { who, next: Instant::now(), pause: PAUSE_FIRST, files: Vec::new(), published: None },
+        KnownProcess { process_key, next: Instant::now(), pause: PAUSE_FIRST, files: Vec::new(), published: None },
     );
-    scanner.pending.push(PendingProcess { who, cgroup: 1, owner: ContainerRef::default(), files });
+    scanner.pending.push(PendingProcess { process_key, cgroup: 1, owner: ContainerRef::default(), files });
     key
 }
 
-/// Files with the same `content` have the same rows. Returns whether the rows are in the table.
+/// Completes the parsing of a file, and returns whether its rows are in the table. Files with the same `content` have
+/// the same rows.
 fn parsed(scanner: &mut ProcessScanner, key: Key, content: i16, now: Instant) -> bool {
     let UnparsedFile { file, path, .. } = scanner.unknown.remove(&key).unwrap();
     let rows = (0..1_000).map(|pc| UnwindRow { pc, cfa: content, kind: 1, rbp: 0 }).collect();
@@ -54,7 +55,7 @@ fn a_process_that_ends_before_its_file_is_parsed_leaves_nothing() {
     let key = sampled(&mut scanner, ENDED);
     scanner.sweep(now);
     assert!(parsed(&mut scanner, key, 1, now));
-    assert!(scanner.shared.program((ENDED, 1)).is_some(), "its last window needs the names");
+    assert!(scanner.shared.program((ENDED, 1)).is_some(), "the names should be kept for the last window");
     scanner.sweep(now + IDLE_AFTER);
     assert_eq!((scanner.shared.running(), table.free_cells()), (0, table.capacity()));
 }
@@ -78,7 +79,7 @@ fn a_full_table_takes_rows_from_idle_processes_only() {
 }
 
 #[test]
-fn a_file_that_found_the_table_full_is_tried_again() {
+fn a_file_that_did_not_fit_into_the_table_is_retried() {
     let ((mut scanner, _), now, own) = (scanner(), Instant::now(), std::process::id());
     assert!(
         started(&mut scanner, ENDED, 1, now)
