@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Layouts shared with user space. The Rust side is ebpf/abi/src/lib.rs; sizes and offsets are asserted on both
- * sides, so one cannot change alone.
+ * The layouts shared with user space. The Rust side is ebpf/abi/src/lib.rs. Both sides assert sizes and offsets, so
+ * neither can change alone.
  */
 #ifndef BULKHEAD_ABI_H
 #define BULKHEAD_ABI_H
@@ -20,43 +20,44 @@
  *   a directory of BUCKETS x BUCKET_CELLS cells, each 0 or `tgid << 32 | first cell of the process`
  *   blocks, each a process or the unwind rows of a file
  *
- * process: address space, number of mappings, language; for each mapping, sorted: start, end, bias, first cell of its file or 0;
- *          RUNTIME_WORDS if it has a language
- * file, in 32-bit words: first 64 KiB page, number of pages, word of the first rule; for each page, and one more, the word of its
- *          first row; the rows, each `number of the rule << 16 | address within the page`; the rules
+ * process: address space, number of mappings, language; for each mapping, sorted: start, end, bias, first cell of its
+ *          file or 0; RUNTIME_WORDS if it has a language
+ * file, in 32-bit words: first 64 KiB page, number of pages, index of the first rule; for each page, and one more, the
+ *          index of its first row; the rows, each `number of the rule << 16 | address within the page`; the rules
  */
-#define CELL_KEEP_ONE_OF 0         /* 1: keep every sample, 5: one in five, 0: none */
-#define CELL_GENERATION 1          /* when it changes, all symbols are sent again */
+#define CELL_KEEP_ONE_OF 0         /* N keeps one sample in N, and 0 keeps none */
+#define CELL_GENERATION 1          /* a change makes the program resend all symbols */
 #define CELL_DIRECTORY 8
 #define BUCKETS 4096
 #define BUCKET_CELLS 8
 
-/* How to find the caller's frame from a row's address on, up to that of the next row. */
+/* Describes how to find the caller's frame. A rule applies from its row's address up to that of the next row. */
 struct rule {
-	__s16 cfa;   /* offset of the canonical frame address, in units of 8 bytes (ROW_PLT: the threshold within the slot) */
+	__s16 cfa;   /* offset of the canonical frame address (CFA) in units of 8 bytes; for ROW_PLT, the threshold */
 	__u8 kind;   /* enum row_kind */
-	__u8 rbp;    /* the caller's rbp is at CFA - 8 * rbp; 0: rbp is unchanged; RBP_* below */
+	__u8 rbp;    /* the caller's rbp is at CFA - 8 * rbp; 0 means unchanged; see also RBP_* below */
 };
 
 enum row_kind {
-	ROW_GAP = 0,          /* no rule is known here */
+	ROW_GAP = 0,          /* no rule is known for this address */
 	ROW_RSP = 1,          /* CFA = rsp + 8 * cfa */
 	ROW_RBP = 2,          /* CFA = rbp + 8 * cfa */
-	ROW_PLT = 3,          /* CFA = rsp + 8, or rsp + 16 when (rip & 15) >= cfa: a procedure linkage slot has pushed its index */
-	ROW_UNSUPPORTED = 4,  /* there is a rule, and it is beyond this table */
-	ROW_SIGNAL = 5,       /* the kernel's signal frame: every register is at a known place above rsp */
-	ROW_RBP_DEREF = 6,    /* CFA = *(rbp + 8 * cfa): a function that realigned its stack */
-	ROW_RSP_DEREF = 8,    /* CFA = *(rsp + 8 * cfa) + 8: cipher and hash loops that keep the old rsp in their frame */
-	ROW_RSP_FAR = 16,     /* and the 15 after it: CFA = rsp + 8 * ((kind - ROW_RSP_FAR) * FAR_STEP + cfa): frames beyond 256 KiB */
-	ROW_END = 7,          /* outermost frame: the return address is undefined on purpose */
+	ROW_PLT = 3,          /* CFA = rsp + 8, or rsp + 16 once a PLT entry has pushed its index ((rip & 15) >= cfa) */
+	ROW_UNSUPPORTED = 4,  /* the address has a rule that this table cannot express */
+	ROW_SIGNAL = 5,       /* the kernel's signal frame, with every register at a known offset from rsp */
+	ROW_RBP_DEREF = 6,    /* CFA = *(rbp + 8 * cfa), for functions that realign their stack */
+	ROW_RSP_DEREF = 8,    /* CFA = *(rsp + 8 * cfa) + 8, for ciphers and hashes that save rsp in their frame */
+	/* This kind and the next 15 are for frames larger than 256 KiB. */
+	ROW_RSP_FAR = 16,     /* CFA = rsp + 8 * ((kind - ROW_RSP_FAR) * FAR_STEP + cfa) */
+	ROW_END = 7,          /* the outermost frame, whose return address is deliberately undefined */
 };
 
 #define FAR_STEP 32768
 #define FAR_STEPS 16
 
 enum {
-	RBP_AT_RBP = 254,     /* the caller's rbp is where rbp points */
-	RBP_LOST = 255,       /* the caller's rbp cannot be found by this table */
+	RBP_AT_RBP = 254,     /* the caller's rbp is stored at the address in rbp */
+	RBP_LOST = 255,       /* the table cannot recover the caller's rbp */
 };
 
 enum language {
@@ -68,13 +69,13 @@ enum language {
 	LANGUAGE_RUBY = 5,
 };
 
-/* A user frame is `language << LANGUAGE_SHIFT | boundary << BOUNDARY_SHIFT | value`; the value is a native address, or the id of a
- * symbol. Python's and PHP's frames follow all native ones. `boundary` marks the native frames of the interpreter's loop, and the
- * outermost of the interpreted frames that each of them executes. */
+/* A user frame is `language << LANGUAGE_SHIFT | boundary << BOUNDARY_SHIFT | value`, where the value is a native
+ * address or a symbol ID. Python and PHP frames follow all native ones. `boundary` marks the native frames of the
+ * interpreter loop, and the outermost interpreted frame that each of them executes. */
 #define LANGUAGE_SHIFT 60
 #define BOUNDARY_SHIFT 59
 
-/* Why the walk of the user stack stopped. The Rust side is ipc's stacks::UnwindEnd. */
+/* The reason why unwinding of the user stack stopped. The Rust side is ipc::stacks::UnwindEnd. */
 enum end {
 	END_COMPLETE = 0,
 	END_NO_MAPPING = 1,
@@ -88,24 +89,24 @@ enum end {
 	END_KERNEL_ONLY = 9,
 };
 
-/* What goes over the ring: this header, then kernel frames, then user frames, leaf first. */
+/* A ring record consists of this header, the kernel frames and the user frames, each ordered from the leaf. */
 struct sample {
 	__u32 tgid;
 	__u32 tid;
 	__u64 space;
-	__u64 cgroup;    /* inode of the version 2 cgroup folder */
+	__u64 cgroup;    /* inode of the cgroup v2 directory */
 	__u64 time_ns;   /* CLOCK_MONOTONIC */
 	__u32 cpu;
 	__u16 kernel_frames;
 	__u16 user_frames;
 	__u16 end;       /* enum end */
-	__u16 gaps;      /* frames that were stepped over by frame pointer, for want of a row */
-	__u32 sleeps;    /* 0: a clock sample; else the thread goes to sleep, and the sample represents so many sleeps */
-	char comm[16];   /* of the process (its first thread), not of the thread */
+	__u16 gaps;      /* frames that had no row and were unwound by frame pointer */
+	__u32 sleeps;    /* the number of sleeps that an off-CPU sample represents, or 0 for a CPU sample */
+	char comm[16];   /* the name of the process (its first thread), not of the sampled thread */
 	__u64 frames[KERNEL_FRAMES_MAX + USER_FRAMES_MAX];
 };
 
-/* A thread whose sleep was sampled runs again. The record is distinguished from the others by its length. */
+/* Reports that a thread whose sleep was sampled is running again. Its length distinguishes it from other records. */
 struct wake_up {
 	__u64 tid;
 	__u64 time_ns;
@@ -128,7 +129,7 @@ enum { TEXT_NAME, TEXT_CLASS, TEXT_FILE, TEXTS };
 
 /* The name of a frame, sent when it is first seen. */
 struct symbol {
-	__u32 zero;      /* where a sample has its tgid, which is never 0 */
+	__u32 zero;      /* distinguishes the record from a sample, whose tgid is never 0 */
 	__u32 line;
 	__u64 frame;     /* a kernel address, or a user frame without its boundary bit */
 	struct text texts[TEXTS];
@@ -137,23 +138,23 @@ struct symbol {
 /* Each CPU has COUNTERS cells, so that no two share a cache line. */
 #define COUNTERS 16
 enum counter {
-	COUNT_RUNS = 0,      /* times the clock fired on this CPU, idle included: rate times seconds when all is well */
-	COUNT_IDLE = 1,      /* of those, in the idle task or outside of the probe's PID namespace */
-	COUNT_THINNED = 2,   /* of those, skipped on purpose because the reader requested fewer */
-	COUNT_SENT = 3,      /* of those, put into the ring */
-	COUNT_LOST = 4,      /* of those, refused by a full ring */
+	COUNT_RUNS = 0,      /* clock ticks on this CPU, including idle ones; normally rate times seconds */
+	COUNT_IDLE = 1,      /* ticks in the idle task or outside the probe's PID namespace */
+	COUNT_THINNED = 2,   /* ticks that were skipped to lower the sampling rate */
+	COUNT_SENT = 3,      /* samples that were written to the ring */
+	COUNT_LOST = 4,      /* samples that were lost because the ring was full */
 	COUNT_NO_THREAD = 5, /* the interpreter does not list the sampled thread */
 	COUNT_BAD_FRAME = 6, /* a runtime's frame is unreadable, or of the wrong type */
 	COUNT_BAD_NAME = 7,  /* the name of such a frame is unreadable */
 	COUNT_TOO_DEEP = 8,  /* an interpreter's list of frames did not end */
 	COUNT_SLEEP_LOST = 9, /* a sampled sleep could not be recorded */
-	COUNT_WAKE_LOST = 10, /* the ring refused the end of a sleep */
+	COUNT_WAKE_LOST = 10, /* the end of a sleep was lost because the ring was full */
 };
 
-_Static_assert(sizeof(struct rule) == 4, "twin: UnwindRow::rule");
-_Static_assert(sizeof(struct symbol) == 16 + TEXTS * (8 + TEXT_BYTES), "twin: SymbolRecord");
-_Static_assert(__builtin_offsetof(struct sample, frames) == 64, "twin: HEADER_BYTES");
-_Static_assert(__builtin_offsetof(struct sample, cpu) == 32, "twin: Header");
-_Static_assert(__builtin_offsetof(struct sample, comm) == 48, "twin: Header");
+_Static_assert(sizeof(struct rule) == 4, "must match UnwindRow::rule");
+_Static_assert(sizeof(struct symbol) == 16 + TEXTS * (8 + TEXT_BYTES), "must match SymbolRecord");
+_Static_assert(__builtin_offsetof(struct sample, frames) == 64, "must match HEADER_BYTES");
+_Static_assert(__builtin_offsetof(struct sample, cpu) == 32, "must match SampleHeader");
+_Static_assert(__builtin_offsetof(struct sample, comm) == 48, "must match SampleHeader");
 
 #endif

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * The CPU profiler's kernel side: at every tick of a CPU's software clock, records the running process and its call stack.
- * A second program, attached only on request, does the same for threads that go to sleep.
+ * The kernel side of the profiler. At every tick of a CPU's software clock, it records the running process and its call
+ * stack. An optional second program does the same for threads that go to sleep.
  *
- * Kernel frames come from the kernel, native user frames from the unwind table (native.h), and those of a runtime from its own
- * structures. Every loop has a constant bound, every read of user memory may fail, and every walk ends with a reason.
+ * Kernel frames come from the kernel, native user frames from the unwind table (native.h), and a runtime's frames from
+ * its own structures. Every loop has a constant bound, every read of user memory may fail, and every walk records why
+ * it stopped.
  *
- * Limitation: the software clock is an interrupt, so code that runs with interrupts off is charged late. The first samples of a
- * process are taken before its tables exist and follow frame pointers only (END_NO_TABLE).
+ * The software clock is an interrupt, so code that runs with interrupts disabled is charged late. The first samples of
+ * a process are taken before its tables exist, and use frame pointers only (END_NO_TABLE).
  */
 #include "hotspot.h"
 #include "native.h"
@@ -19,11 +20,11 @@
 #define KERNEL_STACK_BYTES 16384 /* THREAD_SIZE without KASAN */
 #define PID_LEVELS_MAX 32        /* MAX_PID_NS_LEVEL */
 
-/* The loader sets these. They are frozen then, so the verifier skips what they exclude and nothing can turn it on later. */
+/* The loader sets and freezes these constants, so the verifier skips disabled code and nothing can enable it later. */
 const volatile __u32 with_languages = 0;
 const volatile __u32 has_snprintf = 0;     /* 5.13 */
 const volatile __u32 has_task_pt_regs = 0; /* 5.15 */
-const volatile __u32 pid_namespace = 0;    /* the inode of the namespace of the probe's /proc; 0 for the machine's */
+const volatile __u32 pid_namespace = 0;    /* inode of the namespace of the probe's /proc, or 0 for the host's */
 
 /* %ps needs neither /proc/kallsyms nor CAP_SYSLOG, and works with kptr_restrict=2. */
 VERIFIED_ALONE int name_kernel_frame(__u64 i)
@@ -38,7 +39,7 @@ VERIFIED_ALONE int name_kernel_frame(__u64 i)
 	address = w->sample.frames[i];
 	if (!begin_symbol(address))
 		return CONTINUE;
-	/* A return address may be the first byte of the next function: name the call before it. */
+	/* A return address may be the first byte of the next function, so name the call before it. */
 	address -= i != 0;
 	bpf_snprintf(name->data, TEXT_BYTES, format, &address, sizeof(address));
 	name->bytes = TEXT_BYTES;
@@ -54,11 +55,11 @@ VERIFIED_ALONE int name_kernel_frames(void)
 	return 0;
 }
 
-/* Pushes one frame and goes to its caller. */
+/* Pushes one frame and steps to its caller. */
 VERIFIED_ALONE int step(__u64 depth)
 {
 	WALK(w, DONE);
-	/* A return address may be the first byte of the next function: the call is one byte before. */
+	/* A return address may be the first byte of the next function, so look up the byte before it. */
 	__u64 exact = w->exact, address = w->ip - 1 + exact, frame = w->ip & VALUE_MASK, place;
 	union {
 		__u32 bits;
@@ -77,31 +78,34 @@ VERIFIED_ALONE int step(__u64 depth)
 	if (w->language == LANGUAGE_JAVASCRIPT && found.rule.kind == ROW_GAP) {
 		__u64 function = v8_frame();
 
-		/* V8 maps code all the time, and a function's frame needs no mapping. */
+		/* V8 constantly maps new code, and a JavaScript frame can be unwound without a mapping. */
 		if (function)
 			return push(function) || step_by_frame_pointer(w, 1);
 	}
-	/* The descriptions of both begin with the addresses of the interpreter's loop. */
-	if ((w->language == LANGUAGE_PYTHON || w->language == LANGUAGE_PHP) && w->runtime[0] <= address && address < w->runtime[1])
+	/* The structs of both runtimes begin with the address range of the interpreter loop. */
+	if ((w->language == LANGUAGE_PYTHON || w->language == LANGUAGE_PHP) &&
+	    w->runtime[0] <= address && address < w->runtime[1])
 		frame |= BOUNDARY;
 	if (push(frame))
 		return DONE;
 	if (!(place & IS_MAPPED))
 		result = stop(w, END_NO_MAPPING);
+	else if (found.rule.kind == ROW_GAP)
+		result = step_by_frame_pointer(w, (place & HAS_ROWS) != 0);
 	else
-		result = found.rule.kind == ROW_GAP ? step_by_frame_pointer(w, (place & HAS_ROWS) != 0) : step_by_rule(w, found.rule);
+		result = step_by_rule(w, found.rule);
 	bounded(depth);
 	if (depth < NATIVE_FRAMES_MAX)
 		w->stack_tops[depth] = w->sp;
 	return result;
 }
 
-/* Sets `language`, and reads the description of the runtime unless this CPU's last one was of the same process. */
+/* Sets `language`, and loads the runtime's description unless this CPU has it cached for the same process. */
 VERIFIED_ALONE int load_runtime(void)
 {
 	WALK(w, 0);
 	__u64 first = w->process + PROCESS_CELLS + cell(w->process + PROCESS_MAPPINGS) * MAPPING_CELLS;
-	/* It changes every second, so a JVM that was caught while creating its code heaps is read again. */
+	/* The key changes every second, so a JVM that was sampled while creating its code heaps is read again. */
 	__u64 space = mix(w->sample.space, w->process ^ w->sample.time_ns >> 30 << 32);
 
 	w->language = with_languages ? cell(w->process + PROCESS_LANGUAGE) : LANGUAGE_NONE;
@@ -131,7 +135,7 @@ VERIFIED_ALONE int walk_user_stack(void)
 	return w->language == LANGUAGE_PHP ? walk_php() : 0;
 }
 
-/* The user registers that the kernel saved at the top of its stack on entry. */
+/* Reads the user registers that the kernel saved at the top of its stack on entry. */
 static __always_inline void read_user_registers(struct walk *w, struct task_struct *task)
 {
 	__u64 *saved;
@@ -145,7 +149,7 @@ static __always_inline void read_user_registers(struct walk *w, struct task_stru
 	bpf_probe_read_kernel(&w->bp, 8, saved + REGS_BP);
 }
 
-/* The kernel's own walk, by frame pointers for a user stack. Returns the number of frames. */
+/* Calls the kernel's unwinder, which uses frame pointers for a user stack. Returns the number of frames. */
 static __always_inline __u16 get_stack(void *ctx, struct sample *sample, __u64 first, __u64 flags)
 {
 	long bytes;
@@ -157,8 +161,8 @@ static __always_inline __u16 get_stack(void *ctx, struct sample *sample, __u64 f
 	return bytes > 0 ? (__u64)bytes / 8 : 0;
 }
 
-/* Returns the id of the current process in the probe's PID namespace, or 0 if it is outside of it or is the idle task.
- * bpf_get_ns_current_pid_tgid is of no use here, because it fails for processes in namespaces below that one. */
+/* Returns the ID of the current process in the probe's PID namespace, or 0 if it is outside that or is the idle task.
+ * bpf_get_ns_current_pid_tgid cannot be used, because it fails for processes in nested namespaces. */
 VERIFIED_ALONE __u32 process_id(void)
 {
 	struct task_struct *task = (void *)bpf_get_current_task();
@@ -184,9 +188,9 @@ static __always_inline void describe(struct sample *sample, struct task_struct *
 	struct task_struct *leader = BPF_CORE_READ(task, group_leader);
 	__u64 mm = (__u64)BPF_CORE_READ(task, mm), start = BPF_CORE_READ(leader, start_boottime);
 
-	/* The thread's id only pairs a sleep with its end, so it is the machine's. */
+	/* The thread ID only pairs a sleep with its wake-up, so the host's ID is sufficient. */
 	sample->tid = bpf_get_current_pid_tgid();
-	/* Changes at an exec and when the pid is reused; mixed, so that the kernel address itself does not leave the kernel. */
+	/* The value changes on exec and when the PID is reused. It is hashed so that no kernel address is exposed. */
 	sample->space = mm ? mix(mm, start) ^ start : 0;
 	sample->cgroup = bpf_get_current_cgroup_id();
 	sample->time_ns = bpf_ktime_get_ns();
@@ -202,7 +206,7 @@ static __always_inline long send_stack(void *ctx, struct walk *w, int has_regist
 {
 	struct sample *sample = &w->sample;
 	struct task_struct *task = (void *)bpf_get_current_task();
-	/* The reader polls; a wake-up for each sample would cost more than the sample. */
+	/* The reader polls, because a wake-up for each sample would cost more than the sample. */
 	__u64 wake = BPF_RB_NO_WAKEUP, frames;
 
 	describe(sample, task);
@@ -217,7 +221,7 @@ static __always_inline long send_stack(void *ctx, struct walk *w, int has_regist
 	} else if (sample->space) {
 		sample->end = END_NO_TABLE;
 		sample->user_frames = get_stack(ctx, sample, sample->kernel_frames, BPF_F_USER_STACK);
-		/* A short-lived process has to be scanned before it ends. */
+		/* A short-lived process has to be scanned before it exits. */
 		if (!sample->sleeps)
 			wake = BPF_RB_FORCE_WAKEUP;
 	}
@@ -252,11 +256,11 @@ int cpu_sample(struct bpf_perf_event_data *ctx)
 #define SLEEPS_A_LEVEL 32
 #define SLEEP_LEVELS 16
 
-/* The threads whose sleep was sampled, by their id. */
+/* The threads whose sleep was sampled, indexed by thread ID. */
 CELLS(sleepers, SLEEPERS, 0);
 
-/* How many sleeps this one represents; 0: it is not sampled. Within each second the chance halves after every SLEEPS_A_LEVEL stacks,
- * which bounds the cost and keeps the expected sums right. */
+/* Returns how many sleeps this one represents, or 0 if it is not sampled. Within each second the probability halves
+ * after every SLEEPS_A_LEVEL stacks, which bounds the cost and keeps the expected sums correct. */
 static __always_inline __u32 sample_sleep(struct walk *w)
 {
 	__u64 second = bpf_ktime_get_ns() >> 30, level;
@@ -278,7 +282,7 @@ static __always_inline int is_runnable(struct task_struct *task)
 	return !BPF_CORE_READ((struct task_struct___old *)task, state);
 }
 
-/* Its arguments: whether the current thread is preempted, that thread, and the next one. */
+/* The arguments are whether the current thread is preempted, the current thread, and the next thread. */
 SEC("raw_tp/sched_switch")
 int off_cpu(__u64 *arguments)
 {
@@ -310,5 +314,5 @@ int off_cpu(__u64 *arguments)
 	return 0;
 }
 
-/* The helpers used here are offered to GPL-compatible programs. */
+/* The helpers used here are available only to GPL-compatible programs. */
 char LICENSE[] SEC("license") = "Dual MIT/GPL";

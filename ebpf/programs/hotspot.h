@@ -2,8 +2,8 @@
  *
  * Unwinds and names the frames of HotSpot 8 to 25, inlined methods included.
  *
- * An address in a code heap leads to its code blob by the heap's segment map. Compiled methods keep no frame pointer; their blob has
- * the size of the frame, and a sorted list from addresses to the chains of inlined methods.
+ * A code heap's segment map leads from an address to its code blob. Compiled methods have no frame pointer. Their blob
+ * holds the frame size and a sorted list that maps addresses to chains of inlined methods.
  */
 #pragma once
 #include "native.h"
@@ -12,16 +12,19 @@
 #define INLINED_MAX 24
 #define JVM_STATICS 3
 
-/* The Rust side is privileged-probe/src/parser/runtime/hotspot.rs. The JVM fills its table of offsets when it starts, so user space gives
- * the address of each entry and jvm_begin reads it. What a version lacks is 0. */
+/* The Rust side is privileged-probe/src/parser/runtime/hotspot.rs. The JVM fills its table of offsets at startup, so
+ * user space passes the address of each entry and jvm_begin reads it. Fields that a version lacks are 0. */
 struct jvm {
 	__u64 heaps, only_heap, major_version;
-	__u64 array_length, array_data, heap_memory, heap_segment_map, heap_segment_shift, space_low, space_high, block_size;
+	__u64 array_length, array_data, heap_memory, heap_segment_map, heap_segment_shift;
+	__u64 space_low, space_high, block_size;
 	__u64 blob_name, blob_frame_size, blob_frame_complete, blob_code_begin, blob_code_offset, blob_data_offset;
 	__u64 blob_mutable_data, blob_relocation_size;
-	__u64 method, stub_offset, original_pc_offset, immutable_data, scopes_begin, scopes_offset, pcs_offset, pcs_end_offset, metadata_offset;
+	__u64 method, stub_offset, original_pc_offset, immutable_data, scopes_begin, scopes_offset;
+	__u64 pcs_offset, pcs_end_offset, metadata_offset;
 	__u64 pc_size, pc_offset, pc_scope;
-	__u64 const_method, constants, name_index, pool_size, pool_holder, pool_file_index, class_name, symbol_length, symbol_body;
+	__u64 const_method, constants, name_index, pool_size, pool_holder, pool_file_index;
+	__u64 class_name, symbol_length, symbol_body;
 };
 
 #define JVM(w) ((struct jvm *)(w)->runtime)
@@ -59,7 +62,8 @@ VERIFIED_ALONE int jvm_begin(void)
 	return w->heaps[0].low != 0;
 }
 
-/* The code blob around an address, or 0. Each byte of the segment map is the distance to a segment nearer to the blob's start. */
+/* Returns the code blob that contains an address, or 0. Each byte of the segment map is the distance to a segment
+ * closer to the blob's start. */
 VERIFIED_ALONE __u64 jvm_blob(__u64 address)
 {
 	WALK(w, 0);
@@ -109,7 +113,7 @@ VERIFIED_ALONE int jvm_push_method(__u64 method)
 	return push(id);
 }
 
-/* The number at the cursor: digits of base 64, of which one below 192 is the last. From JDK 20 on each is stored plus one. */
+/* Decodes the base-64 number at the cursor. A digit below 192 is the last. Since JDK 20, digits are stored plus one. */
 VERIFIED_ALONE __u64 jvm_number(void)
 {
 	WALK(w, 0);
@@ -124,7 +128,7 @@ VERIFIED_ALONE __u64 jvm_number(void)
 	return number;
 }
 
-/* The offset of the innermost scope at an offset of the code, or 0. The first entry at or behind it describes it. */
+/* Returns the offset of the innermost scope at a code offset, or 0. The first entry at or after that offset applies. */
 VERIFIED_ALONE __u64 jvm_scope(__u64 pcs, __u64 bytes, __s64 offset)
 {
 	WALK(w, 0);
@@ -149,7 +153,7 @@ VERIFIED_ALONE int jvm_push_inlined(__u64 blob, __u64 offset)
 {
 	WALK(w, DONE);
 	struct jvm *jvm = JVM(w);
-	/* JDK 23 moved the scopes out of the blob, and 25 the methods too. */
+	/* JDK 23 moved the scopes out of the blob, and JDK 25 moved the methods too. */
 	__u64 base = jvm->immutable_data ? word(blob + jvm->immutable_data) : blob;
 	__u64 scopes = jvm->scopes_begin ? word(blob + jvm->scopes_begin) : base + peek(blob + jvm->scopes_offset, 4);
 	__u64 pcs = base + peek(blob + jvm->pcs_offset, 4);
@@ -174,7 +178,7 @@ VERIFIED_ALONE int jvm_push_inlined(__u64 blob, __u64 offset)
 	return CONTINUE;
 }
 
-/* Whether one of the last 40 bytes begins a `sub rsp, N`. */
+/* Returns whether a `sub rsp, N` begins within the last 40 bytes. */
 VERIFIED_ALONE int has_allocated_frame(__u64 ip)
 {
 	REPEAT(i, 37) {
@@ -184,7 +188,7 @@ VERIFIED_ALONE int has_allocated_frame(__u64 ip)
 	return 0;
 }
 
-/* How much of its frame an interrupted method has on the stack, with the return address. */
+/* Returns how many bytes of its frame an interrupted method has on the stack, including the return address. */
 VERIFIED_ALONE __u64 jvm_leaf_frame_size(__u64 ip, __u64 frame_complete, __u64 size)
 {
 	enum { PUSH_RBP = 0x55, POP_RBP = 0x5d, RET = 0xc3 };
@@ -194,7 +198,7 @@ VERIFIED_ALONE __u64 jvm_leaf_frame_size(__u64 ip, __u64 frame_complete, __u64 s
 		return has_allocated_frame(ip) ? size : peek(ip - 1, 1) == PUSH_RBP ? 16 : 8;
 	if (first == POP_RBP)
 		return 16;
-	/* The safepoint poll between `pop rbp` and `ret`: `cmp rsp, [r15+N]; ja` from JDK 16 on, a `test` before. */
+	/* The safepoint poll between `pop rbp` and `ret` is `cmp rsp, [r15+N]; ja` since JDK 16, and a `test` before. */
 	if (first == RET || three == 0xa73b49 || three == 0x673b49 || (__u32)code == 0xc3028541)
 		return 8;
 	if ((two == 0x870f || two == 0x0585) && (__u8)(code >> 48) == RET)
@@ -214,7 +218,8 @@ static __always_inline int jvm_pop(struct walk *w, __u64 size, int has_saved_bp)
 static __always_inline int jvm_step_compiled(struct walk *w, __u64 blob, __u64 size, int exact, int has_scopes)
 {
 	struct jvm *jvm = JVM(w);
-	__u64 code = jvm->blob_code_begin ? word(blob + jvm->blob_code_begin) : blob + peek(blob + jvm->blob_code_offset, 4);
+	__u64 code = jvm->blob_code_begin ? word(blob + jvm->blob_code_begin) :
+					    blob + peek(blob + jvm->blob_code_offset, 4);
 	__u64 ip = w->ip, complete = code;
 
 	if (exact) {
@@ -229,7 +234,7 @@ static __always_inline int jvm_step_compiled(struct walk *w, __u64 blob, __u64 s
 	return jvm_pop(w, size, size >= 16 && w->ip >= complete);
 }
 
-/* Pushes the frames at `ip`, which is within `blob`, and goes to the caller. */
+/* Pushes the frames at `ip`, which is within `blob`, and steps to the caller. */
 VERIFIED_ALONE int jvm_step(__u64 blob, int exact)
 {
 	WALK(w, DONE);
@@ -254,7 +259,7 @@ VERIFIED_ALONE int jvm_step(__u64 blob, int exact)
 		send_symbol(copy_text(TEXT_NAME, name, 48, ENCODING_UTF8));
 	if (push(id))
 		return DONE;
-	/* Dispatch stubs have no frame, and other stubs none yet or any more while a return address is on top of the stack. */
+	/* Dispatch stubs have no frame, and neither do other stubs while a return address is on top of the stack. */
 	if (exact && jvm_blob(word(w->sp)))
 		return jvm_pop(w, 8, 0);
 	return size > 0 ? jvm_pop(w, size, 1) : step_by_frame_pointer(w, 1);

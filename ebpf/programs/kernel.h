@@ -1,13 +1,12 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * The few kernel types and constants our programs touch, written by hand.
+ * The few kernel types and constants that the programs use.
  *
- * Each struct names only the fields that are read;
- * `preserve_access_index` makes clang record which field is meant, and the loader patches in the running kernel's offset
- * (CO-RE, from /sys/kernel/btf/vmlinux). Types and numbers come from the kernel's own headers (include/linux/sched.h,
- * include/uapi/linux/bpf.h, arch/x86/include/uapi/asm/ptrace.h).
+ * Each struct declares only the fields that are read. With `preserve_access_index`, clang records the field's name and
+ * the loader patches in the running kernel's offset (CO-RE, from /sys/kernel/btf/vmlinux). Types and numbers come from
+ * the kernel's headers (include/linux/sched.h, include/uapi/linux/bpf.h, arch/x86/include/uapi/asm/ptrace.h).
  *
- * Limitation: a field that is renamed in some kernel is refused at load, by name, and the probe logs that.
+ * If a kernel has renamed a field, loading fails and the probe logs the field's name.
  */
 #ifndef BULKHEAD_KERNEL_H
 #define BULKHEAD_KERNEL_H
@@ -60,7 +59,7 @@ struct upid {
 	struct pid_namespace *ns;
 } CO_RE;
 
-/* `numbers` has one entry for each namespace, from the machine's down to the process's own at `level`. */
+/* `numbers` has one entry per namespace, from the host's down to the process's own at `level`. */
 struct pid {
 	unsigned int level;
 	struct upid numbers[1];
@@ -78,13 +77,13 @@ struct task_struct {
 	char comm[16];
 } CO_RE;
 
-/* Before 5.14. */
+/* The layout before Linux 5.14. */
 struct task_struct___old {
 	long state;
 } CO_RE;
 
-/* The context of a perf_event program is fixed ABI (uapi/linux/bpf_perf_event.h): user_regs of x86-64, in this order.
- * It is read as plain 8-byte words: the kernel's BTF calls `cs` two bytes wide, and a two-byte context load is refused. */
+/* The context of a perf_event program is a stable ABI (uapi/linux/bpf_perf_event.h) that begins with the x86-64
+ * user_regs. It is read as 8-byte words, because BTF declares `cs` as two bytes and the verifier rejects that load. */
 struct bpf_perf_event_data;
 enum {
 	REGS_BP = 4,

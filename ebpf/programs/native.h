@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Unwinds native frames: finds the mapping of the program counter, then its row, and computes the caller's frame from the row's rule.
- * Where no row exists, one step goes by frame pointer. A wrong table can only produce a wrong stack, never a wrong access.
+ * Unwinds native frames. Each step finds the mapping and row of the program counter, and computes the caller's frame
+ * from the row's rule. Without a row, the step uses the frame pointer. A wrong table can only cause a wrong stack,
+ * never an invalid access.
  *
  * Sources: System V psABI for x86-64, sections 3.4.1 and 3.7; DWARF 5, section 6.4.
  */
@@ -16,12 +17,12 @@ enum { PROCESS_SPACE, PROCESS_MAPPINGS, PROCESS_LANGUAGE, PROCESS_CELLS };
 enum { MAPPING_START, MAPPING_END, MAPPING_BIAS, MAPPING_FILE, MAPPING_CELLS };
 enum { FILE_FIRST_PAGE, FILE_PAGES, FILE_RULES, FILE_WORDS };
 
-/* Signal frame (struct rt_sigframe without its return address): uc_flags, uc_link and uc_stack are 40 bytes, then the registers
- * of sigcontext; rbp is the eleventh of them, rsp and rip are six and seven places on. */
+/* In a signal frame (struct rt_sigframe without its return address), uc_flags, uc_link and uc_stack take 40 bytes and
+ * the registers of sigcontext follow. rbp is the eleventh register, and rsp and rip are five and six words after it. */
 #define SIGNAL_RBP_OFFSET (40 + 10 * 8)
 enum { SIGNAL_RBP = 0, SIGNAL_RSP = 5, SIGNAL_RIP = 6, SIGNAL_WORDS = 7 };
 
-/* Its first cell, or 0. The mappings of the program that ran before an exec are not returned. */
+/* Returns the first cell of a process, or 0. An entry from before an exec is ignored. */
 VERIFIED_ALONE __u64 find_process(__u32 tgid, __u64 space)
 {
 	REPEAT(i, BUCKET_CELLS) {
@@ -33,7 +34,7 @@ VERIFIED_ALONE __u64 find_process(__u32 tgid, __u64 space)
 	return 0;
 }
 
-/* Its first cell, or 0. */
+/* Returns the first cell of the mapping that contains an address, or 0. */
 VERIFIED_ALONE __u64 find_mapping(__u64 process, __u64 address)
 {
 	__u64 found = process + PROCESS_CELLS, left = cell(process + PROCESS_MAPPINGS);
@@ -57,7 +58,7 @@ VERIFIED_ALONE __u64 file_word(__u64 file, __u64 index)
 	return (__u32)(cell(file + index / 2) >> index % 2 * 32);
 }
 
-/* The bits of the rule for an ELF address; 0 is a ROW_GAP. */
+/* Returns the bits of the rule for an ELF address. The value 0 is a ROW_GAP. */
 VERIFIED_ALONE __u32 find_rule(__u64 file, __u64 address)
 {
 	__u64 page = (address >> 16) - file_word(file, FILE_FIRST_PAGE), low, high;
@@ -76,7 +77,7 @@ VERIFIED_ALONE __u32 find_rule(__u64 file, __u64 address)
 		else
 			high = middle;
 	}
-	/* The row before the first one beyond the address applies, even if it is of an earlier page. */
+	/* The last row at or before the address applies, even if it belongs to an earlier page. */
 	if (low <= file_word(file, FILE_WORDS))
 		return 0;
 	return file_word(file, file_word(file, FILE_RULES) + (file_word(file, low - 1) >> 16));
@@ -86,10 +87,10 @@ VERIFIED_ALONE __u32 find_rule(__u64 file, __u64 address)
 #define HAS_ROWS (1ull << 33)
 #define KEY_SHIFT 34
 
-/* The bits of the rule for an address of the sampled process, with IS_MAPPED and HAS_ROWS. */
+/* Returns the bits of the rule for an address of the sampled process, combined with IS_MAPPED and HAS_ROWS. */
 static __always_inline __u64 look_up(struct walk *w, __u64 address)
 {
-	/* New mappings come in a new block. Its cell may be that of an earlier one, so keys also change every 4 s. */
+	/* New mappings arrive in a new block. That may reuse the cell of an earlier one, so keys also change every 4 s. */
 	__u64 key = mix(w->sample.space ^ address, w->process ^ w->sample.time_ns >> 32 << 32);
 	__u64 *recent = element(&recent_rules, key % (1 << RECENT_RULES_BITS)), found, mapping, file;
 
@@ -113,8 +114,8 @@ static __always_inline long read_word(__u64 *to, __u64 address)
 	return bpf_probe_read_user(to, sizeof(*to), (void *)address);
 }
 
-/* One step by frame pointer, where no row is known. A zero rbp marks the outermost frame (psABI 3.4.1), but only in code that
- * keeps frame pointers: where a table exists and merely has a hole, or before the first step, zero may be any value. */
+/* Steps by frame pointer where no row is known. A zero rbp marks the outermost frame (psABI 3.4.1), but only in code
+ * that keeps frame pointers. In a hole of an existing table, or before the first step, a zero means nothing. */
 static __always_inline int step_by_frame_pointer(struct walk *w, int has_rows)
 {
 	__u64 frame = w->bp, caller, saved;
@@ -180,7 +181,7 @@ static __always_inline int step_by_rule(struct walk *w, struct rule rule)
 			return stop(w, END_UNSUPPORTED);
 		cfa = w->sp + 8 * ((__u64)(rule.kind - ROW_RSP_FAR) * FAR_STEP + (__u16)rule.cfa);
 	}
-	/* The stack grows down: a caller's frame that is not above ours is damage, and would let a walk run in a circle. */
+	/* The stack grows down, so a caller's frame that is not above this one is corrupt and could cause a cycle. */
 	if (cfa <= w->sp)
 		return stop(w, END_READ_FAULT);
 	if (read_word(&caller, cfa - 8))

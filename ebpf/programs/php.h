@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Frames of PHP built without thread safety: follows the list from `executor_globals.current_execute_data`.
+ * Walks the frames of non-thread-safe PHP builds by following the list at `executor_globals.current_execute_data`.
  */
 #pragma once
 #include "walk.h"

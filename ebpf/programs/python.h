@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Frames of CPython 3.8 to 3.14: finds the sampled thread's state, follows its list of frames, and decodes the line of each.
+ * Walks the frames of CPython 3.8 to 3.14. It finds the sampled thread's state, follows its list of frames, and decodes
+ * the line number of each.
  *
- * From 3.10 on, each entry into the interpreter's loop keeps a structure on the C stack. Its address identifies the native frame,
- * also where the compiler has split the loop into several functions.
+ * Since 3.10, each entry into the interpreter loop keeps a structure on the C stack. Its address identifies the native
+ * frame, even if the compiler has split the loop into several functions.
  */
 #pragma once
 #include "walk.h"
@@ -49,8 +50,8 @@ VERIFIED_ALONE int python_text(__u64 which, __u64 text)
 	return flags & PY_COMPACT ? copy_text(which, text + data, word(text + PY_LENGTH) * width, width) : 0;
 }
 
-/* Applies the line table's entry at the cursor, and returns the bytes of bytecode that it covers. The formats are described in
- * CPython's Objects/lnotab_notes.txt and Objects/locations.md. */
+/* Applies the line table entry at the cursor, and returns the number of bytecode bytes that it covers. The formats are
+ * described in CPython's Objects/lnotab_notes.txt and Objects/locations.md. */
 VERIFIED_ALONE __u64 python_line_entry(__u64 bytes_left)
 {
 	WALK(w, 0);
@@ -60,7 +61,7 @@ VERIFIED_ALONE __u64 python_line_entry(__u64 bytes_left)
 	w->line_steps += 1;
 	if (PYTHON(w)->minor <= 10) {
 		w->cursor += 2;
-		/* Up to 3.9 the step applies behind the bytes; in 3.10 to them, and -128 means that they have no line. */
+		/* Up to 3.9 the step applies after the bytes. In 3.10 it applies to them, and -128 means no line. */
 		if (PYTHON(w)->minor == 10 ? step != -128 : (__u8)entry <= bytes_left)
 			w->symbol.line += step;
 		return (__u8)entry;
@@ -84,7 +85,7 @@ VERIFIED_ALONE __u64 python_line_entry(__u64 bytes_left)
 	return ((entry & 7) + 1) * 2;
 }
 
-/* Sets the symbol's line; to 0 if the table is too long. */
+/* Sets the symbol's line, or sets it to 0 if the table is too long. */
 VERIFIED_ALONE int python_line(__u64 code, __s64 offset)
 {
 	WALK(w, 0);
@@ -118,7 +119,8 @@ VERIFIED_ALONE int python_frame(__u64 frame)
 	else
 		offset = (__s64)(__s32)offset * (py->minor == 10 ? 2 : 1);
 	name = word(code + py->code_name);
-	id = symbol_frame(w, mix(code, offset), mix(name, word(code + py->code_file)) + peek(code + py->code_first_line, 4));
+	id = symbol_frame(w, mix(code, offset),
+			  mix(name, word(code + py->code_file)) + peek(code + py->code_first_line, 4));
 	if (w->line_steps < LINE_STEPS_MAX / 2 && begin_symbol(id)) {
 		python_line(code, offset);
 		python_text(TEXT_FILE, word(code + py->code_file));
@@ -136,7 +138,7 @@ static __always_inline void mark_frame_around(__u64 address, __u64 native_frames
 		mark_boundary(frame);
 }
 
-/* The native walk is over, so `bp` is the interpreter's frame and `sp` the structure on the C stack of 3.10 and 3.11. */
+/* The native walk is finished, so `bp` holds the Python frame and `sp` the C stack structure of 3.10 and 3.11. */
 VERIFIED_ALONE int python_step(__u64 native_frames)
 {
 	WALK(w, DONE);
@@ -150,7 +152,7 @@ VERIFIED_ALONE int python_step(__u64 native_frames)
 	if (py->minor >= 12) {
 		if (mark < PY_OWNED_BY_C_STACK)
 			return python_frame(frame);
-		/* The loop has been entered, and has no frame yet or any more. */
+		/* The thread is in the interpreter loop but has no Python frame at the moment. */
 		if (w->sample.user_frames == native_frames)
 			return CONTINUE;
 		mark_frame_around(frame, native_frames);
@@ -168,7 +170,7 @@ VERIFIED_ALONE int python_step(__u64 native_frames)
 	return CONTINUE;
 }
 
-/* Sets `bp` and `sp` for python_step. A thread's id is its thread pointer, with glibc and with musl. */
+/* Sets `bp` and `sp` for python_step. With both glibc and musl, a thread's ID is its thread pointer. */
 VERIFIED_ALONE int python_begin(void)
 {
 	WALK(w, DONE);

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Frames of CRuby 3.1 to 4.0: finds the thread's execution context among its thread-local variables, and reads its array of frames.
- * They replace the native frames from the innermost call of the interpreter outwards, since no exported symbol marks its loop.
+ * Walks the frames of CRuby 3.1 to 4.0. It finds the execution context among the thread-local variables, and reads its
+ * array of frames. These replace the native frames from the innermost interpreter call outwards, because no exported
+ * symbol marks the interpreter loop.
  *
- * Limitation: a method has neither its class nor the line of the call, and methods written in C show only at the leaf.
+ * Methods have no class name and no line of the call, and methods written in C appear only at the leaf.
  */
 #pragma once
 #include "walk.h"
@@ -26,13 +27,14 @@ static __always_inline __u64 ruby_stack_end(__u64 context)
 	return word(context) + 8 * word(context + RUBY_STACK_WORDS);
 }
 
-/* A context begins with a stack, its size and a frame in it. */
+/* A context begins with a stack, the stack's size, and a pointer to a frame within that stack. */
 VERIFIED_ALONE int is_ruby_context(__u64 context)
 {
 	WALK(w, 0);
 	__u64 frame = word(context + RUBY_CURRENT_FRAME), end = ruby_stack_end(context);
 
-	return word(context) < frame && frame < end && end - word(context) < 1 << 30 && (end - frame) % RUBY(w)->frame_size == 0;
+	return word(context) < frame && frame < end && end - word(context) < 1 << 30 &&
+	       (end - frame) % RUBY(w)->frame_size == 0;
 }
 
 VERIFIED_ALONE __u64 ruby_context(void)
@@ -49,7 +51,7 @@ VERIFIED_ALONE __u64 ruby_context(void)
 	return 0;
 }
 
-/* A file is a string, or an array that begins with one. */
+/* Copies a string. A file name may also be an array whose first element is the string. */
 VERIFIED_ALONE int ruby_text(__u64 which, __u64 string)
 {
 	WALK(w, 0);
@@ -61,7 +63,7 @@ VERIFIED_ALONE int ruby_text(__u64 which, __u64 string)
 	}
 	if ((flags & RUBY_TYPE_MASK) != RUBY_STRING)
 		return 0;
-	/* In a string the flag means the opposite. */
+	/* In a string, this flag means that the data is not embedded. */
 	if (flags & RUBY_EMBEDDING)
 		return copy_text(which, word(string + 24), word(string + 16), ENCODING_UTF8);
 	if (RUBY(w)->version <= 31)
@@ -74,7 +76,7 @@ VERIFIED_ALONE int ruby_frame(__u64 frame)
 	WALK(w, DONE);
 	__u64 code = word(frame + RUBY_FRAME_CODE), body, label, id;
 
-	/* Frames of C have no program counter. */
+	/* Frames of C functions have no program counter. */
 	if (!code || !word(frame))
 		return CONTINUE;
 	if ((word(code) & RUBY_TYPE_MASK) != RUBY_INTERNAL)

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Names the frames of V8 without pointer compression, as in node. They keep frame pointers, and the function is in a slot of the frame.
+ * Names the frames of V8 without pointer compression, as in node. V8 keeps frame pointers, and stores the function in a
+ * slot of its frame.
  *
- * Limitation: functions that the optimiser has inlined, and a leaf that has not built its frame, count as their caller.
+ * Inlined functions, and a leaf that has not built its frame yet, are attributed to their caller.
  */
 #pragma once
 #include "walk.h"
@@ -10,7 +11,8 @@
 /* The Rust side is privileged-probe/src/parser/runtime/v8.rs. */
 struct v8 {
 	__u64 map_type, first_non_string, first_function, last_function, shared_type, scope_type, script_type;
-	__u64 function_shared, shared_name, shared_script, script_name, scope_locals, scope_first_variable, string_length, string_data;
+	__u64 function_shared, shared_name, shared_script, script_name, scope_locals, scope_first_variable;
+	__u64 string_length, string_data;
 };
 
 enum { V8_FRAME_CONTEXT = -8, V8_FRAME_FUNCTION = -16, V8_NO_OBJECT = 0x10000, V8_INLINED_NAMES_MAX = 75 };
@@ -31,7 +33,7 @@ VERIFIED_ALONE __u64 v8_type(__u64 object)
 	return (map & 3) == 1 ? peek(map - 1 + V8(w)->map_type, 2) : V8_NO_OBJECT;
 }
 
-/* Of a concatenation that V8 has not flattened, the last part is taken. */
+/* Copies a string. For a concatenation that V8 has not flattened, only the last part is copied. */
 VERIFIED_ALONE int v8_text(__u64 which, __u64 string)
 {
 	WALK(w, 0);
@@ -60,7 +62,7 @@ VERIFIED_ALONE int v8_text(__u64 which, __u64 string)
 	return 0;
 }
 
-/* A compiled function's name is in its scope info, behind the locals: the declared one, then the inferred one. 0: anonymous. */
+/* Returns the declared or else the inferred name, which follow the locals in the scope info, or 0 if there is none. */
 VERIFIED_ALONE __u64 v8_name_in_scope(__u64 scope)
 {
 	WALK(w, 0);
@@ -81,7 +83,7 @@ VERIFIED_ALONE __u64 v8_name_in_scope(__u64 scope)
 	return 0;
 }
 
-/* The frame of the JavaScript function at the frame pointer, or 0 if it is a frame of V8's own. */
+/* Returns the frame ID of the JavaScript function at the frame pointer, or 0 for an internal V8 frame. */
 VERIFIED_ALONE __u64 v8_frame(void)
 {
 	WALK(w, 0);

@@ -1,27 +1,28 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * The maps, the state of one walk, and what the unwinders of all languages share.
+ * The maps, the state of one stack walk, and the helpers that the unwinders of all languages share.
  *
- * Functions marked VERIFIED_ALONE are global: the verifier checks each once, for any arguments, so calling one in a loop costs it
- * next to nothing. That replaces bpf_loop (5.17) and tail calls. They take no pointers, and find the state with WALK().
- * Most kernels allow 8 levels of calls, and Java and Python use them all; `make kernels` finds a ninth.
+ * Functions marked VERIFIED_ALONE are global. The verifier checks each once for any arguments, so calling one in a loop
+ * adds almost no verification cost. This replaces bpf_loop (5.17) and tail calls. They take no pointers, and get the
+ * state with WALK(). Most kernels allow 8 nested calls, and Java and Python use all of them; `make kernels` detects a
+ * ninth.
  *
- * User space reaches all maps through shared memory, because before 5.19 kernel.unprivileged_bpf_disabled refuses every bpf(2)
- * call of a process that has dropped CAP_BPF.
+ * User space accesses the maps through shared memory, because before 5.19 kernel.unprivileged_bpf_disabled blocks every
+ * bpf(2) call of a process that has dropped CAP_BPF.
  */
 #pragma once
 #include "abi.h"
 
 #define VERIFIED_ALONE __attribute__((noinline))
 #define REPEAT(i, times) _Pragma("nounroll") for (int i = 0; i < (times); i++)
-/* Hides where a number came from, so that the check that follows is made on the register that is used: clang would otherwise
- * check a copy and leave the verifier with an unbounded original. */
+/* Hides a value's origin from the optimiser, so that the following bounds check applies to the register that is used.
+ * Otherwise clang may check a copy, and the verifier sees an unbounded original. */
 #define bounded(number) asm volatile("" : "+r"(number))
 
 #define FRAMES_MAX (KERNEL_FRAMES_MAX + USER_FRAMES_MAX)
 #define NATIVE_FRAMES_MAX 384
 #define INTERPRETED_FRAMES_MAX 256
-#define NEW_SYMBOLS_MAX 32 /* in one sample; the rest follow with the next ones */
+#define NEW_SYMBOLS_MAX 32 /* per sample; the rest are sent with later samples */
 #define ANNOUNCED_BITS 16
 #define RECENT_RULES_BITS 12
 #define HEAPS_MAX 4
@@ -37,14 +38,14 @@ struct code_heap {
 
 struct walk {
 	__u64 ip, sp, bp;
-	__u64 process;       /* its first cell in the table */
-	__u64 exact;         /* ip is where execution is, not a return address */
+	__u64 process;       /* the process's first cell in the table */
+	__u64 exact;         /* whether ip is the current instruction and not a return address */
 	__u64 new_symbols;
 	__u64 language;
 	__u64 runtime[RUNTIME_WORDS];
 	__u64 runtime_space; /* the address space that `runtime` and `heaps` were read from */
 	struct code_heap heaps[HEAPS_MAX];
-	__u64 cursor;        /* within a line table or a list of scopes */
+	__u64 cursor;        /* position within a line table or a list of scopes */
 	__u64 line_steps;
 	__u64 sleep_second, sleeps_walked;
 	__u64 stack_tops[NATIVE_FRAMES_MAX]; /* where each native frame ends */
@@ -61,12 +62,12 @@ struct walk {
 		__type(value, __u64);             \
 	} name SEC(".maps")
 
-/* The loader sets the sizes of these two. */
+/* The loader sets the sizes of these two maps. */
 CELLS(table, 1, BPF_F_MMAPABLE);
 CELLS(counters, 1, BPF_F_MMAPABLE);
-/* Symbols that were sent, by hash. A collision only sends one again. */
+/* The hashes of the symbols that were sent. A collision only causes a symbol to be sent again. */
 CELLS(announced, 1 << ANNOUNCED_BITS, 0);
-/* Results of look_up, each with 30 bits of its key. A hit saves two binary searches. */
+/* Cached results of look_up, each with 30 bits of its key. A hit saves two binary searches. */
 CELLS(recent_rules, 1 << RECENT_RULES_BITS, 0);
 
 struct {
@@ -98,7 +99,7 @@ VERIFIED_ALONE __u64 cell(__u64 index)
 	return value ? *value : 0;
 }
 
-/* Each CPU has its own cells, and both programs run with interrupts off: a plain add is exact. */
+/* Each CPU has its own cells and both programs run with interrupts disabled, so a non-atomic add is exact. */
 VERIFIED_ALONE __u64 count(__u32 which)
 {
 	__u64 *value = element(&counters, bpf_get_smp_processor_id() * COUNTERS + which);
@@ -106,7 +107,7 @@ VERIFIED_ALONE __u64 count(__u32 which)
 	return value ? ++*value : 0;
 }
 
-/* Up to 8 bytes of the sampled process; 0 if they are not resident. */
+/* Reads up to 8 bytes from the sampled process. Returns 0 if they are not resident. */
 VERIFIED_ALONE __u64 peek(__u64 address, __u64 bytes)
 {
 	__u64 value = 0;
@@ -166,7 +167,7 @@ VERIFIED_ALONE int mark_boundary(__u64 user_frame)
 	return 0;
 }
 
-/* The number of the native frame that contains an address of the C stack, or `native_frames`. */
+/* Returns the index of the native frame that contains an address of the C stack, or `native_frames` if none does. */
 VERIFIED_ALONE __u64 frame_around(__u64 address, __u64 native_frames)
 {
 	WALK(w, 0);
@@ -178,7 +179,7 @@ VERIFIED_ALONE __u64 frame_around(__u64 address, __u64 native_frames)
 	return native_frames;
 }
 
-/* `check` is something that differs when the object's address is reused for another function. */
+/* Returns the frame ID of a symbol. `check` must differ if the object's address is reused for another function. */
 static __always_inline __u64 symbol_frame(struct walk *w, __u64 object, __u64 check)
 {
 	return w->language << LANGUAGE_SHIFT | (mix(mix(object, w->sample.space), check) & VALUE_MASK);
@@ -205,7 +206,7 @@ VERIFIED_ALONE int begin_symbol(__u64 frame)
 	return 1;
 }
 
-/* Returns 1 on success. A long name keeps its beginning, a long file name its end. */
+/* Returns 1 on success. A long name is truncated at its end, and a long file name at its beginning. */
 VERIFIED_ALONE int copy_text(__u64 which, __u64 address, __u64 bytes, __u64 encoding)
 {
 	WALK(w, 0);
@@ -226,7 +227,7 @@ VERIFIED_ALONE int copy_text(__u64 which, __u64 address, __u64 bytes, __u64 enco
 	return 1;
 }
 
-/* A symbol without a readable name is tried again at its next sample. */
+/* Sends the current symbol. One without a readable name is retried at its next sample. */
 VERIFIED_ALONE int send_symbol(int has_name)
 {
 	WALK(w, DONE);

@@ -1,8 +1,8 @@
 //! The data that the BPF programs and the probe exchange.
 //!
-//! `ebpf/programs/abi.h` is the C side; sizes and offsets are asserted on both sides at compile time, and a test reads the numbers of
-//! the C side and compares them with these. Numbers are in native byte order and read without casts, so a malformed record gives
-//! `None`. Limitation: x86-64 only.
+//! `ebpf/programs/abi.h` is the C side. Both sides assert sizes and offsets at compile time, and a test compares their
+//! constants. Numbers are in native byte order and are read without casts, so a malformed record yields `None`. Only
+//! x86-64 is supported.
 
 #![forbid(unsafe_code)]
 
@@ -11,18 +11,18 @@ pub mod table;
 
 pub use symbol::{Language, SymbolRecord, UserFrame};
 
-/// Executable mappings of one process.
+/// The maximum number of executable mappings per process.
 pub const MAPPINGS_MAX: usize = 1024;
-/// Frames of a kernel stack (`kernel.perf_event_max_stack`).
+/// The maximum number of frames in a kernel stack (`kernel.perf_event_max_stack`).
 pub const KERNEL_FRAMES_MAX: usize = 127;
-/// Frames of a user stack.
+/// The maximum number of frames in a user stack.
 pub const USER_FRAMES_MAX: usize = 640;
 
 /// How the caller's frame is found (`enum row_kind`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
-    /// No rule is known here.
+    /// No rule is known for this address.
     Gap = 0,
     /// CFA = rsp + 8 * cfa.
     Rsp = 1,
@@ -30,13 +30,13 @@ pub enum Kind {
     Rbp = 2,
     /// CFA = rsp + 8, or rsp + 16 when `(rip & 15) >= cfa`.
     Plt = 3,
-    /// There is a rule, and it is beyond this table.
+    /// The address has a rule that this table cannot express.
     Unsupported = 4,
     /// The kernel's signal frame.
     Signal = 5,
     /// CFA = *(rbp + 8 * cfa).
     RbpDeref = 6,
-    /// Outermost frame.
+    /// The outermost frame.
     End = 7,
     /// CFA = *(rsp + 8 * cfa) + 8.
     RspDeref = 8,
@@ -57,50 +57,49 @@ impl Kind {
     ];
 }
 
-/// First of [`FAR_STEPS`] kinds for frames beyond 256 KiB: CFA = rsp + 8 * ((kind - [`RSP_FAR`]) * [`FAR_STEP`] + cfa).
+/// The first of [`FAR_STEPS`] kinds for frames larger than 256 KiB. CFA = rsp + 8 * ((kind - [`RSP_FAR`]) *
+/// [`FAR_STEP`] + cfa).
 pub const RSP_FAR: u8 = 16;
-/// Units of 8 bytes from one such kind to the next.
+/// The distance between two consecutive far kinds, in units of 8 bytes.
 pub const FAR_STEP: i64 = 32_768;
-/// How many such kinds there are: frames up to 4 MiB.
+/// The number of far kinds, which cover frames of up to 4 MiB.
 pub const FAR_STEPS: u8 = 16;
 
-/// `Row::rbp`: the caller's rbp is stored where rbp points.
+/// The value of [`UnwindRow::rbp`] if the caller's rbp is stored at the address in rbp.
 pub const RBP_AT_RBP: u8 = 254;
-/// `Row::rbp`: the caller's rbp cannot be found by this table.
+/// The value of [`UnwindRow::rbp`] if the table cannot recover the caller's rbp.
 pub const RBP_LOST: u8 = 255;
 
 /// One rule of the unwind table, valid from `pc` up to the next row's `pc`.
-///
-/// Shape: 8 bytes. Units: `pc` is a virtual address as in the ELF file; `cfa` counts 8 bytes; the caller's rbp is at CFA - 8 * `rbp` (0: unchanged).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct UnwindRow {
-    /// First address the rule is valid for.
+    /// The first ELF virtual address to which the rule applies.
     pub pc: u32,
-    /// Offset of the canonical frame address.
+    /// The offset of the canonical frame address (CFA), in units of 8 bytes.
     pub cfa: i16,
     /// A [`Kind`] as a number.
     pub kind: u8,
-    /// Where the caller's rbp is stored.
+    /// The caller's rbp is stored at CFA - 8 * `rbp`. The value 0 means that rbp is unchanged.
     pub rbp: u8,
 }
 
 impl UnwindRow {
-    /// Bytes of a row.
+    /// The encoded size of a row.
     pub const BYTES: usize = 8;
 
-    /// Whether the kernel's walker knows this kind.
+    /// Returns whether the BPF unwinder supports this row's kind.
     pub fn kind_is_known(self) -> bool {
         usize::from(self.kind) < Kind::ALL.len() || (RSP_FAR..RSP_FAR + FAR_STEPS).contains(&self.kind)
     }
 
-    /// The row without its address, as `struct rule`.
+    /// Returns the row without its address, encoded as `struct rule`.
     fn rule(self) -> u32 {
         let [_, _, _, _, rule @ ..] = self.to_bytes();
         u32::from_ne_bytes(rule)
     }
 
-    /// The row as a parser sends it.
+    /// Encodes the row for a parser's reply.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let [a, b, c, d] = self.pc.to_ne_bytes();
         let [e, f] = self.cfa.to_ne_bytes();
@@ -114,48 +113,47 @@ impl UnwindRow {
     }
 }
 
-/// Bytes of a sample before its frames.
+/// The size of a sample's header, which precedes its frames.
 pub const HEADER_BYTES: usize = 64;
 
-/// The head of a sample, as the ring carries it.
+/// The header of a sample in the ring buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SampleHeader {
-    /// Process.
+    /// The process ID.
     pub tgid: u32,
-    /// Thread.
+    /// The thread ID.
     pub tid: u32,
-    /// Changes at exec and when the pid is reused; 0 for kernel threads.
+    /// Identifies the address space. It changes on exec and when the PID is reused, and is 0 for kernel threads.
     pub space: u64,
-    /// Inode of the version 2 cgroup folder.
+    /// The inode of the cgroup v2 directory.
     pub cgroup: u64,
-    /// CLOCK_MONOTONIC, nanoseconds.
+    /// The CLOCK_MONOTONIC time of the sample.
     pub time_ns: u64,
-    /// Where it ran.
     pub cpu: u32,
-    /// Kernel frames; they come first, leaf first.
+    /// The number of kernel frames. They come first, ordered from the leaf.
     pub kernel_frames: u16,
-    /// User frames; they follow, leaf first.
+    /// The number of user frames. They follow the kernel frames, ordered from the leaf.
     pub user_frames: u16,
-    /// Why the walk ended, as a number (`enum end`).
+    /// The reason why unwinding stopped (`enum end`).
     pub end: u16,
-    /// Frames stepped over by frame pointer.
+    /// The number of frames that were unwound by frame pointer.
     pub gaps: u16,
-    /// 0: a clock sample. Otherwise the thread goes to sleep, and this is the number of sleeps that the sample represents.
+    /// The number of sleeps that an off-CPU sample represents, or 0 for a CPU sample.
     pub sleeps: u32,
-    /// Name of the process.
+    /// The process name.
     pub comm: [u8; 16],
 }
 
-/// `struct wake_up`: a thread whose sleep was sampled runs again.
+/// Reports that a thread whose sleep was sampled is running again (`struct wake_up`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WakeUp {
     pub tid: u32,
-    /// CLOCK_MONOTONIC.
+    /// The CLOCK_MONOTONIC time of the wake-up.
     pub time_ns: u64,
 }
 
 impl WakeUp {
-    /// `None`: it is another kind of record.
+    /// Returns `None` for any other kind of record.
     pub fn parse(record: &[u8]) -> Option<WakeUp> {
         let ([tid, time_ns], []) = record.as_chunks() else { return None };
         Some(WakeUp { tid: u64::from_ne_bytes(*tid) as u32, time_ns: u64::from_ne_bytes(*time_ns) })
@@ -167,9 +165,8 @@ fn word<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
 }
 
 impl SampleHeader {
-    /// Reads a record of the ring: its head, and its frames as bytes of 8 each.
-    ///
-    /// Errors: `None` when the record is shorter than its own counts require, or the counts are beyond the limits above.
+    /// Splits a ring record into its header and its frames, which have 8 bytes each. Returns `None` if the record is
+    /// shorter than its counts require, or if a count exceeds its maximum.
     pub fn parse(record: &[u8]) -> Option<(SampleHeader, &[u8])> {
         let header = SampleHeader {
             tgid: u32::from_ne_bytes(word(record, 0)?),
@@ -197,15 +194,15 @@ impl SampleHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Counter {
-    /// Times the clock fired, idle included.
+    /// Clock ticks, including idle ones.
     Runs = 0,
-    /// Of those, in the idle task or outside of the probe's PID namespace.
+    /// Ticks in the idle task or outside the probe's PID namespace.
     Idle = 1,
-    /// Of those, skipped because fewer were requested.
+    /// Ticks that were skipped to lower the sampling rate.
     Throttled = 2,
-    /// Of those, put into the ring.
+    /// Samples that were written to the ring.
     Sent = 3,
-    /// Of those, refused by a full ring.
+    /// Samples that were lost because the ring was full.
     Lost = 4,
     /// The interpreter does not list the sampled thread.
     NoThread = 5,
@@ -217,11 +214,11 @@ pub enum Counter {
     TooDeep = 8,
     /// A sampled sleep could not be recorded.
     SleepLost = 9,
-    /// The ring refused the end of a sleep.
+    /// The end of a sleep was lost because the ring was full.
     WakeLost = 10,
 }
 
-/// Cells of counters for each CPU.
+/// The number of counter cells per CPU.
 pub const COUNTERS: usize = 16;
 
 const _: () = assert!(size_of::<UnwindRow>() == UnwindRow::BYTES && align_of::<UnwindRow>() == 4);
@@ -230,19 +227,26 @@ const _: () = assert!(size_of::<UnwindRow>() == UnwindRow::BYTES && align_of::<U
 mod tests {
     use super::*;
 
-    /// The C side as text.
     fn c_side() -> &'static str {
         include_str!("../../programs/abi.h")
     }
 
     fn defined(name: &str) -> String {
         let line = c_side().lines().find(|l| l.starts_with(&format!("#define {name} "))).expect(name);
-        line.split_whitespace().nth(2).expect("a value").to_owned()
+        line.split_whitespace().nth(2).expect("the constant should have a value").to_owned()
     }
 
     fn enumerated(name: &str) -> u64 {
         let line = c_side().lines().find(|l| l.trim().starts_with(&format!("{name} = "))).expect(name);
-        line.split('=').nth(1).expect("a value").split(',').next().expect("one").trim().parse().expect("a number")
+        line.split('=')
+            .nth(1)
+            .expect("the constant should have a value")
+            .split(',')
+            .next()
+            .expect("the constant should have a value")
+            .trim()
+            .parse()
+            .expect("parse the number")
     }
 
     #[test]
@@ -301,22 +305,22 @@ mod tests {
     }
 
     #[test]
-    fn a_row_survives_its_bytes() {
+    fn a_row_round_trips_through_its_encoding() {
         let row = UnwindRow { pc: 0xdead_beef, cfa: -3, kind: Kind::Rbp as u8, rbp: 2 };
         assert_eq!(UnwindRow::from_bytes(row.to_bytes()), row);
     }
 
     #[test]
-    fn a_record_that_is_shorter_than_its_counts_is_refused() {
+    fn a_record_that_is_shorter_than_its_counts_is_rejected() {
         let mut record = vec![0u8; HEADER_BYTES + 3 * 8];
         record[36] = 1;
         record[38] = 2;
-        let (header, frames) = SampleHeader::parse(&record).expect("a whole record");
+        let (header, frames) = SampleHeader::parse(&record).expect("parse the complete record");
         assert_eq!((header.kernel_frames, header.user_frames, frames.len()), (1, 2, 24));
         for cut in 0..record.len() {
             assert!(SampleHeader::parse(&record[..cut]).is_none(), "{cut} bytes");
         }
         record[37] = 0xff;
-        assert!(SampleHeader::parse(&record).is_none(), "more kernel frames than there can be");
+        assert!(SampleHeader::parse(&record).is_none(), "too many kernel frames should be rejected");
     }
 }

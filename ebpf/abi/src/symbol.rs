@@ -1,4 +1,4 @@
-//! User frames, and the records that name them. The texts come from the sampled process and may be anything.
+//! User frames and the records that name them. The strings come from the sampled process and are untrusted.
 
 use crate::word;
 
@@ -6,7 +6,7 @@ pub(crate) const TEXT_BYTES: usize = 256;
 pub(crate) const LANGUAGE_SHIFT: usize = 60;
 pub(crate) const BOUNDARY_SHIFT: usize = 59;
 
-/// `enum language`.
+/// The language of a frame (`enum language`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     Python = 1,
@@ -24,14 +24,15 @@ impl Language {
     }
 }
 
-/// A word of a user stack.
+/// A decoded frame of a user stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UserFrame {
-    /// `None`: native.
+    /// The language, or `None` for a native frame.
     pub language: Option<Language>,
     /// A native address, or [`SymbolRecord::frame`].
     pub value: u64,
-    /// A native frame of an interpreter's loop, or the outermost interpreted frame that such a frame executes.
+    /// Whether this is a native frame of an interpreter loop, or the outermost interpreted frame that such a frame
+    /// executes.
     pub is_boundary: bool,
 }
 
@@ -46,7 +47,7 @@ impl From<u64> for UserFrame {
     }
 }
 
-/// `struct symbol`.
+/// The name and source position of a frame (`struct symbol`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SymbolRecord {
     /// A kernel address, or [`UserFrame::value`].
@@ -58,7 +59,7 @@ pub struct SymbolRecord {
 }
 
 impl SymbolRecord {
-    /// `None`: the record is a sample, or malformed.
+    /// Returns `None` if the record is a sample or is malformed.
     pub fn parse(record: &[u8]) -> Option<SymbolRecord> {
         let record = record.strip_prefix(&[0; 4])?;
         let nth = |n: usize| text(record.get(12 + n * (8 + TEXT_BYTES)..)?);
@@ -72,7 +73,7 @@ impl SymbolRecord {
     }
 }
 
-/// Ends at the first NUL. Invalid and control characters are replaced.
+/// Decodes a `struct text` up to its first NUL. Invalid and control characters are replaced.
 fn text(bytes: &[u8]) -> Option<String> {
     const INVALID: char = char::REPLACEMENT_CHARACTER;
     let data = bytes.get(8..8 + TEXT_BYTES)?.get(..u32::from_ne_bytes(word(bytes, 0)?) as usize)?;

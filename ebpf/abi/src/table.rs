@@ -3,14 +3,14 @@
 use crate::{Language, MAPPINGS_MAX, UnwindRow};
 use std::collections::HashMap;
 
-/// 1 keeps every sample, 5 one in five, 0 none.
+/// The control cell that thins out samples. A value of N keeps one sample in N, and 0 keeps none.
 pub const CELL_KEEP_ONE_OF: usize = 0;
-/// When it changes, all symbols are sent again.
+/// The control cell that makes the BPF program resend all symbols when its value changes.
 pub const CELL_GENERATION: usize = 1;
 pub const CELL_DIRECTORY: usize = 8;
 pub const BUCKETS: usize = 4096;
 pub const BUCKET_CELLS: usize = 8;
-/// The first cell behind the directory.
+/// The first cell after the directory.
 pub const CELL_BLOCKS: usize = CELL_DIRECTORY + BUCKETS * BUCKET_CELLS;
 pub const RUNTIME_WORDS: usize = 48;
 
@@ -19,13 +19,13 @@ pub const RUNTIME_WORDS: usize = 48;
 pub struct Mapping {
     pub start: u64,
     pub end: u64,
-    /// Run-time address minus ELF virtual address.
+    /// The run-time address minus the ELF virtual address.
     pub bias: u64,
-    /// The first cell of the file's block; 0: it has no rows.
+    /// The first cell of the file's block, or 0 if the file has no rows.
     pub file: u32,
 }
 
-/// `mappings` must be sorted; those past [`MAPPINGS_MAX`] are left out.
+/// Encodes the block of a process. `mappings` must be sorted, and those beyond [`MAPPINGS_MAX`] are omitted.
 pub fn process_block(space: u64, mappings: &[Mapping], runtime: Option<(Language, Vec<u64>)>) -> Vec<u64> {
     let mappings = &mappings[..mappings.len().min(MAPPINGS_MAX)];
     let mut cells = vec![space, mappings.len() as u64, runtime.as_ref().map_or(0, |(language, _)| *language as u64)];
@@ -37,9 +37,9 @@ pub fn process_block(space: u64, mappings: &[Mapping], runtime: Option<(Language
     cells
 }
 
-/// Packs ascending rows into 4 bytes each. `None`: there are none, or they have more than 65,536 different rules.
+/// Packs ascending rows into 4 bytes each. Returns `None` if there are no rows or more than 65,536 distinct rules.
 ///
-/// Each file has its own rules, so that no file can use up those of the others.
+/// Each file has its own list of rules, so that one file cannot exhaust the rule numbers of the others.
 pub fn file_block(rows: &[UnwindRow]) -> Option<Vec<u64>> {
     let (first_page, last_page) = (rows.first()?.pc >> 16, rows.last()?.pc >> 16);
     let pages = last_page.checked_sub(first_page)? + 1;
