@@ -1,5 +1,5 @@
-//! Scenario: the two Alloy files of a deployment are converted and started with Alloy's command line.
-//! Guarantee: the results are valid and carry data.
+//! Tests that the two Alloy files of a deployment convert to valid configurations, which start with Alloy's command
+//! line and deliver data.
 
 use crate::cluster::{Member, names};
 use crate::shared;
@@ -20,16 +20,17 @@ use std::process::Command;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Where converted files expect secrets.
+/// The directory in which converted files expect secrets.
 const SECRETS: &str = "/etc/bulkhead/secrets";
 
-/// The file of the deployment with its backends replaced by ours.
+/// Returns an Alloy file of the deployment with its backends replaced by the sink.
 fn deployed(name: &str, sink: &Sink) -> String {
     let path = workspace().join("unprivileged-gateway/convert/tests/alloy").join(name);
-    let open = |listener: Option<std::net::SocketAddr>| listener.expect("a listener").to_string();
+    let open =
+        |listener: Option<std::net::SocketAddr>| listener.expect("the sink should have this listener").to_string();
     let (loki, series, profiles) = (open(sink.loki), open(sink.remote_write), open(sink.pyroscope));
     fs::read_to_string(path)
-        .expect("a file of ours")
+        .expect("read the file")
         .replace("loki-gateway.monitoring.svc", &loki)
         .replace("prometheus.monitoring.svc:9090", &series)
         .replace("mimir-gateway.monitoring.svc", &series)
@@ -37,43 +38,51 @@ fn deployed(name: &str, sink: &Sink) -> String {
         .replace("pyroscope.monitoring.svc:4040", &profiles)
 }
 
-/// Runs the gateway's program; gives exit code and everything it printed.
-fn reported(arguments: &[&str]) -> (Option<i32>, String) {
-    let done = Command::new(binary("gateway")).args(arguments).output().expect("the gateway's program");
+/// Runs the gateway binary, and returns its exit code and all its output.
+fn run_gateway(arguments: &[&str]) -> (Option<i32>, String) {
+    let done = Command::new(binary("gateway")).args(arguments).output().expect("run the command");
     (done.status.code(), String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned())
 }
 
-fn shown(path: &Path) -> &str {
-    path.to_str().expect("a path of ours")
+fn path_str(path: &Path) -> &str {
+    path.to_str().expect("the path should be UTF-8")
 }
 
-/// Converts, writes the secrets that the report requests, and has the result checked. Returns the new file.
-fn convert(folder: &Path, alloy: &str, code: i32) -> PathBuf {
-    let [old, new, report] = ["config.alloy", "gateway.yaml", "report.md"].map(|name| folder.join(name));
-    fs::write(&old, alloy).expect("the old file");
-    let (exit, text) =
-        reported(&["convert", "--from", "alloy", shown(&old), "--output", shown(&new), "--report", shown(&report)]);
+/// Converts an Alloy file, writes the secrets that the report lists, and checks the result. Returns the new file.
+fn convert(dir: &Path, alloy: &str, code: i32) -> PathBuf {
+    let [old, new, report] = ["config.alloy", "gateway.yaml", "report.md"].map(|name| dir.join(name));
+    fs::write(&old, alloy).expect("write the file");
+    let (exit, text) = run_gateway(&[
+        "convert",
+        "--from",
+        "alloy",
+        path_str(&old),
+        "--output",
+        path_str(&new),
+        "--report",
+        path_str(&report),
+    ]);
     assert_eq!(exit, Some(code), "{text}");
-    let report = fs::read_to_string(report).expect("the report");
-    let secrets = folder.join("secrets");
-    fs::create_dir_all(&secrets).expect("a folder for secrets");
+    let report = fs::read_to_string(report).expect("read the file");
+    let secrets = dir.join("secrets");
+    fs::create_dir_all(&secrets).expect("create the directory");
     for (at, _) in report.match_indices(SECRETS) {
-        let name = report[at + SECRETS.len() + 1..].split('`').next().expect("a name");
-        fs::write(secrets.join(name), "a secret of sixteen characters\n").expect("a secret");
+        let name = report[at + SECRETS.len() + 1..].split('`').next().expect("the report should name the secret");
+        fs::write(secrets.join(name), "a secret of sixteen characters\n").expect("write the file");
     }
-    let yaml = fs::read_to_string(&new).expect("the new file").replace(SECRETS, shown(&secrets));
-    fs::write(&new, yaml).expect("the new file");
-    let (exit, text) = reported(&["check", "--offline", "-c", shown(&new)]);
+    let yaml = fs::read_to_string(&new).expect("read the file").replace(SECRETS, path_str(&secrets));
+    fs::write(&new, yaml).expect("write the file");
+    let (exit, text) = run_gateway(&["check", "--offline", "-c", path_str(&new)]);
     assert!(exit == Some(0) && text.ends_with(": fine\n"), "{text}");
     new
 }
 
-/// Alloy's command line, as its chart writes it, with the new file in place of the old.
-fn copied_line(setup: &Setup, file: &Path) -> Vec<String> {
+/// Returns the command line of Alloy's chart, with the converted file in place of the original.
+fn alloy_command_line(setup: &Setup, file: &Path) -> Vec<String> {
     let words = [
-        shown(&binary("gateway")).to_owned(),
+        path_str(&binary("gateway")).to_owned(),
         "run".to_owned(),
-        shown(file).to_owned(),
+        path_str(file).to_owned(),
         format!("--storage.path={}", setup.storage.display()),
         format!("--server.http.listen-addr={}", setup.http),
         "--server.http.ui-path-prefix=/".to_owned(),
@@ -93,38 +102,38 @@ async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
         .replace("histograms.demo.svc:8080", &setup.http.to_string())
         .replace("\"15s\"", "\"1s\"");
     let file = convert(setup.scratch.path(), &alloy, 0);
-    let mut gateway = setup.spawn(&copied_line(&setup, &file));
+    let mut gateway = setup.spawn(&alloy_command_line(&setup, &file));
     gateway.wait_ready(READY_MAX);
     for (protocol, signal) in [(Protocol::Grpc, Signal::Logs), (Protocol::Http, Signal::Traces)] {
         Load::new(&setup, protocol, signal).records(2_000).send().await.assert_complete_and_once(&sink);
     }
     wait_for("series of the listed target", TIMEOUT, || (sink.series(|series| series.counts.series) > 0).then_some(()));
     for name in ["prometheus", "mimir"] {
-        wait_for("each destination gets them", TIMEOUT, || {
+        wait_for("each destination receives series", TIMEOUT, || {
             (gateway.destination("remote_write", name).sent > 0).then_some(())
         });
     }
-    let log = fs::read_to_string(setup.stderr_path()).expect("its log");
+    let log = fs::read_to_string(setup.stderr_path()).expect("read the process log");
     assert!(log.contains("`--storage.path` is Alloy's flag") && log.contains("write `--storage DIR`"), "{log}");
 }
 
-/// Targets of the cluster, and the series of each.
+/// The number of targets in the cluster, and of series per target.
 const TARGETS: usize = 12;
 const SERIES: usize = 10;
-/// What every scrape adds to a target's own series: `up` and four that begin with `scrape_`.
-const OF_THE_SCRAPE: usize = 5;
+/// The number of series that every scrape adds: `up` and four that begin with `scrape_`.
+const REPORT_SERIES: usize = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
+async fn alloys_gateway_is_converted_and_two_replicas_share_the_targets() {
     let _guard = shared().await;
     let sink = sink().await;
     let options = targets::Options { count: TARGETS, series: SERIES, ..targets::Options::default() };
-    let fixture = Targets::start(options).await.expect("a free port");
+    let fixture = Targets::start(options).await.expect("start the test server");
     let listed: Vec<String> =
         fixture.generated().map(|at| format!("{{ __address__ = \"{at}\", app = \"histograms\" }}")).collect();
     let written = "{\n\t\t__address__ = \"histograms.demo.svc:8080\",\n\t\tapp         = \"histograms\",\n\t}";
     let alloy = deployed("gateway.alloy", &sink).replace("\"15s\"", "\"1s\"");
-    assert!(alloy.contains(written), "the file of the deployment lists another target");
+    assert!(alloy.contains(written), "the Alloy file does not list the expected target");
     let alloy = alloy.replace(written, &listed.join(", "));
     let page = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let listeners = [page(free_port()), page(free_port())];
@@ -133,8 +142,8 @@ async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
         let alloy = alloy
             .replace("0.0.0.0:4317", &setup.grpc.to_string())
             .replace("0.0.0.0:4318", &setup.otlp_http.to_string());
-        let mut line = copied_line(&setup, &convert(setup.scratch.path(), &alloy, 0));
-        // As in Alloy's chart: members gossip over the admin port.
+        let mut line = alloy_command_line(&setup, &convert(setup.scratch.path(), &alloy, 0));
+        // As in Alloy's chart, members gossip over the admin port.
         line.push("--cluster.enabled=true".to_owned());
         line.push(format!("--cluster.join-addresses={}", listeners[1 - n]));
         line.push(format!("--cluster.node-name={}", setup.name));
@@ -144,21 +153,23 @@ async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
     let mut members = [start(0), start(1)];
     members.iter_mut().for_each(Member::wait);
     let all = names(&members);
-    wait_for("both see both", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("both members see each other", TIMEOUT, || {
+        members.iter().all(|member| member.sees() == all).then_some(())
+    });
     let wanted: BTreeSet<String> = fixture.generated().map(|at| format!("http://{at}/metrics")).collect();
-    wait_for("each target is on one list, and each list has some", TIMEOUT, || {
+    wait_for("each target has one owner, and each member has targets", TIMEOUT, || {
         let lists = members.each_ref().map(Member::scraped_urls);
         let requested: BTreeSet<String> = lists.iter().flatten().cloned().collect();
         let once = lists.iter().map(Vec::len).sum::<usize>() == TARGETS;
         (once && requested == wanted && lists.iter().all(|list| !list.is_empty())).then_some(())
     });
     wait_for("every series of every target", TIMEOUT, || {
-        (sink.series(|series| series.counts.series) == (TARGETS * (SERIES + OF_THE_SCRAPE)) as u64).then_some(())
+        (sink.series(|series| series.counts.series) == (TARGETS * (SERIES + REPORT_SERIES)) as u64).then_some(())
     });
     for member in &members {
         let load = Load::new(&member.setup, Protocol::Grpc, Signal::Logs).records(1_000);
         load.send().await.assert_complete_and_once(&sink);
-        wait_for("series of its targets", TIMEOUT, || {
+        wait_for("the member sends series", TIMEOUT, || {
             (member.gateway.destination("remote_write", "mimir").sent > 0).then_some(())
         });
     }
@@ -173,14 +184,14 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     let (sink, setup, mut probe) = (sink().await, Setup::default(), ProbeSetup::default());
     probe.arguments = vec!["--window".into(), "1s".into()];
     let _probe = probe.start();
-    // Frames of interpreted code are what it cannot do.
+    // The conversion exits with code 4, because it reports Alloy's profiling of interpreted code as not converted.
     let file = convert(setup.scratch.path(), &deployed("collector.alloy", &sink), 4);
-    let mut line = copied_line(&setup, &file);
+    let mut line = alloy_command_line(&setup, &file);
     line.extend(["--set".to_owned(), format!("probe.socket={}", probe.socket().display())]);
     let mut gateway = setup.spawn(&line);
     gateway.wait_ready(READY_MAX);
     let pods = Pods::start(&probe.log_root, 9_100..9_102, 1_000);
-    wait_for("profiles", TIMEOUT, || (!sink.profiles().by_id.is_empty()).then_some(()));
+    wait_for("a profile arrives", TIMEOUT, || (!sink.profiles().by_id.is_empty()).then_some(()));
     let written = pods.stop();
     wait_for("every line of every pod", TIMEOUT, || {
         let missing: u64 = written.iter().map(|(sender, lines)| sink.missing(RecordKind::Loki, *sender, *lines)).sum();

@@ -1,6 +1,6 @@
-//! Scenario: destinations of every kind use Azure's identities, with a token server of the test on loopback.
-//! Guarantee: each request carries the identity's token, a failure says what to do, no secret is shown, the metadata
-//! service is not reached through a proxy, and an offline check requests nothing.
+//! Tests Azure identities for every kind of destination, with a test token server on loopback. Each request must carry
+//! the identity's token, errors must include a fix, and no secret may be shown. The metadata service must not be
+//! reached through a proxy, and an offline check must send no request.
 //!
 //! Every process gets both of Azure's addresses replaced by [`Server::environment`], so none can contact a real one.
 
@@ -27,8 +27,9 @@ struct Server {
 
 impl Server {
     fn start() -> Server {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let server = Server { address: listener.local_addr().expect("its address"), requests: Arc::default() };
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind the socket");
+        let server =
+            Server { address: listener.local_addr().expect("get the listener's address"), requests: Arc::default() };
         let requests = server.requests.clone();
         let serve = move |socket: TcpStream| {
             let (mut reader, mut head) = (BufReader::new(&socket), String::new());
@@ -38,7 +39,7 @@ impl Server {
             reader.read_exact(&mut body)?;
             let request = format!("{}{}", head.replace("\r\n", " "), String::from_utf8_lossy(&body));
             let (status, text) = respond(&request);
-            requests.lock().expect("no panic").push(request);
+            requests.lock().expect("the lock should not be poisoned").push(request);
             let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", text.len());
             (&socket).write_all(format!("{head}{text}").as_bytes())
         };
@@ -47,13 +48,17 @@ impl Server {
     }
 
     fn has_seen(&self, parts: &[&str]) -> bool {
-        self.requests.lock().expect("no panic").iter().any(|request| parts.iter().all(|part| request.contains(part)))
+        self.requests
+            .lock()
+            .expect("the lock should not be poisoned")
+            .iter()
+            .any(|request| parts.iter().all(|part| request.contains(part)))
     }
 
     /// Returns the beginning of a command line with the variables of a pod that has a workload identity.
     fn environment(&self, setup: &Setup) -> Vec<String> {
         let file = setup.scratch.path().join("federated");
-        std::fs::write(&file, format!("{SECRET}-federated")).expect("a token file");
+        std::fs::write(&file, format!("{SECRET}-federated")).expect("write the file");
         vec![
             "env".into(),
             "-i".into(),
@@ -65,11 +70,11 @@ impl Server {
         ]
     }
 
-    /// Runs a command of the gateway. Returns whether it has succeeded, and its output.
+    /// Runs a gateway command, and returns whether it succeeded and its output.
     fn command(&self, setup: &Setup, variables: &[String], words: &str) -> (bool, String) {
         let mut command = Command::new("env");
         command.args(&self.environment(setup)[1..]).args(variables).arg(binary("gateway"));
-        let output = command.args(words.split(' ')).arg("-c").arg(setup.write()).output().expect("the program runs");
+        let output = command.args(words.split(' ')).arg("-c").arg(setup.write()).output().expect("run the command");
         (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
 }
@@ -150,7 +155,7 @@ async fn every_kind_of_destination_sends_the_token_of_every_identity() {
 }
 
 #[tokio::test]
-async fn a_failure_says_what_to_do_and_shows_no_secret() {
+async fn a_failure_includes_a_fix_and_shows_no_secret() {
     let _guard = shared().await;
     let server = Server::start();
     let to =
@@ -177,7 +182,7 @@ async fn a_failure_says_what_to_do_and_shows_no_secret() {
     }
     let pages =
         ["/metrics", "/api/v1/config", "/api/v1/status"].map(|path| http::get(setup.http, path).unwrap().text());
-    let log = std::fs::read_to_string(setup.stderr_path()).expect("a log");
+    let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
     for text in pages.into_iter().chain([checked, log, server.command(&setup, &[], "config print --explain").1]) {
         assert!(!text.is_empty() && !text.contains(SECRET), "{text}");
     }
@@ -187,7 +192,7 @@ async fn a_failure_says_what_to_do_and_shows_no_secret() {
 async fn only_the_login_host_is_reached_through_the_proxy() {
     let _guard = shared().await;
     let (server, proxy) = (Server::start(), Server::start());
-    // This address leads to the test's server too, but does not count as this machine, for which no proxy is ever used.
+    // This address also reaches the test server, but does not count as loopback, which would bypass the proxy.
     let mapped = format!("http://[::ffff:127.0.0.1]:{}", server.address.port());
     if TcpStream::connect(mapped.trim_start_matches("http://")).is_err() {
         return e2e::skip("only_the_login_host_is_reached_through_the_proxy", "this machine has no IPv6 sockets");

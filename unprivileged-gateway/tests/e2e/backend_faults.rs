@@ -1,5 +1,5 @@
-//! Scenario: backends are absent or slow, refuse requests, or respond with invalid data.
-//! Guarantee: records wait, and only those that are rejected permanently are quarantined.
+//! Tests backends that are down or slow, refuse requests, or send invalid responses. Records must stay in the backlog,
+//! and only permanently rejected ones may be quarantined.
 
 use crate::{alone, shared};
 use e2e::gateway::{Gateway, Setup};
@@ -12,11 +12,11 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
-/// Reached by retries with growing pauses, on a machine that does other things too.
-const SEEN: Duration = Duration::from_secs(30);
+/// The timeout allows for retries with backoff on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Records sent while a fault is on; the fault must have been met before it is cleared.
-async fn under(fault: Fault) -> (Setup, Gateway, Sink, Sent) {
+/// Starts a gateway and sends records while the sink injects `fault`. The caller clears the fault.
+async fn send_under_fault(fault: Fault) -> (Setup, Gateway, Sink, Sent) {
     let sink = sink().await;
     sink.fault(fault);
     let setup = Setup::default().loki("logs", sink.loki, "");
@@ -32,28 +32,28 @@ fn faults_met(sink: &Sink) -> u64 {
 
 async fn waits_and_delivers(fault: Fault) {
     let name = format!("{fault:?}");
-    let (_setup, gateway, sink, sent) = under(fault).await;
-    wait_for("the gateway reports the fault", SEEN, || {
+    let (_setup, gateway, sink, sent) = send_under_fault(fault).await;
+    wait_for("the gateway reports the fault", TIMEOUT, || {
         (!gateway.destination("loki", "logs").last_error.is_empty()).then_some(())
     });
     let met = faults_met(&sink);
-    wait_for("it tries again", SEEN, || (faults_met(&sink) > met).then_some(()));
+    wait_for("the gateway retries", TIMEOUT, || (faults_met(&sink) > met).then_some(()));
     let waiting = gateway.destination("loki", "logs");
     assert!(waiting.waiting == 5_000 && waiting.adds_up(), "{name}: {waiting:?}");
-    assert!(gateway.ready(), "a backend's trouble is not the gateway's: {name}");
+    assert!(gateway.ready(), "a failing backend must not affect readiness: {name}");
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);
     assert_eq!((v.lost, v.duplicated), (0, 0), "{name}: {v:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backend_that_answers_503_is_tried_again() {
+async fn a_backend_that_responds_with_503_is_retried() {
     let _guard = shared().await;
     waits_and_delivers(Fault { status: Some(503), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backend_that_is_out_of_quota_is_tried_again() {
+async fn a_backend_that_is_out_of_quota_is_retried() {
     let _guard = shared().await;
     waits_and_delivers(Fault { status: Some(429), ..Fault::default() }).await;
 }
@@ -66,19 +66,19 @@ async fn an_invalid_response_does_not_count_as_success() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_lost_on_the_way_costs_repeats_and_nothing_else() {
+async fn a_lost_response_causes_duplicates_but_no_loss() {
     let _guard = shared().await;
     let fault = Fault { invalid: Some(InvalidResponse::Close), stores: true, ..Fault::default() };
-    let (_setup, _gateway, sink, sent) = under(fault).await;
-    wait_for("the fault was met", SEEN, || (faults_met(&sink) >= 1).then_some(()));
+    let (_setup, _gateway, sink, sent) = send_under_fault(fault).await;
+    wait_for("the sink has injected the fault", TIMEOUT, || (faults_met(&sink) >= 1).then_some(()));
     sink.fault(Fault::default());
-    wait_for("what had no answer comes again", SEEN, || (sink.report(false).duplicates > 0).then_some(()));
+    wait_for("the request without a response is resent", TIMEOUT, || (sink.report(false).duplicates > 0).then_some(()));
     let v = sent.verdict(&sink);
     assert!(v.lost == 0 && v.duplicated > 0, "{v:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backend_that_comes_late_gets_everything() {
+async fn a_backend_that_starts_late_gets_everything() {
     let _guard = shared().await;
     let late = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
     let setup = Setup::default().loki("logs", Some(late), "");
@@ -93,19 +93,19 @@ async fn a_backend_that_comes_late_gets_everything() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_it_again() {
     let _guard = shared().await;
-    let (setup, gateway, sink, sent) = under(Fault { status: Some(400), ..Fault::default() }).await;
-    let aside = wait_for("something in quarantine", SEEN, || {
+    let (setup, gateway, sink, sent) = send_under_fault(Fault { status: Some(400), ..Fault::default() }).await;
+    let aside = wait_for("records are quarantined", TIMEOUT, || {
         Some(gateway.destination("loki", "logs")).filter(|d| d.quarantined > 0 && d.waiting == 0)
     });
     sink.fault(Fault::default());
     assert!(aside.adds_up(), "{aside:?}");
     let v = sent.verdict(&sink);
-    assert_eq!(v.lost, aside.quarantined, "what the backend refused is in quarantine, nothing else is missing: {v:?}");
+    assert_eq!(v.lost, aside.quarantined, "only quarantined records should be missing: {v:?}");
     let after = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(1_000).send().await;
     after.assert_complete_and_once(&sink);
     let mut replay = Command::new(binary("gateway"));
     replay.args(["wal", "quarantine", "replay", "loki/logs", "-c"]).arg(setup.write());
-    let reported = replay.output().expect("the verb runs");
+    let reported = replay.output().expect("run the command");
     assert!(reported.status.success() && reported.stderr.is_empty(), "{reported:?}");
     sent.assert_complete_and_once(&sink);
 }
@@ -114,9 +114,9 @@ async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_
 async fn a_400_with_an_endless_body_is_read_with_a_cap() {
     let _guard = alone().await;
     let (_setup, mut gateway, sink, _sent) =
-        under(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
-    wait_for("the fault was met", SEEN, || (faults_met(&sink) >= 1).then_some(()));
-    tokio::time::sleep(Duration::from_secs(1)).await; // long enough for gigabytes, were they read
+        send_under_fault(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
+    wait_for("the sink has injected the fault", TIMEOUT, || (faults_met(&sink) >= 1).then_some(()));
+    tokio::time::sleep(Duration::from_secs(1)).await; // enough time to read gigabytes
     let (now, peak) = gateway.memory();
     assert!(gateway.alive() && peak < 128 << 20, "{now} bytes now, {peak} at the peak");
 }
@@ -125,9 +125,9 @@ async fn a_400_with_an_endless_body_is_read_with_a_cap() {
 async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
     let _guard = shared().await;
     let fault = Fault { status: Some(429), stream: Some("service_name=\"cart\"".into()), ..Fault::default() };
-    let (_setup, gateway, sink, sent) = under(fault).await;
-    // The load has four services in equal parts; three of them must arrive while the fourth is over its limit.
-    wait_for("the other streams at the sink", SEEN, || (sink.report(false).unique >= 3_750).then_some(()));
+    let (_setup, gateway, sink, sent) = send_under_fault(fault).await;
+    // The load has four services in equal parts. Three of them must arrive while the fourth is over its limit.
+    wait_for("the other streams at the sink", TIMEOUT, || (sink.report(false).unique >= 3_750).then_some(()));
     let row = gateway.destination("loki", "logs");
     assert!(row.adds_up() && row.quarantined == 0, "{row:?}");
     sink.fault(Fault::default());

@@ -1,11 +1,11 @@
-//! Scenario: six gateways share a thousand targets; one is killed, one leaves, and the network is partitioned and repaired.
-//! Guarantee: after each change every target has one owner.
+//! Tests that each of a thousand targets has exactly one owner among six gateways, while one is killed, one leaves, and
+//! the network is partitioned and repaired.
 //!
-//! Ownership is read from the gateways and from the targets' request log. When a gateway learnt of something is taken from that gateway's own list of
-//! events, not from when this scenario looked.
+//! Ownership is read from the gateways and from the targets' request log. Detection times come from each gateway's own
+//! event list, so they do not depend on when the test polls.
 
 use crate::{alone, shared};
-use e2e::dns::{Dns, Entry};
+use e2e::dns::{Dns, DnsRecord};
 use e2e::gateway::{Gateway, Setup};
 use e2e::{binary, free_port, http, print_line, skip, wait_for};
 use loadgen::targets::{self, Targets};
@@ -21,9 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBERS: usize = 6;
 const TARGETS: usize = 1000;
 const INTERVAL: Duration = Duration::from_secs(2);
-/// A member that was killed is known to be gone by all others within this time.
+/// The time within which all members must detect a killed member.
 const KILLED_KNOWN: Duration = Duration::from_secs(10);
-/// A member that leaves is known to be gone far sooner than a crash is detected, which takes four seconds. How soon is printed, not checked.
+/// The time within which all members must learn of a graceful leave. Detecting a crash takes four seconds.
 const LEFT_KNOWN: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
@@ -36,12 +36,12 @@ pub(super) fn now_ms() -> u64 {
 }
 
 fn get(at: SocketAddr, path: &str) -> Value {
-    let answer = http::get(at, path).expect("the port answers");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    let response = http::get(at, path).expect("send the HTTP request");
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    response.json()
 }
 
-/// A gateway that gossips at `gossip` and contacts every address in `join`; its targets are in `file`.
+/// Configures a gateway that gossips at `gossip`, contacts every address in `join`, and reads its targets from `file`.
 fn setup(name: &str, gossip: SocketAddr, join: &[SocketAddr], key: &Path, file: &Path) -> Setup {
     let (seconds, join) = (INTERVAL.as_secs(), join.iter().map(|at| format!("'{at}'")).collect::<Vec<_>>().join(", "));
     let extra = format!(
@@ -62,21 +62,25 @@ impl Member {
         get(self.setup.http, "/api/v0/web/cluster")
     }
 
-    /// Names of those that take part.
+    /// Returns the names of the participants that this member sees.
     pub(super) fn sees(&self) -> BTreeSet<String> {
         let peers = get(self.setup.http, "/api/v0/web/peers");
-        let peers = peers.as_array().expect("a bare array").iter().filter(|peer| peer["state"] == "participant");
+        let peers = peers
+            .as_array()
+            .expect("the value should be an array")
+            .iter()
+            .filter(|peer| peer["state"] == "participant");
         peers.map(|peer| peer["name"].as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    /// URLs that this member scrapes.
+    /// Returns the URLs that this member scrapes.
     pub(super) fn scraped_urls(&self) -> Vec<String> {
         let targets = get(self.setup.http, "/api/v1/targets?state=active");
-        let targets = targets["data"]["activeTargets"].as_array().expect("a list").iter();
+        let targets = targets["data"]["activeTargets"].as_array().expect("the value should be an array").iter();
         targets.map(|target| target["scrapeUrl"].as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    /// When this member learnt that `member` had gone.
+    /// Returns the time at which this member recorded the event `what` for `member`.
     fn learnt(&self, member: &str, what: &str) -> Option<u64> {
         let cluster = self.cluster();
         let mut events = cluster["events"].as_array()?.iter();
@@ -84,11 +88,11 @@ impl Member {
     }
 }
 
-/// How long after `at_ms` the last of them learnt it.
+/// Returns how long after `at_ms` the last member recorded the event `what` for the departed member.
 pub(super) fn known_after(members: &[Member], gone: &str, what: &str, at_ms: u64) -> Duration {
-    // It may have gone before.
+    // Ignore events from an earlier departure of the same member.
     let since = |member: &Member| member.learnt(gone, what).filter(|learnt| *learnt >= at_ms);
-    let learnt = |member: &Member| wait_for("all know that one has gone", TIMEOUT, || since(member));
+    let learnt = |member: &Member| wait_for("the member detects the departure", TIMEOUT, || since(member));
     Duration::from_millis(members.iter().map(learnt).max().unwrap_or(u64::MAX).saturating_sub(at_ms))
 }
 
@@ -96,18 +100,18 @@ pub(super) fn names(members: &[Member]) -> BTreeSet<String> {
     members.iter().map(|member| member.setup.name.clone()).collect()
 }
 
-/// Waits until all see all, and every target is on exactly one list.
+/// Waits until all members see each other and every target has exactly one owner.
 fn agree(members: &[Member]) {
     let all = names(members);
-    wait_for("all see the same members", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
     let mut last = 0;
-    wait_for("each target is on one list", TIMEOUT, || {
+    wait_for("each target has one owner", TIMEOUT, || {
         let mut requested = BTreeMap::<String, usize>::new();
         members.iter().flat_map(Member::scraped_urls).for_each(|url| *requested.entry(url).or_default() += 1);
         last = requested.len();
         (requested.len() == TARGETS && requested.values().all(|times| *times == 1)).then_some(())
     });
-    // What an alert adds up: a target that no member scrapes, or two do, makes the sum another one.
+    // An alert compares these metrics. A target with no owner or two owners changes the sum.
     for Member { setup, .. } in members {
         assert_eq!(setup.metric("bulkhead_cluster_targets", ""), Some(TARGETS as f64));
     }
@@ -115,11 +119,11 @@ fn agree(members: &[Member]) {
     assert_eq!(owned.sum::<f64>(), TARGETS as f64);
 }
 
-/// From outside: over three intervals no target is scraped as often as two members would, or not at all.
+/// Checks in the targets' request log that, over three intervals, each target was scraped by exactly one member.
 fn each_scraped_by_one(fixture: &Targets) {
     fixture.forget();
     let job_report = || fixture.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
-    wait_for("three rounds", TIMEOUT, || (job_report().requests >= 3 * TARGETS as u64).then_some(()));
+    wait_for("three scrapes of every target", TIMEOUT, || (job_report().requests >= 3 * TARGETS as u64).then_some(()));
     let job_report = job_report();
     assert_eq!(job_report.targets as usize, TARGETS, "{job_report:?}");
     assert!(job_report.fewest >= 2 && job_report.most <= 4, "{job_report:?}");
@@ -129,13 +133,13 @@ fn each_scraped_by_one(fixture: &Targets) {
 async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let _guard = alone().await;
     let options = targets::Options { count: TARGETS, series: 1, ..targets::Options::default() };
-    let fixture = Targets::start(options).await.expect("a free port");
+    let fixture = Targets::start(options).await.expect("start the test server");
     let stored = e2e::Scratch::default();
     let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
-    std::fs::write(&key, "a key that all six of them know").expect("a file");
-    std::fs::write(&file, fixture.file_sd().to_string()).expect("a file");
+    std::fs::write(&key, "a key that all six of them know").expect("write the file");
+    std::fs::write(&file, fixture.file_sd().to_string()).expect("write the file");
     let listeners: Vec<SocketAddr> = (0..MEMBERS).map(|_| SocketAddr::from(([127, 0, 0, 1], free_port()))).collect();
-    // Each knows two of the others; the rest is gossip.
+    // Each member is configured with two others, and learns the rest by gossip.
     let of = |n: usize| {
         setup(&format!("n{}", n + 1), listeners[n], &[listeners[(n + 1) % MEMBERS], listeners[0]], &key, &file)
     };
@@ -166,7 +170,7 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let left = known_after(&members, &name, "left", at_ms);
     assert!(left <= LEFT_KNOWN, "{left:?}");
     print_line(&format!(
-        "cluster of {MEMBERS}: a killed member is known to all after {missed:?}, one that leaves after {left:?}"
+        "cluster of {MEMBERS}: all members detected a kill after {missed:?}, and a leave after {left:?}"
     ));
     let (status, took) = leaving_node.gateway.terminate();
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
@@ -175,9 +179,9 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
 
     let config = members[0].setup.write();
     let send_request = |words: &[&str]| {
-        let verb = Command::new(binary("gateway")).arg("cluster").arg("-c").arg(&config).args(words).output();
-        let verb = verb.expect("the verb runs");
-        (verb.status.code(), String::from_utf8_lossy(&verb.stdout).into_owned())
+        let process = Command::new(binary("gateway")).arg("cluster").arg("-c").arg(&config).args(words).output();
+        let process = process.expect("run the gateway command");
+        (process.status.code(), String::from_utf8_lossy(&process.stdout).into_owned())
     };
     let (code, text) = send_request(&["peers"]);
     assert!(members.iter().all(|member| text.contains(&member.setup.name)), "{text}");
@@ -187,7 +191,8 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let (code, text) = send_request(&["owner", &format!("{{instance=\"{instance}\"}}")]);
     assert!(code == Some(0) && text.contains(&members[1].setup.name) && text.contains(&url), "{text}");
 
-    let listed = Command::new(binary("gateway")).args(["targets", "-c"]).arg(&config).output().expect("the verb runs");
+    let listed =
+        Command::new(binary("gateway")).args(["targets", "-c"]).arg(&config).output().expect("run the command");
     let text = String::from_utf8_lossy(&listed.stdout);
     let job: Vec<&str> = text.lines().nth(1).unwrap_or_default().split_whitespace().collect();
     assert_eq!(job.get(4), Some(&(TARGETS - members[0].scraped_urls().len()).to_string().as_str()), "{text}");
@@ -201,8 +206,8 @@ async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone()
     let _guard = shared().await;
     let stored = e2e::Scratch::default();
     let (key, other) = (stored.path().join("key"), stored.path().join("other"));
-    std::fs::write(&key, "a key that two of them know").expect("a file");
-    std::fs::write(&other, "a key that only the third knows").expect("a file");
+    std::fs::write(&key, "a key that two of them know").expect("write the file");
+    std::fs::write(&other, "a key that only the third knows").expect("write the file");
     let first = free_port();
     let start = |name: &str, port: u16, key: &Path| {
         let extra = format!(
@@ -216,14 +221,17 @@ async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone()
     let members = [start("n1", first, &key), start("n2", free_port(), &key)];
     let foreign = start("n3", free_port(), &other);
     let all = names(&members);
-    wait_for("both see both", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("both members see each other", TIMEOUT, || {
+        members.iter().all(|member| member.sees() == all).then_some(())
+    });
     // `localhost` may have one address or two.
     let alone = "ready; alone in the cluster, but ";
-    let reports = || http::get(foreign.setup.http, "/-/ready").ok().filter(|answer| answer.text().starts_with(alone));
-    wait_for("the third reports that it is alone", TIMEOUT, reports);
+    let reports =
+        || http::get(foreign.setup.http, "/-/ready").ok().filter(|response| response.text().starts_with(alone));
+    wait_for("the third member reports that it is alone", TIMEOUT, reports);
     assert_eq!(foreign.sees(), BTreeSet::from(["n3".to_owned()]));
     let log = || std::fs::read_to_string(members[0].setup.stderr_path()).unwrap_or_default();
-    wait_for("the first reports why", TIMEOUT, || {
+    wait_for("the first member logs the key mismatch", TIMEOUT, || {
         log().contains("compare the contents of `cluster.key_file`").then_some(())
     });
 }
@@ -244,7 +252,7 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
         Member { gateway: setup.spawn(&dns.inside(&setup.command())), setup }
     };
     let names = ["addresses.town.test", "services.town.test", "headless.town.test", "_gossip._udp.town.test"];
-    // The first waits to be found; each of the others has one way to it.
+    // The first member waits to be found. Each of the others uses a different kind of name for it.
     let mut members = vec![
         start(1, ""),
         start(2, &format!("'dns+{}:{port}'", names[0])),
@@ -253,35 +261,40 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
         start(5, &format!("'{}'", names[3])),
     ];
     members.iter_mut().for_each(Member::wait);
-    wait_for("all have failed to resolve", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)).then_some(()));
-    assert!(members.iter().all(|member| member.sees().len() <= 1), "no member can have met another");
-    // Several are behind each name, and nothing listens at the first.
+    wait_for("all names were queried", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)).then_some(()));
+    assert!(
+        members.iter().all(|member| member.sees().len() <= 1),
+        "no member should have joined before DNS has records"
+    );
+    // Each name has several addresses, and nothing listens on the first.
     let (unreachable_address, first) = (at(99), at(1));
     dns.addresses(names[0], &[unreachable_address, first]);
     dns.addresses(names[2], &[unreachable_address, first]);
     dns.addresses("a.town.test", &[unreachable_address]);
     dns.addresses("b.town.test", &[unreachable_address, first]);
-    let hosts = ["a.town.test", "b.town.test"].map(|host| Entry::Service(host.to_owned(), port));
+    let hosts = ["a.town.test", "b.town.test"].map(|host| DnsRecord::Service(host.to_owned(), port));
     dns.set(names[1], &hosts);
     dns.set(names[3], &hosts);
     let all = self::names(&members);
-    wait_for("all see all", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
 }
 
-/// Runs `ip` with these arguments. Errors: what it printed.
+/// Runs `ip` with these arguments. The error contains its standard error.
 fn ip(words: &str) -> Result<(), String> {
     let reported = Command::new("ip").args(words.split(' ')).output().map_err(|e| format!("ip: {e}"))?;
     let error = String::from_utf8_lossy(&reported.stderr).trim().to_owned();
     if reported.status.success() { Ok(()) } else { Err(format!("ip {words}: {error}")) }
 }
 
-/// Network namespaces on two bridges with one link between them, and a second network from which this scenario queries them.
+/// Network namespaces on two bridges with one link between them, and a second network through which the test queries
+/// them.
 struct NetworkNamespaces {
     id: String,
 }
 
 impl NetworkNamespaces {
-    /// Namespace `n` (from 0) gossips at 10.77.0.N+1 and is queried at 10.78.0.N+1. Errors: why this machine cannot create them.
+    /// Creates the namespaces, or returns why that is impossible. Namespace N (from 0) gossips at 10.77.0.N+1 and is
+    /// queried at 10.78.0.N+1.
     fn build(count: usize) -> Result<NetworkNamespaces, String> {
         let network = NetworkNamespaces { id: format!("bh{}", std::process::id() % 10_000) };
         let id = &network.id;
@@ -318,7 +331,7 @@ impl NetworkNamespaces {
 
     /// Cuts the link between the two networks, or restores it.
     fn set_link(&self, state: &str) {
-        ip(&format!("-n {}x link set cable {state}", self.id)).expect("the cable is there");
+        ip(&format!("-n {}x link set cable {state}", self.id)).expect("set the link state");
     }
 }
 
@@ -333,7 +346,7 @@ impl Drop for NetworkNamespaces {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partition_heal_each_side_works_alone_and_both_find_together_again() {
+async fn partition_heal_each_side_works_alone_and_both_sides_merge_again() {
     let _guard = shared().await;
     let network = match NetworkNamespaces::build(MEMBERS) {
         Ok(network) => network,
@@ -341,10 +354,10 @@ async fn partition_heal_each_side_works_alone_and_both_find_together_again() {
     };
     let stored = e2e::Scratch::default();
     let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
-    std::fs::write(&key, "a key that all six of them know").expect("a file");
-    // Nothing listens there: only ownership is tested.
+    std::fs::write(&key, "a key that all six of them know").expect("write the file");
+    // Nothing listens on these ports, because only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"127.0.0.1:{port}\"")).collect();
-    std::fs::write(&file, format!("[ {{ \"targets\": [ {} ] }} ]", list.join(", "))).expect("a file");
+    std::fs::write(&file, format!("[ {{ \"targets\": [ {} ] }} ]", list.join(", "))).expect("write the file");
     let address_of = |net: u8, n: usize, port: u16| SocketAddr::new(IpAddr::from([10, net, 0, n as u8 + 1]), port);
     let start = |n: usize| {
         let seeds = [address_of(77, 0, 7946), address_of(77, MEMBERS - 1, 7946)];

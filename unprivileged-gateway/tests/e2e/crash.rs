@@ -1,5 +1,4 @@
-//! Scenario: a gateway under load gets `kill -9` at random moments.
-//! Guarantee: every acknowledged record reaches the backend.
+//! Tests that every acknowledged record reaches the backend when a gateway under load is killed at arbitrary moments.
 
 use crate::alone;
 use e2e::gateway::{Gateway, Setup};
@@ -12,12 +11,12 @@ use loadgen::{Protocol, Signal};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// Ready within 2 s, whatever the backlog and after kill -9.
+/// The maximum time to readiness after `kill -9`, regardless of the backlog.
 const READY_AFTER_KILL: Duration = Duration::from_secs(2);
-/// Sent again after a crash, at most what was sent in the last second; plus what two pushes hold.
-const AGAIN_S: f64 = 1.0;
-const AGAIN_SLACK: u64 = 20_000;
-/// Records a second of each signal.
+/// After a crash, the records of this last period may be resent, plus the slack of two pushes.
+const RESEND_WINDOW_S: f64 = 1.0;
+const RESEND_SLACK: u64 = 20_000;
+/// The records per second of each signal.
 const RATE: f64 = 4_000.0;
 
 /// How many records a sink had received at past moments, from which the allowed duplicates are computed.
@@ -37,7 +36,7 @@ impl ReceiveRate {
             let (sink, samples) = (sink.clone(), samples.clone());
             async move {
                 loop {
-                    samples.lock().expect("no panic").push((Instant::now(), received(&sink)));
+                    samples.lock().expect("the lock should not be poisoned").push((Instant::now(), received(&sink)));
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
@@ -45,9 +44,9 @@ impl ReceiveRate {
         ReceiveRate { samples, task }
     }
 
-    /// Records received within `window` before now.
+    /// Returns the number of records received within the last `window`.
     fn lately(&self, sink: &Sink, window: Duration) -> u64 {
-        let samples = self.samples.lock().expect("no panic");
+        let samples = self.samples.lock().expect("the lock should not be poisoned");
         let now = Instant::now();
         let before = samples.iter().rev().find(|s| now - s.0 >= window).map_or(0, |s| s.1);
         received(sink) - before
@@ -66,7 +65,8 @@ fn loads(setup: &Setup) -> Vec<Sending> {
     pairs.map(load).into()
 }
 
-/// What the backend does during a round. The first rounds have none at all: no cursor was ever written.
+/// Returns the backend's fault for a round. In the first rounds the backend is down, so no cursor has ever been
+/// written.
 fn backend_faults(round: u32) -> (&'static str, Fault) {
     let fault = match round {
         0..3 => Fault { invalid: Some(loadgen::sink::fault::InvalidResponse::Close), ..Fault::default() },
@@ -76,7 +76,7 @@ fn backend_faults(round: u32) -> (&'static str, Fault) {
             _ => Fault::default(),
         },
     };
-    let name = ["503 half the time", "stalled", "well", "well"][(round % 4) as usize];
+    let name = ["503 half the time", "stalled", "healthy", "healthy"][(round % 4) as usize];
     (if round < 3 { "down from the start" } else { name }, fault)
 }
 
@@ -89,7 +89,8 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
         sink.otlp_grpc,
         "protocol: grpc, signals: [ traces ]",
     );
-    setup.storage_max = "128MiB".into(); // segments of 2 MiB: some kills fall into a roll
+    // Segments then have 2 MiB, so some kills happen while a segment is rolled.
+    setup.storage_max = "128MiB".into();
     let meter = ReceiveRate::start(&sink);
     let (mut sent, mut allowed, mut slowest) = (Vec::new(), 0, Duration::ZERO);
     let kills = rounds("BULKHEAD_KILLS", 10);
@@ -98,12 +99,12 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
         let (name, fault) = backend_faults(round);
         sink.fault(fault);
         let loads = loads(&setup);
-        // Moments spread over a commit window and over a second of cursors, the same in every run.
+        // Spread the kills over the commit window and the cursor interval, identically in every run.
         tokio::time::sleep(Duration::from_millis(250 + u64::from(round) * 617 % 1_300)).await;
         gateway.kill();
-        allowed += meter.lately(&sink, Duration::from_secs_f64(AGAIN_S)) + AGAIN_SLACK;
+        allowed += meter.lately(&sink, Duration::from_secs_f64(RESEND_WINDOW_S)) + RESEND_SLACK;
         if round % 2 == 1 {
-            let _ = std::fs::remove_dir_all(setup.storage.join("index")); // sled is a convenience, never needed
+            let _ = std::fs::remove_dir_all(setup.storage.join("index")); // the index is disposable
         }
         gateway = setup.spawn(&setup.command());
         let ready = gateway.wait_ready(e2e::gateway::READY_MAX);
@@ -118,13 +119,16 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
     println!("{kills} kills, slowest ready {} ms, duplicates {duplicates}, allowed {allowed}", slowest.as_millis());
     assert!(
         duplicates <= allowed,
-        "{duplicates} records twice, more than the {allowed} of the last second before each kill"
+        "{duplicates} duplicate records exceed the {allowed} sent in the last second before each kill"
     );
     assert!(slowest <= READY_AFTER_KILL, "ready only after {slowest:?}");
-    assert!(sink.missing(RecordKind::Loki, u32::MAX, 1) == 1, "a sender that never sent is missing");
+    assert!(
+        sink.missing(RecordKind::Loki, u32::MAX, 1) == 1,
+        "the sink should report a record that was never sent as missing"
+    );
 }
 
-/// Checks every load; gives the duplicates.
+/// Verifies every load, and returns the number of duplicates.
 fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
     let mut duplicates = 0;
     let mut acked = 0;
@@ -134,9 +138,9 @@ fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
         duplicates += v.duplicated;
         acked += v.acked;
     }
-    assert!(acked > 0, "no load got through");
+    assert!(acked > 0, "no record was acknowledged");
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        let ledger = wait_for("the ledger adds up with nothing waiting", Duration::from_secs(10), || {
+        let ledger = wait_for("the backlog is empty", Duration::from_secs(10), || {
             Some(gateway.destination(kind, name)).filter(|d| d.waiting == 0)
         });
         assert!(ledger.adds_up() && ledger.damaged == 0 && ledger.dropped == 0, "{ledger:?}");
@@ -169,7 +173,7 @@ async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_ends_it_within_five_seconds_with_0_and_keeps_the_backlog() {
+async fn sigterm_exits_with_0_within_five_seconds_and_keeps_the_backlog() {
     let _guard = alone().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });

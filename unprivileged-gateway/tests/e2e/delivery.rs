@@ -1,5 +1,4 @@
-//! Scenario: records are sent to each listener, in each encoding and compression.
-//! Guarantee: each reaches the backend once.
+//! Tests that records reach the backend exactly once, for each listener, encoding and compression.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -35,11 +34,14 @@ async fn logs_reach_loki_complete_and_once() {
 async fn traces_reach_an_otlp_backend_complete_and_once() {
     let _guard = shared().await;
     for (out, more) in [(Protocol::Grpc, "protocol: grpc"), (Protocol::Http, "protocol: http")] {
-        for packed in ["none", "gzip", "zstd"] {
+        for compression_name in ["none", "gzip", "zstd"] {
             let sink = sink().await;
             let at = if out == Protocol::Grpc { sink.otlp_grpc } else { sink.otlp_http };
-            let setup =
-                Setup::default().otlp("tempo", at, &format!("{more}, signals: [ traces ], compression: {packed}"));
+            let setup = Setup::default().otlp(
+                "tempo",
+                at,
+                &format!("{more}, signals: [ traces ], compression: {compression_name}"),
+            );
             let gateway = setup.start();
             let mut total = 0;
             for protocol in [Protocol::Grpc, Protocol::Http] {

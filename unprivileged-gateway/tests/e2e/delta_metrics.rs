@@ -1,5 +1,4 @@
-//! Scenario: OTLP deltas go to a remote-write receiver while the gateway crashes.
-//! Guarantee: the sums count each delta once.
+//! Tests that OTLP deltas are each counted once in the sums at a remote write receiver, even if the gateway crashes.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -14,11 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Deltas that are sent, and the kills on the way.
+/// The number of deltas to send, and of kills during that time.
 const DELTAS: u64 = 240;
 const KILLS: u64 = 4;
 
-/// The n-th delta: `n` orders and one wait, a millisecond after the last.
+/// Returns the n-th delta, which has `n` orders and one wait, and is one millisecond after the previous one.
 fn delta(begin_ms: u64, n: u64) -> Vec<u8> {
     let point = |mut value: serde_json::Value| {
         value["startTimeUnixNano"] = json!(((begin_ms + n - 1) * 1_000_000).to_string());
@@ -27,7 +26,7 @@ fn delta(begin_ms: u64, n: u64) -> Vec<u8> {
     };
     let orders = point(json!({ "asInt": n.to_string() }));
     let mut wait = point(json!({ "count": "1", "sum": 2.0, "bucketCounts": ["0", "1"], "explicitBounds": [1.0] }));
-    wait.as_object_mut().expect("an object").remove("isMonotonic");
+    wait.as_object_mut().expect("the value should be an object").remove("isMonotonic");
     let metrics = json!([{ "name": "orders", "sum": orders }, { "name": "wait", "histogram": wait }]);
     let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "till" } }] });
     json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": metrics }] }] })
@@ -35,15 +34,15 @@ fn delta(begin_ms: u64, n: u64) -> Vec<u8> {
         .into_bytes()
 }
 
-/// Sends every delta until it is acknowledged, as an SDK does; `acked` shows how far it is.
+/// Retries each delta until it is acknowledged, as an SDK does, and records the progress in `acked`.
 fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
     for n in 1..=DELTAS {
         let body = delta(begin_ms, n);
-        wait_for("the gateway takes a delta", TIMEOUT, || {
-            let answer =
+        wait_for("the gateway accepts a delta", TIMEOUT, || {
+            let response =
                 http::request(to, "POST", "/v1/metrics", &[("content-type", "application/json")], &body).ok()?;
-            assert!(answer.status == 200 || answer.status >= 500, "{}: {}", answer.status, answer.text());
-            (answer.status == 200).then_some(())
+            assert!(response.status == 200 || response.status >= 500, "{}: {}", response.status, response.text());
+            (response.status == 200).then_some(())
         });
         acked.store(n, SeqCst);
     }
@@ -53,11 +52,12 @@ fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
 async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     let _guard = shared().await;
     let sink = sink().await;
-    let to = sink.remote_write.expect("a listener");
+    let to = sink.remote_write.expect("the sink should have this listener");
     let extra = format!("send: {{ remote_write: {{ sink: {{ url: \"http://{to}/api/v1/write\" }} }} }}\n");
     let setup = Setup { extra, ..Setup::default() };
     let mut gateway = setup.start();
-    let begin_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
+    let begin_ms =
+        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as u64;
     let acked = Arc::new(AtomicU64::new(0));
     let sender = {
         let (listener, acked) = (setup.otlp_http, acked.clone());
@@ -69,7 +69,7 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
         gateway.kill();
         gateway = setup.start();
     }
-    sender.join().expect("every delta is acknowledged");
+    sender.join().expect("the thread should not panic");
     let value = |name: &str, more: &[(&str, &str)], n: u64| {
         let labels = [("__name__", name), ("job", "till")].into_iter().chain(more.iter().copied());
         let series = identity(labels);
@@ -107,22 +107,22 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
             Ok(wanted) => wanted,
             Err(why) => return skip(scenario, &why),
         };
-        for (query, value) in wanted.as_object().expect("queries and values") {
+        for (query, value) in wanted.as_object().expect("the value should be an object") {
             let mut found = Vec::new();
-            let answer = || {
-                found = prometheus.query(query).expect("an answer");
+            let response = || {
+                found = prometheus.query(query).expect("query Prometheus");
                 let text = found.first()?["value"][1].as_str()?;
                 (found.len() == 1 && text.parse().ok() == value.as_f64()).then_some(())
             };
-            wait_for(&format!("{query} is {value}"), TIMEOUT, answer);
+            wait_for(&format!("{query} is {value}"), TIMEOUT, response);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_others() {
+async fn prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others() {
     let _guard = shared().await;
-    let scenario = "prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_others";
+    let scenario = "prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others";
     let binary = match binary() {
         Ok(binary) => binary,
         Err(why) => return skip(scenario, &why),
@@ -133,9 +133,9 @@ async fn prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_o
     let config = "storage: { tsdb: { out_of_order_time_window: 30m } }\n";
     let prometheus = Prometheus::start(&binary, &setup.scratch.path().join("prometheus"), config, at);
     let gateway = setup.start();
-    // Fifty series of now and one that is `age_s` old.
+    // Sends fifty current samples and one that is `age_s` seconds old.
     let send = |age_s: u64, value: f64| {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970");
         let point = |n: u64| {
             let time = now - Duration::from_secs(if n == 0 { age_s } else { 0 });
             let attributes = json!([{ "key": "n", "value": { "intValue": n } }]);
@@ -147,20 +147,20 @@ async fn prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_o
         let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "late" } }] });
         let body = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": metrics }] }] });
         let headers = [("content-type", "application/json")];
-        let answer = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, body.to_string().as_bytes());
-        assert_eq!(answer.expect("an answer").status, 200);
+        let response = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, body.to_string().as_bytes());
+        assert_eq!(response.expect("send the HTTP request").status, 200);
     };
     let count = |query: &str| -> Option<f64> {
-        prometheus.query(query).expect("an answer").first()?["value"][1].as_str()?.parse().ok()
+        prometheus.query(query).expect("query Prometheus").first()?["value"][1].as_str()?.parse().ok()
     };
     let samples = r#"sum(count_over_time(g{job="late"}[1h]))"#;
     send(0, 1.0);
-    wait_for("all are there", TIMEOUT, || (count(samples) == Some(51.0)).then_some(()));
+    wait_for("all samples are in Prometheus", TIMEOUT, || (count(samples) == Some(51.0)).then_some(()));
     send(60, 2.0);
-    wait_for("the late one is there", TIMEOUT, || (count(samples) == Some(102.0)).then_some(()));
+    wait_for("the late sample is in Prometheus", TIMEOUT, || (count(samples) == Some(102.0)).then_some(()));
     send(3 * 3_600, 3.0);
     let settled = || Some(gateway.destination("remote_write", "prometheus")).filter(|it| it.waiting == 0);
-    let ledger = wait_for("nothing waits", TIMEOUT, settled);
+    let ledger = wait_for("the backlog is empty", TIMEOUT, settled);
     assert!(ledger.adds_up() && ledger.quarantined == 1, "{ledger:?}");
     assert_eq!(count(samples), Some(152.0));
 }

@@ -1,5 +1,4 @@
-//! Scenario: destinations are added, removed and renamed.
-//! Guarantee: the records that were accepted for a destination are kept for it.
+//! Tests that a destination keeps its backlog when destinations are added, removed and renamed.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -23,7 +22,10 @@ async fn a_destination_commented_out_with_a_backlog_gets_it_when_put_back() {
     let row = setup.loki.remove(0);
     let gateway = setup.start();
     let gone = gateway.destination("loki", "a");
-    assert!(!gone.configured && gone.waiting >= 3_000, "named with its backlog although commented out: {gone:?}");
+    assert!(
+        !gone.configured && gone.waiting >= 3_000,
+        "the removed destination should be listed with its backlog: {gone:?}"
+    );
     let second = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
     second.assert_complete_and_once(&b);
     assert_eq!(gateway.terminate().0.code(), Some(0));
@@ -45,14 +47,14 @@ async fn a_renamed_destination_continues_where_the_old_one_stopped() {
     let gateway = setup.start();
     let delivered = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(3_000).send().await;
     delivered.assert_complete_and_once(&sink);
-    wait_for("the cursor at the end", Duration::from_secs(5), || {
+    wait_for("the backlog is empty", Duration::from_secs(5), || {
         (gateway.destination("loki", "old").waiting == 0).then_some(())
     });
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let waiting = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(3_000).send().await;
     assert_eq!(gateway.terminate().0.code(), Some(0));
 
-    setup.loki = vec![("new".into(), sink.loki.expect("a listener"), "was: old".into())];
+    setup.loki = vec![("new".into(), sink.loki.expect("the sink should have this listener"), "was: old".into())];
     sink.fault(Fault::default());
     let gateway = setup.start();
     for sent in [&delivered, &waiting] {
@@ -60,7 +62,7 @@ async fn a_renamed_destination_continues_where_the_old_one_stopped() {
         assert_eq!((v.lost, v.duplicated), (0, 0), "{v:?}");
     }
     let rows = gateway.status()["destinations"].as_array().cloned().unwrap_or_default();
-    assert!(!rows.iter().any(|r| r["name"] == "old"), "the old name is gone: {rows:?}");
+    assert!(!rows.iter().any(|r| r["name"] == "old"), "the old name should not be listed: {rows:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

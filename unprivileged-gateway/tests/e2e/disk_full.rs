@@ -1,5 +1,5 @@
-//! Scenario: the storage fills up.
-//! Guarantee: senders are refused immediately, nothing refused is stored, and the gateway still starts and delivers.
+//! Tests a full storage. Senders must be refused immediately, refused records must not be stored, and the gateway must
+//! still start and deliver.
 
 use crate::alone;
 use e2e::gateway::Setup;
@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Refusals with RetryInfo must come within a second.
+/// The maximum latency of a refusal.
 const REFUSED_WITHIN_US: u64 = 1_000_000;
 
 fn assert_refused_politely(sent: &Sent, code: u16) {
     let s = &sent.summary;
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refusals_by_code.keys().copied().collect::<Vec<_>>(), [code], "{s:?}");
-    assert_eq!(s.refused_with_retry, s.calls_refused, "every refusal has a retry delay: {s:?}");
+    assert_eq!(s.refused_with_retry, s.calls_refused, "every refusal should have a retry delay: {s:?}");
     assert!(s.refused_latency_us.max <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
 }
 
@@ -35,9 +35,9 @@ async fn a_full_storage_refuses_within_a_second_and_keeps_nothing_it_refused() {
         let load = Load::new(&setup, protocol, Signal::Logs).rate(20_000.0, 8.0);
         let sent = load.with(|o| o.connections = 4).send().await;
         assert_refused_politely(&sent, code);
-        assert!(!gateway.ready(), "a gateway that refuses is not ready");
+        assert!(!gateway.ready(), "a gateway that refuses records should not be ready");
         let on_disk = used(&setup.storage);
-        assert!(on_disk <= 16 << 20, "storage.max is a limit on bytes on disk: {on_disk}");
+        assert!(on_disk <= 16 << 20, "{on_disk} bytes on disk exceed storage.max");
         sink.fault(Fault::default());
         let v = sent.verdict(&sink);
         assert_eq!((v.lost, v.stored_though_refused), (0, 0), "{v:?}");
@@ -45,35 +45,35 @@ async fn a_full_storage_refuses_within_a_second_and_keeps_nothing_it_refused() {
         let again = Load::new(&setup, protocol, Signal::Logs).records(2_000).send().await;
         again.assert_complete_and_once(&sink);
         println!(
-            "{protocol:?}: refused {} calls, slowest {} us; {v:?}",
+            "{protocol:?}: refused {} requests, slowest {} us; {v:?}",
             sent.summary.calls_refused, sent.summary.refused_latency_us.max
         );
     }
 }
 
-fn used(folder: &Path) -> u64 {
+fn used(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries
         .map(|e| match e.metadata() {
             Ok(m) if m.is_dir() => used(&e.path()),
             Ok(m) => m.blocks() * 512,
-            Err(_) => 0, // deleted meanwhile
+            Err(_) => 0, // the file was deleted meanwhile
         })
         .sum()
 }
 
-/// A small ext4 in a file, mounted: a disk that can be full.
+/// A small loop-mounted ext4 file system that a test can fill.
 struct SmallDisk {
     at: PathBuf,
 }
 
 impl SmallDisk {
-    fn make(folder: &Path, mib: u64) -> Result<SmallDisk, String> {
+    fn make(dir: &Path, mib: u64) -> Result<SmallDisk, String> {
         if !nix::unistd::geteuid().is_root() {
             return Err("mounting a small file system needs root".into());
         }
-        let (image, at) = (folder.join("disk.img"), folder.join("disk"));
+        let (image, at) = (dir.join("disk.img"), dir.join("disk"));
         fs::create_dir_all(&at).map_err(|e| e.to_string())?;
         fs::File::create(&image).and_then(|f| f.set_len(mib << 20)).map_err(|e| e.to_string())?;
         for command in [
@@ -114,7 +114,7 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refused_with_retry, s.calls_refused, "{s:?}");
     assert!(s.refused_latency_us.p99 <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
-    assert!(gateway.alive(), "a full disk does not end the process");
+    assert!(gateway.alive(), "a full disk should not terminate the gateway");
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);
     assert_eq!((v.lost, v.stored_though_refused), (0, 0), "{v:?}");
@@ -124,10 +124,10 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     drop(gateway);
 }
 
-/// Takes every free block of the file system, as another program would.
+/// Fills every free block of the file system, as another program might.
 fn fill(file: &Path) {
     use std::io::Write;
-    let mut file = fs::File::options().create(true).append(true).open(file).expect("an empty file needs no block");
+    let mut file = fs::File::options().create(true).append(true).open(file).expect("open the file");
     for size in [1 << 20, 512] {
         while file.write_all(&vec![0; size]).is_ok() {}
         let _ = file.sync_all();
@@ -148,23 +148,23 @@ async fn a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_lat
     let gateway = setup.start();
     let sent = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
     gateway.kill();
-    for log in fs::read_dir(&setup.storage).expect("the storage folder").flatten() {
+    for log in fs::read_dir(&setup.storage).expect("list the directory").flatten() {
         let _ = fs::remove_file(log.path().join("reserve"));
     }
-    fs::remove_dir_all(setup.storage.join("index")).expect("the index is disposable");
+    fs::remove_dir_all(setup.storage.join("index")).expect("remove the directory");
     let other = disk.at.join("other");
     fill(&other);
 
-    // The second destination needs a registration, and a folder for its traces.
+    // The second destination has to be registered, and needs a directory for its traces.
     let setup = setup.otlp("new", sink.otlp_grpc, "signals: [traces], protocol: grpc");
     sink.fault(Fault::default());
     let mut gateway = setup.spawn(&setup.command());
     let v = sent.verdict(&sink);
     assert!(gateway.alive(), "{}", fs::read_to_string(setup.stderr_path()).unwrap_or_default());
     assert_eq!((v.acked, v.lost), (2_000, 0), "{v:?}");
-    assert!(!gateway.ready(), "the intake is closed");
+    assert!(!gateway.ready(), "the intake should be closed while the disk is full");
 
-    fs::remove_file(other).expect("the file is ours");
+    fs::remove_file(other).expect("remove the file");
     gateway.wait_ready(Duration::from_secs(30));
     let again = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
     again.assert_complete_and_once(&sink);

@@ -1,5 +1,5 @@
-//! Scenario: an edge sends to a core while processes and the link between them fail.
-//! Guarantee: each record that the edge accepted is stored once at the core.
+//! Tests that each record that an edge accepted is stored exactly once at the core, while the processes and the link
+//! between them fail.
 //!
 //! `BULKHEAD_CUTS` sets the number of interruptions.
 
@@ -18,32 +18,33 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Records a second of each signal.
+/// The records per second of each signal.
 const RATE: f64 = 1_000.0;
 
-/// The certificates of a scenario, in the core's folder.
+/// The CA and certificates of a test, stored in the core's directory.
 pub(super) struct Certificates(Authority);
 
 impl Certificates {
     pub(super) fn new(setup: &Setup) -> Certificates {
-        Certificates(Authority::new(&setup.scratch.path().join("tls")).expect("an authority"))
+        Certificates(Authority::new(&setup.scratch.path().join("tls")).expect("create the CA"))
     }
 
-    /// `tls` of an edge or a core called `name`, in flow form; the same files again with new keys, if it is called again.
+    /// Issues a certificate for the edge or core `name`, and returns its `tls` key in YAML flow style. Calling it again
+    /// overwrites the files with new keys.
     pub(super) fn tls(&self, name: &str) -> String {
         let pair = self.0.issue(name, &[&format!("{name}.example"), "cores", "127.0.0.1"]);
-        let (pair, ca) = (pair.expect("a certificate"), self.0.ca());
+        let (pair, ca) = (pair.expect("issue a certificate"), self.0.ca());
         let (cert, key, ca) = (pair.cert.display(), pair.key.display(), ca.display());
         let trust = if name.starts_with("core") { "client_ca_file" } else { "ca_file" };
         format!("tls: {{ cert_file: {cert}, key_file: {key}, {trust}: {ca} }}")
     }
 }
 
-/// A core on `at` that hands logs and traces to the sink.
+/// Configures a core that listens on `at` and sends logs and traces to the sink.
 fn core(sink: &Sink, certificates: Option<&Certificates>, name: &str, at: SocketAddr) -> (Setup, Option<Certificates>) {
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
     let own = certificates.is_none().then(|| Certificates::new(&setup));
-    let certificates = certificates.or(own.as_ref()).expect("one of them");
+    let certificates = certificates.or(own.as_ref()).expect("a CA should be given or created");
     setup.receive = format!("edge: {{ listen: \"{at}\", {} }}", certificates.tls(name));
     (setup, own)
 }
@@ -63,9 +64,9 @@ fn loads(edge: &Setup) -> Vec<Sending> {
     pairs.map(load).into()
 }
 
-/// Waits until the edge has delivered everything; its ledger adds up.
+/// Waits until the edge has delivered everything, and checks that its ledger adds up.
 fn settled(edge: &Gateway) {
-    let ledger = wait_for("the edge holds nothing back", TIMEOUT, || {
+    let ledger = wait_for("the edge's backlog is empty", TIMEOUT, || {
         Some(edge.destination("edge", "core")).filter(|d| d.waiting == 0 && d.accepted > 0)
     });
     assert!(ledger.adds_up() && ledger.damaged + ledger.dropped + ledger.quarantined == 0, "{ledger:?}");
@@ -76,19 +77,19 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
     let _guard = shared().await;
     let sink = sink().await;
     let (mut core, certificates) = core(&sink, None, "core", local(free_port()));
-    let at = core.receive.split('"').nth(1).expect("an address").to_owned();
+    let at = core.receive.split('"').nth(1).expect("the configuration should have an address").to_owned();
     core.send = format!(
         "pyroscope: {{ p: {{ url: \"http://{}\" }} }}\n  remote_write: {{ m: {{ url: \"http://{}/api/v1/write\" }} }}",
-        sink.pyroscope.expect("a listener"),
-        sink.remote_write.expect("a listener")
+        sink.pyroscope.expect("the sink should have this listener"),
+        sink.remote_write.expect("the sink should have this listener")
     );
-    let mut edge = edge(&certificates.expect("they are new"), &at);
+    let mut edge = edge(&certificates.expect("the core should have created a CA"), &at);
     edge.extra = "scrape: { self: { interval: 1s }, host: { interval: 1s } }\n".into();
     let (there, here) = (core.start(), edge.start());
     let headers = [("content-type", "application/octet-stream")];
     let path = "/ingest?name=shop&from=1700000000&until=1700000010&format=jfr";
     assert_eq!(
-        http::request(edge.otlp_http, "POST", path, &headers, b"FLR").expect("the listener answers").status,
+        http::request(edge.otlp_http, "POST", path, &headers, b"FLR").expect("send the HTTP request").status,
         200
     );
     let logs = Load::new(&edge, Protocol::Grpc, Records::Logs).records(20_000).send().await;
@@ -101,26 +102,26 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
     });
     assert_eq!((series.repeated, series.conflicting, series.refused), (0, 0, 0), "{series:?}");
     let status = there.status();
-    let peers = status["edges"].as_object().expect("a list of edges");
-    let (_, peer) = peers.iter().next().expect("the edge is on it");
+    let peers = status["edges"].as_object().expect("the value should be an object");
+    let (_, peer) = peers.iter().next().expect("the edge should be listed");
     assert_eq!((peers.len(), &peer["name"], &peer["certificate"][0]), (1, &"e2e".into(), &"edge.example".into()));
     let ledger = here.destination("edge", "core");
     assert!(ledger.adds_up() && ledger.sent > 40_000, "{ledger:?}");
     println!("through two gateways: {} records of {} series, {ledger:?}", series.samples, series.series);
 }
 
-/// What is done to the path in a round.
+/// The failure that is injected in one round.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Interruption {
     KillEdge,
     KillCore,
-    /// Shorter than every timeout.
+    /// The link is blocked for less than any timeout.
     Silence,
     StopCore,
     KillBoth,
     Credentials,
     StopEdge,
-    /// The edge comes from another address: both sides must first notice.
+    /// The edge's source address changes, which both sides have to detect.
     Readdress,
 }
 
@@ -135,8 +136,8 @@ const CUTS: [Interruption; 8] = [
     Interruption::Readdress,
 ];
 
-/// Stops a process in the way the round requests, and starts it again.
-fn again(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
+/// Kills or terminates a gateway, and starts it again.
+fn restart(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
     if kill {
         process.kill();
     } else {
@@ -147,15 +148,15 @@ fn again(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn edge_core_cut() {
+async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records() {
     let _guard = alone().await;
     let sink = sink().await;
     let port = free_port();
     let (core, certificates) = core(&sink, None, "core", local(port));
-    let certificates = certificates.expect("they are new");
+    let certificates = certificates.expect("the core should have created a CA");
     let bridge = UdpProxy::open(local(port)).await;
     let edge = edge(&certificates, &bridge.at.to_string());
-    // Nothing leaves the core before the end, and then each record once: what arrives twice was stored twice.
+    // The backend is down until the end, so any duplicate at the sink was stored twice at the core.
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let (mut there, mut here) = (core.start(), edge.start());
     let (cuts, begun) = (rounds("BULKHEAD_CUTS", 8), Instant::now());
@@ -163,26 +164,28 @@ async fn edge_core_cut() {
     for round in 0..cuts {
         let cut = CUTS[round as usize % CUTS.len()];
         let loads = loads(&edge);
-        // Moments spread over commits, confirmations and cursors, the same in every run.
+        // Spread the failures over commits, acknowledgements and cursor updates, identically in every run.
         tokio::time::sleep(Duration::from_millis(200 + u64::from(round) * 617 % 900)).await;
         match cut {
-            Interruption::KillEdge | Interruption::StopEdge => here = again(&edge, here, cut == Interruption::KillEdge),
+            Interruption::KillEdge | Interruption::StopEdge => {
+                here = restart(&edge, here, cut == Interruption::KillEdge)
+            }
             Interruption::KillCore | Interruption::StopCore => {
-                there = again(&core, there, cut == Interruption::KillCore)
+                there = restart(&core, there, cut == Interruption::KillCore)
             }
             Interruption::KillBoth => {
                 there.signal(Signal::SIGKILL);
-                here = again(&edge, here, true);
-                there = again(&core, there, true);
+                here = restart(&edge, here, true);
+                there = restart(&core, there, true);
             }
             Interruption::Credentials => {
                 certificates.tls("edge");
                 certificates.tls("core");
-                here = again(&edge, here, false);
+                here = restart(&edge, here, false);
             }
             Interruption::Silence => {
                 bridge.set_blocked(true);
-                // Shorter than the idle timeout: the connection must resume.
+                // The outage is shorter than the idle timeout, so the connection must resume.
                 tokio::time::sleep(Duration::from_millis(300)).await;
                 bridge.set_blocked(false);
             }
@@ -195,11 +198,13 @@ async fn edge_core_cut() {
     }
     settled(&here);
     let took = begun.elapsed().as_secs();
-    // A new process connects immediately, where the old one may have backed off for a minute.
-    let there = again(&core, there, false);
+    // Restart the core, because the old process may have backed off for a minute.
+    let there = restart(&core, there, false);
     sink.fault(Fault::default());
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        wait_for("the core has sent all", TIMEOUT, || Some(()).filter(|()| there.destination(kind, name).waiting == 0));
+        wait_for("the core's backlog is empty", TIMEOUT, || {
+            Some(()).filter(|()| there.destination(kind, name).waiting == 0)
+        });
     }
     let (mut acked, mut lost, mut twice) = (0, 0, 0);
     for one in &sent {
@@ -207,9 +212,9 @@ async fn edge_core_cut() {
         (acked, lost, twice) = (acked + v.acked, lost + v.lost, twice + v.duplicated);
     }
     e2e::print_line(&format!(
-        "edge-core-cut: {cuts} cuts in {took} s, {acked} records, {lost} lost, {twice} stored twice"
+        "edge-core-cut: {cuts} interruptions in {took} s, {acked} records, {lost} lost, {twice} stored twice"
     ));
-    assert!(acked > u64::from(cuts) * 100, "no load got through");
+    assert!(acked > u64::from(cuts) * 100, "too few records were acknowledged");
     assert_eq!((lost, twice), (0, 0));
 }
 
@@ -219,7 +224,7 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
     let sink = sink().await;
     let port = free_port();
     let (first, certificates) = core(&sink, None, "core-1", local(port));
-    let certificates = certificates.expect("they are new");
+    let certificates = certificates.expect("the core should have created a CA");
     let (second, _) = core(&sink, Some(&certificates), "core-2", SocketAddr::from(([127, 0, 0, 2], port)));
     let edge = edge(&certificates, &format!("cores:{port}"));
     let dns = match Dns::open(edge.scratch.path()).await {
@@ -231,17 +236,19 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
     let mut cores = vec![first.start(), second.start()];
     let mut here = edge.spawn(&dns.inside(&edge.command()));
     here.wait_ready(e2e::gateway::READY_MAX);
-    let sits = |core: &Gateway| core.status()["edges"].as_object().is_some_and(|edges| !edges.is_empty());
+    let has_edge = |core: &Gateway| core.status()["edges"].as_object().is_some_and(|edges| !edges.is_empty());
     let loads = loads(&edge);
-    let own = wait_for("a core has the edge", TIMEOUT, || cores.iter().position(sits));
-    wait_for("records flow", TIMEOUT, || Some(()).filter(|()| here.destination("edge", "core").sent > 500));
+    let own = wait_for("a core has the edge", TIMEOUT, || cores.iter().position(has_edge));
+    wait_for("the edge sends records", TIMEOUT, || Some(()).filter(|()| here.destination("edge", "core").sent > 500));
     let begun = Instant::now();
-    // Both addresses stay in DNS for a while, as they do where DNS is slower than a rollout.
+    // Both addresses stay in DNS, as they do when DNS updates lag behind a rollout.
     let (status, _) = cores.remove(own).terminate();
     assert!(status.success());
-    wait_for("the other one has it", Duration::from_secs(10), || Some(()).filter(|()| sits(&cores[0])));
+    wait_for("the edge connects to the other core", Duration::from_secs(10), || {
+        Some(()).filter(|()| has_edge(&cores[0]))
+    });
     let moved = begun.elapsed();
-    // What the drained core holds waits on its disk for its next start.
+    // The drained core's backlog stays on its disk until it starts again.
     let _again = if own == 0 { first.start() } else { second.start() };
     for load in loads {
         let v = load.stop().await.verdict(&sink);

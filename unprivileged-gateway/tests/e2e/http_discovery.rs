@@ -1,6 +1,5 @@
-//! Scenario: an HTTP server lists targets, then fails in several ways, and one target denies the scrape.
-//! Guarantee: the last good list stays in use, each credential reaches only its own server, and a denial is logged
-//! once.
+//! Tests HTTP discovery with a server that fails in several ways and a target that denies the scrape. The last valid
+//! list must stay in use, each credential must reach only its own server, and a denial must be logged once.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -15,7 +14,7 @@ use tokio::net::TcpListener;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// A server that gives every request the same response, and remembers their heads in lower case.
+/// A server that sends the same response to every request, and records the request heads in lower case.
 #[derive(Clone)]
 struct Server {
     at: SocketAddr,
@@ -25,16 +24,16 @@ struct Server {
 
 impl Server {
     async fn start(status: u16, body: &str) -> Server {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let at = listener.local_addr().expect("its address");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind the socket");
+        let at = listener.local_addr().expect("get the listener's address");
         let server = Server { at, response: Arc::new(Mutex::new((status, body.to_owned()))), requests: Arc::default() };
         let shared = server.clone();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 let (mut socket, mut head) = (BufReader::new(socket), String::new());
                 while socket.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
-                shared.requests.lock().expect("no panic").push(head.to_lowercase());
-                let (status, body) = shared.response.lock().expect("no panic").clone();
+                shared.requests.lock().expect("the lock should not be poisoned").push(head.to_lowercase());
+                let (status, body) = shared.response.lock().expect("the lock should not be poisoned").clone();
                 let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}", body.len());
                 let _ = socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await;
             }
@@ -43,11 +42,11 @@ impl Server {
     }
 
     fn respond(&self, status: u16, body: &str) {
-        *self.response.lock().expect("no panic") = (status, body.to_owned());
+        *self.response.lock().expect("the lock should not be poisoned") = (status, body.to_owned());
     }
 
     fn requests(&self) -> Vec<String> {
-        self.requests.lock().expect("no panic").clone()
+        self.requests.lock().expect("the lock should not be poisoned").clone()
     }
 }
 
@@ -61,13 +60,14 @@ async fn the_last_good_list_survives_errors_and_a_reload() {
     let extra = |interval: &str| {
         let job = json!({
             "url": format!("http://{}/list?key=hunter2", list.at), "refresh": "1s", "interval": interval,
-            "auth": { "bearer": "for-targets" }, "discovery": { "auth": { "bearer": "for-the-list" }, "max_size": "1KiB" },
+            "auth": { "bearer": "for-targets" },
+            "discovery": { "auth": { "bearer": "for-the-list" }, "max_size": "1KiB" },
         });
         format!("local_view: {{}}\nscrape: {{ http: {{ fleet: {job} }} }}\n")
     };
     let mut setup = Setup { extra: extra("1s"), ..Setup::default() };
     let (gateway, admin) = (setup.start(), setup.http);
-    let targets = || http::get(admin, "/api/v1/targets").expect("the admin port answers").json()["data"].take();
+    let targets = || http::get(admin, "/api/v1/targets").expect("send the HTTP request").json()["data"].take();
     let wait = |what: &str, holds: &dyn Fn(&Value) -> bool| {
         tokio::task::block_in_place(|| {
             wait_for(what, TIMEOUT, || Some(targets()).filter(|data| holds(&data["jobs"][0])))
@@ -98,9 +98,9 @@ async fn the_last_good_list_survives_errors_and_a_reload() {
     assert_eq!(wait("the reload", &|job| job["scrapeInterval"] == "2s" && has_problem(job, "500"))["total"], 2);
     wait("a third denial", &|_| closed.requests().len() >= 3);
     list.respond(200, "[]");
-    wait("the targets are gone", &|job| job["emptyReason"] == "the server's list is empty");
+    wait("the targets are removed", &|job| job["emptyReason"] == "the server's list is empty");
 
-    let log = std::fs::read_to_string(setup.stderr_path()).expect("its log");
+    let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
     assert_eq!(log.matches("denies the scrape").count(), 1, "{log}");
     assert!(log.contains("`get` on `nodes/metrics`") && !log.contains("hunter2"), "{log}");
 }

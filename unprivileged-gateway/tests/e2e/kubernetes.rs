@@ -1,5 +1,4 @@
-//! Scenario: the gateway watches a large cluster, or an API that is absent.
-//! Guarantee: memory stays bounded, and intake does not wait for the API.
+//! Tests that memory stays bounded in a large cluster, and that intake does not wait for an unreachable Kubernetes API.
 
 use crate::{alone, shared};
 use e2e::gateway::{READY_MAX, Setup};
@@ -8,10 +7,10 @@ use loadgen::kube::{Api, Options, generate};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Pods of the large cluster.
+/// The number of pods in the large cluster.
 const PODS: usize = 10_000;
-/// Resident memory on top of a gateway without Kubernetes, bytes: for all of them, and at the peak of the first list.
-/// The unoptimised build needs about 64 MiB right after the list.
+/// The maximum additional resident memory for all pods, in the steady state and at the peak of the first list. The
+/// unoptimised build needs about 64 MiB right after the list.
 const RESIDENT_MAX: u64 = 80 << 20;
 const PEAK_MAX: u64 = 96 << 20;
 
@@ -20,11 +19,11 @@ fn setup(api: &str) -> Setup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_pods_cost_some_tens_of_mebibytes() {
+async fn ten_thousand_pods_need_less_than_100_mib() {
     let _guard = alone().await;
-    let api = Api::start(Options::default()).await.expect("a free port");
+    let api = Api::start(Options::default()).await.expect("start the test server");
     for at in 0..PODS {
-        api.apply(generate::pod(at)).expect("our own pod");
+        api.apply(generate::pod(at)).expect("apply the Kubernetes object");
     }
     let (without, with) = (setup("off"), setup(&api.url()));
     let (floor, _) = without.start().data_memory();
@@ -41,7 +40,7 @@ async fn ten_thousand_pods_cost_some_tens_of_mebibytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_api_that_is_away_holds_readiness_for_ten_seconds_and_nothing_else() {
+async fn an_unreachable_api_only_delays_readiness_by_ten_seconds() {
     let _guard = shared().await;
     let listen = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
     let setup = setup(&format!("http://{listen}"));
@@ -51,14 +50,14 @@ async fn an_api_that_is_away_holds_readiness_for_ten_seconds_and_nothing_else() 
         assert!(took >= Duration::from_secs(9), "ready after {took:?}, without waiting for the pods");
     });
     assert_eq!(gateway.status()["kubernetes"]["state"], "unreachable");
-    let api = Api::start(Options { listen, ..Options::default() }).await.expect("the port is still free");
-    api.apply(generate::pod(0)).expect("our own pod");
+    let api = Api::start(Options { listen, ..Options::default() }).await.expect("start the test server");
+    api.apply(generate::pod(0)).expect("apply the Kubernetes object");
     tokio::task::block_in_place(|| {
-        wait_for("the API is picked up", Duration::from_secs(60), || {
+        wait_for("the gateway connects to the API", Duration::from_secs(60), || {
             (gateway.status()["kubernetes"]["kinds"]["pods"]["objects"] == 1).then_some(())
         });
     });
-    let log = std::fs::read_to_string(setup.stderr_path()).expect("its log");
-    assert_eq!(log.matches("cannot be reached").count(), 1, "logged once:\n{log}");
+    let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
+    assert_eq!(log.matches("cannot be reached").count(), 1, "the error should be logged once:\n{log}");
     assert_eq!(log.matches("answers again").count(), 1, "{log}");
 }

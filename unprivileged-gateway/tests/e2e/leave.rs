@@ -1,8 +1,8 @@
-//! Scenario: a gateway shuts down permanently while its backend is down.
-//! Guarantee: its successor delivers each of its records once.
+//! Tests that a successor delivers each record exactly once when a gateway shuts down permanently while its backend is
+//! down.
 //!
-//! `BULKHEAD_LEAVES` sets the number of rounds, `BULKHEAD_LEAVE_MB` what waits in each. Every twentieth leaving node, and the second in any case, is
-//! killed in the middle of it and starts again on its disk.
+//! `BULKHEAD_LEAVES` sets the number of rounds, and `BULKHEAD_LEAVE_MB` the backlog in each. In the second round and
+//! every twentieth after it, the leaving node is killed during the hand-over and restarted on its disk.
 
 use crate::{alone, shared};
 use e2e::gateway::{Gateway, READY_MAX, Setup};
@@ -20,10 +20,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// One record of the load in the log. Unit: bytes.
+/// The size of one generated record in the WAL.
 const RECORD_BYTES: u64 = 256;
 
-/// Two members of one cluster that send to the same places.
+/// Configures one of two cluster members that have the same destinations.
 fn member(name: &str, sink: &loadgen::sink::Sink, (own, other): (SocketAddr, SocketAddr), key: &Path) -> Setup {
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
     setup.name = name.to_owned();
@@ -35,17 +35,17 @@ fn member(name: &str, sink: &loadgen::sink::Sink, (own, other): (SocketAddr, Soc
     setup
 }
 
-/// The one that stays and the one that goes, and where their key is stored.
+/// Returns the directory with the cluster key, the member that stays, and the member that leaves.
 fn pair(names: [&str; 2], sink: &loadgen::sink::Sink) -> (e2e::Scratch, [Setup; 2]) {
     let stored = e2e::Scratch::default();
     let key = stored.path().join("key");
-    std::fs::write(&key, "a key that both of them know").expect("a file");
+    std::fs::write(&key, "a key that both of them know").expect("write the file");
     let [one, other] = [free_port(), free_port()].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let both = [member(names[0], sink, (one, other), &key), member(names[1], sink, (other, one), &key)];
     (stored, both)
 }
 
-/// Records that came to it from members that left.
+/// Returns the number of records that a successor received from leaving members.
 fn taken(successor: &Setup) -> u64 {
     successor.metric("bulkhead_accepted_records_total", "leaver").unwrap_or_default() as u64
 }
@@ -57,7 +57,7 @@ pub(super) fn sees_both(at: &Setup) -> Option<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
+async fn a_gateway_that_leaves_hands_over_its_backlog() {
     let _guard = alone().await;
     let sink = sink().await;
     let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
@@ -68,7 +68,7 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
     let all = rounds("BULKHEAD_LEAVES", 3);
     for round in 0..all {
         let leaving_node = goes.start();
-        wait_for("each sees the other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
+        wait_for("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
         sink.fault(Fault { status: Some(503), ..Fault::default() });
         let logs = Load::new(&goes, Protocol::Grpc, Records::Logs).records(records / 2).send().await;
         let traces = Load::new(&goes, Protocol::Http, Records::Traces).records(records / 2).send().await;
@@ -78,14 +78,14 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
         let left = leave(&goes, leaving_node, kill, || taken(&stays) > before);
         if kill {
             killed += 1;
-            // Its disk is mounted again.
+            // Restart the node on its old disk.
             let back = goes.start();
             sink.fault(Fault::default());
             settled(&back);
             let (status, _) = back.terminate();
             assert!(status.success());
         } else {
-            assert!(left, "it ends well");
+            assert!(left, "the leaving gateway should exit successfully");
             slowest = slowest.max(begun.elapsed());
             handed += taken(&stays) - before;
             sink.fault(Fault::default());
@@ -96,24 +96,24 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
         }
     }
     print_line(&format!(
-        "{all} gateways left with {megabytes} MiB waiting each, {killed} of them killed halfway: {handed} records handed over, 0 lost, \
-         0 twice; the slowest was gone after {slowest:?}"
+        "{all} gateways left with a backlog of {megabytes} MiB each, {killed} of them killed halfway: {handed} \
+         records handed over, 0 lost, 0 duplicated; the slowest exited after {slowest:?}"
     ));
 }
 
 /// Only the StatefulSet shows whether SIGTERM means a restart or a scale-down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over() {
+async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {
     let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let api = Api::start(Default::default()).await.expect("a free port");
+    let api = Api::start(Default::default()).await.expect("start the test server");
     let want = |replicas: u32| {
         let set = serde_json::json!({
             "apiVersion": "apps/v1", "kind": "StatefulSet",
             "metadata": { "namespace": "telemetry", "name": "gateway" }, "spec": { "replicas": replicas },
         });
-        api.apply(set).expect("a kind that it knows");
+        api.apply(set).expect("apply the Kubernetes object");
     };
     let (_stored, mut replicas) = pair(["gateway-0", "gateway-1"], &sink);
     let start = |setup: &Setup| {
@@ -132,11 +132,11 @@ async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over(
     let sent = Load::new(goes, Protocol::Grpc, Records::Logs).records(1_000).send().await;
     let (status, took) = restarted.terminate();
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
-    assert_eq!(taken(stays), 0, "it comes back");
+    assert_eq!(taken(stays), 0, "a restarting replica should not hand over");
 
     let surplus = start(goes);
     assert_eq!(surplus.destination("loki", "logs").waiting, sent.summary.acked);
-    wait_for("each sees the other", TIMEOUT, || sees_both(goes).and(sees_both(stays)));
+    wait_for("both members see each other", TIMEOUT, || sees_both(goes).and(sees_both(stays)));
     want(1);
     let (status, _) = surplus.terminate();
     assert!(status.success(), "{status}");
@@ -155,12 +155,12 @@ async fn data_on_an_ephemeral_disk_is_not_lost_silently() {
     gateway.wait_ready(READY_MAX);
     let sent = Load::new(&setup, Protocol::Grpc, Records::Logs).records(100).send().await;
     let (status, _) = gateway.terminate();
-    let log = std::fs::read_to_string(setup.stderr_path()).expect("its log");
+    let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(log.contains("lost with the disk") && log.contains(&format!("{} records", sent.summary.acked)), "{log}");
 }
 
-/// No operator could read the quarantine of a disk that is gone.
+/// The quarantine must be handed over too, because nobody can read it once the disk is deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quarantined_records_outlive_an_ephemeral_disk() {
     let _guard = shared().await;
@@ -172,29 +172,29 @@ async fn quarantined_records_outlive_an_ephemeral_disk() {
     leaving_node.wait_ready(READY_MAX);
     sink.fault(Fault { status: Some(400), ..Fault::default() });
     let refused = Load::new(&goes, Protocol::Grpc, Records::Logs).records(100).send().await.summary.acked;
-    wait_for("all of it is set aside", TIMEOUT, || {
+    wait_for("all records are quarantined", TIMEOUT, || {
         Some(leaving_node.destination("loki", "logs")).filter(|ledger| ledger.quarantined == refused)
     });
-    wait_for("each sees the other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
+    wait_for("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
     let (held, before) = (quarantine(&goes), quarantine(&stays));
     assert_eq!((records(&held), records(&before)), (refused, 0), "{held:#?}");
     let (status, _) = leaving_node.terminate();
-    let log = std::fs::read_to_string(goes.stderr_path()).expect("its log");
+    let log = std::fs::read_to_string(goes.stderr_path()).expect("read the process log");
     assert_eq!(status.code(), Some(0), "{log}");
     assert_eq!(quarantine(&stays), held);
 }
 
-/// What an operator is shown of each piece, but for the number that it has there.
+/// Returns the quarantined items as an operator sees them, without their node-specific IDs.
 fn quarantine(of: &Setup) -> Vec<Value> {
     let config = of.scratch.path().join("gateway.yaml");
-    let verb = Command::new(binary("gateway"))
+    let process = Command::new(binary("gateway"))
         .args(["wal", "quarantine", "list", "--format", "json", "-c"])
         .arg(config)
         .output();
-    let verb = verb.expect("the verb runs");
-    assert!(verb.status.success(), "{}", String::from_utf8_lossy(&verb.stderr));
-    let mut answer: Value = serde_json::from_slice(&verb.stdout).expect("JSON");
-    let mut pieces = answer["items"].take().as_array().cloned().unwrap_or_default();
+    let process = process.expect("run the gateway command");
+    assert!(process.status.success(), "{}", String::from_utf8_lossy(&process.stderr));
+    let mut response: Value = serde_json::from_slice(&process.stdout).expect("parse the JSON output");
+    let mut pieces = response["items"].take().as_array().cloned().unwrap_or_default();
     for piece in &mut pieces {
         piece["id"].take();
     }
@@ -205,23 +205,24 @@ fn records(pieces: &[Value]) -> u64 {
     pieces.iter().filter_map(|piece| piece["records"].as_u64()).sum()
 }
 
-/// Runs `gateway leave`. True: it ended well. `kill`: it is killed as soon as `begun` shows that something has moved.
+/// Runs `gateway leave`, and returns whether the gateway exited successfully. If `kill` is set, kills the gateway as
+/// soon as `begun` returns true.
 fn leave(setup: &Setup, mut gateway: Gateway, kill: bool, begun: impl Fn() -> bool) -> bool {
-    let verb = Command::new(binary("gateway")).arg("leave").arg("-c").arg(setup.write()).spawn();
-    let mut verb = verb.expect("the verb runs");
+    let process = Command::new(binary("gateway")).arg("leave").arg("-c").arg(setup.write()).spawn();
+    let mut process = process.expect("run the gateway command");
     if kill {
-        wait_for("something is handed over", TIMEOUT, || begun().then_some(()));
+        wait_for("the hand-over begins", TIMEOUT, || begun().then_some(()));
         gateway.signal(Signal::SIGKILL);
     }
     let status = gateway.wait_exit(TIMEOUT);
-    let reported = verb.wait().expect("a child of ours");
+    let reported = process.wait().expect("wait for the child process");
     assert!(reported.success(), "{reported}");
     status.success()
 }
 
 fn settled(gateway: &Gateway) {
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        let ledger = wait_for("nothing waits", TIMEOUT, || {
+        let ledger = wait_for("the backlog is empty", TIMEOUT, || {
             Some(gateway.destination(kind, name)).filter(|ledger| ledger.waiting == 0)
         });
         assert!(ledger.adds_up() && ledger.damaged + ledger.dropped + ledger.quarantined == 0, "{ledger:?}");

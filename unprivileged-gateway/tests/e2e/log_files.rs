@@ -1,5 +1,4 @@
-//! Scenario: log files are written, rotated and compressed while probe and gateway run.
-//! Guarantee: every line reaches the backend.
+//! Tests that every line reaches the backend while log files are written, rotated and compressed.
 
 use crate::{alone, shared};
 use e2e::gateway::Setup;
@@ -18,9 +17,9 @@ use tokio::task::block_in_place;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const SENDERS: [u32; 2] = [9_100, 9_101];
-const BYTES_A_SECOND: u64 = 10_000_000;
-/// Long enough for a file to be written, rotated and compressed.
-const AWAY: Duration = Duration::from_millis(3_200);
+const BYTES_PER_SECOND: u64 = 10_000_000;
+/// The probe's downtime, which is long enough for a file to be written, rotated and compressed.
+const DOWNTIME: Duration = Duration::from_millis(3_200);
 
 fn setups(sink: &Sink, logs: &str) -> (Setup, ProbeSetup) {
     let (mut setup, mut probe) = (Setup::default().loki("logs", sink.loki, ""), ProbeSetup::default());
@@ -29,20 +28,20 @@ fn setups(sink: &Sink, logs: &str) -> (Setup, ProbeSetup) {
     (setup, probe)
 }
 
-/// Ends probe and gateway in turns with `signal` while containers write.
+/// Alternately stops the probe and the gateway with `signal` while containers write.
 fn campaign(sink: &Sink, signal: Signal) {
     let (setup, probe_setup) = setups(sink, "{ pods: {} }");
     let (mut probe, mut gateway) = (probe_setup.start(), setup.start());
     let begun = Instant::now();
-    let containers = SENDERS.map(|sender| BusyContainer::start(&probe_setup.log_root, sender, BYTES_A_SECOND));
+    let containers = SENDERS.map(|sender| BusyContainer::start(&probe_setup.log_root, sender, BYTES_PER_SECOND));
     let ends = 2 * u64::from(rounds("BULKHEAD_ROTATION_ROUNDS", 1));
     for round in 0..ends {
-        // Spreads the moments over a rotation; no result depends on the lengths.
+        // Spread the signals over a rotation. No result depends on these durations.
         sleep(Duration::from_millis(1_500 + round * 617 % 2_300));
         if round % 2 == 0 {
             probe.signal(signal);
             probe.wait(TIMEOUT);
-            sleep(AWAY);
+            sleep(DOWNTIME);
             probe = probe_setup.start();
         } else {
             gateway.signal(signal);
@@ -60,19 +59,19 @@ fn campaign(sink: &Sink, signal: Signal) {
     });
     let report = sink.report(false);
     let loki = &report.listeners["loki"];
-    assert_eq!((loki.unnumbered, loki.line_bytes), (0, loki.records * LINE_BYTES as u64), "broken lines");
+    assert_eq!((loki.unnumbered, loki.line_bytes), (0, loki.records * LINE_BYTES as u64), "some lines are corrupt");
     let sum = |of: fn(&Written) -> u64| written.iter().map(of).sum::<u64>();
     print_line(&format!(
-        "rotation, {ends} times {signal}: {} lines at {:.1} MB/s, {} rotations; missing 0, broken 0, twice {}",
+        "rotation, {ends} times {signal}: {} lines at {:.1} MB/s, {} rotations; missing 0, corrupt 0, duplicated {}",
         sum(|all| all.lines),
         sum(|all| all.bytes) as f64 / 1e6 / seconds,
         sum(|all| all.rotations),
         report.duplicates
     ));
-    // On an overloaded machine the backend may not answer before a stopping gateway has to end.
-    let log = fs::read_to_string(setup.stderr_path()).expect("the gateway's log");
+    // On an overloaded machine the backend may not respond before a stopping gateway has to exit.
+    let log = fs::read_to_string(setup.stderr_path()).expect("read the process log");
     let may_repeat = signal == Signal::SIGKILL || log.contains("stopped within a batch");
-    assert!(report.duplicates == 0 || may_repeat, "{} lines twice after {signal}", report.duplicates);
+    assert!(report.duplicates == 0 || may_repeat, "{} duplicate lines after {signal}", report.duplicates);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -87,13 +86,13 @@ async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_
         let limits = &mut options.settings.loki;
         (limits.ingestion_rate_mb, limits.ingestion_burst_size_mb) = (1_000.0, 1_000.0);
         (limits.per_stream_rate_limit, limits.per_stream_rate_limit_burst) = (1 << 30, 1 << 30);
-        let sink = Sink::start(options).await.expect("a backend");
+        let sink = Sink::start(options).await.expect("start the test server");
         block_in_place(|| campaign(&sink, signal));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn text_arrives_as_utf8_and_what_cannot_be_read_is_counted_by_file() {
+async fn text_arrives_as_utf8_and_read_errors_are_counted_by_file() {
     if let Some(why) = missing() {
         return skip("encodings of log files", &why);
     }
@@ -101,9 +100,9 @@ async fn text_arrives_as_utf8_and_what_cannot_be_read_is_counted_by_file() {
     let sink = sink().await;
     let (setup, mut probe) = setups(&sink, "{ files: { app: {}, old: { encoding: windows-1251 } } }");
     for set in ["app", "old"] {
-        probe.arguments.extend(["--files".into(), format!("{set}={}/{set}-*", probe.folder.display())]);
+        probe.arguments.extend(["--files".into(), format!("{set}={}/{set}-*", probe.dir.display())]);
     }
-    let write = |name: &str, bytes: &[u8]| fs::write(probe.folder.join(name), bytes).expect("a log file");
+    let write = |name: &str, bytes: &[u8]| fs::write(probe.dir.join(name), bytes).expect("write the file");
     let units = || "\u{feff}Gerät 上\r\nlast words".encode_utf16();
     write("app-little", &units().flat_map(u16::to_le_bytes).collect::<Vec<u8>>());
     write("app-big", &units().flat_map(u16::to_be_bytes).collect::<Vec<u8>>());
@@ -111,7 +110,7 @@ async fn text_arrives_as_utf8_and_what_cannot_be_read_is_counted_by_file() {
     write("app-latin", b"\xfcber\n");
     write("old-cyrillic", b"\xe4\xe0\n");
     write("plain", b"archived\n");
-    let archive = Command::new("gzip").arg("-c").arg(probe.folder.join("plain")).output().expect("gzip").stdout;
+    let archive = Command::new("gzip").arg("-c").arg(probe.dir.join("plain")).output().expect("run the command").stdout;
     write("app-cut.gz", &archive[..archive.len() - 6]);
 
     block_in_place(|| {

@@ -1,9 +1,9 @@
 #![forbid(unsafe_code)]
-//! Capability tests: short scenarios with the real gateway, one file a capability.
+//! End-to-end tests with the real gateway, with one file per feature.
 //!
-//! Scenarios whose clock matters run alone, the others concurrently. `BULKHEAD_KILLS` sets the rounds of the kill scenario,
-//! `BULKHEAD_CUTS` those of the path between gateways, `BULKHEAD_CHANGES` how often members of a cluster come and go;
-//! `BULKHEAD_PYROSCOPE_BIN` names a real backend; each part that does not run prints `SKIP name: reason`.
+//! Tests that measure time or memory run alone, and the others concurrently. `BULKHEAD_KILLS` sets the number of
+//! gateway kills, `BULKHEAD_CUTS` the interruptions between gateways, and `BULKHEAD_CHANGES` the changes of cluster
+//! membership. `BULKHEAD_PYROSCOPE_BIN` names a real backend. A test that cannot run prints `SKIP name: reason`.
 
 mod alloy_migration;
 mod answers;
@@ -49,14 +49,14 @@ mod target_access;
 
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-static STAGE: RwLock<()> = RwLock::const_new(());
+static EXCLUSIVE_RUN: RwLock<()> = RwLock::const_new(());
 
-/// Others may run at the same time.
+/// Lets a test run concurrently with other shared tests.
 async fn shared() -> RwLockReadGuard<'static, ()> {
-    STAGE.read().await
+    EXCLUSIVE_RUN.read().await
 }
 
-/// Nothing else runs: the scenario measures time or memory.
+/// Lets a test that measures time or memory run alone.
 async fn alone() -> RwLockWriteGuard<'static, ()> {
-    STAGE.write().await
+    EXCLUSIVE_RUN.write().await
 }

@@ -1,7 +1,7 @@
-//! Scenario: members join, leave and crash repeatedly.
-//! Guarantee: every target has one owner soon after each change, and loses at most one sample a move.
+//! Tests members that join, leave and crash repeatedly. Every target must have one owner soon after each change, and
+//! may lose at most one sample per move.
 //!
-//! `BULKHEAD_CHANGES=100` makes the first scenario a measurement, `BULKHEAD_TARGETS=1000` the second.
+//! For measurements, run the first test with `BULKHEAD_CHANGES=100` and the second with `BULKHEAD_TARGETS=1000`.
 
 use crate::alone;
 use crate::cluster::{Member, known_after, names, now_ms};
@@ -16,23 +16,23 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MEMBERS: usize = 6;
-/// A crash is known to all within this time. A leave is known far sooner than a crash is detected, which takes four seconds; how soon is printed, not
-/// checked: this may be a busy machine.
+/// The times within which all members must detect a crash and a graceful leave. They are generous, because the machine
+/// may be busy; the measured times are printed.
 const KILLED_KNOWN: Duration = Duration::from_secs(10);
 const LEFT_KNOWN: Duration = Duration::from_secs(2);
-/// After every member knows, each target has one owner within this time.
+/// The time within which each target must have one owner, once all members know of a change.
 const HANDED_OVER: Duration = Duration::from_secs(1);
 
 fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// A member that gossips over its admin port and knows two others.
-fn member(n: usize, pages: &[SocketAddr], more: &str) -> Setup {
-    let (one, two) = (pages[(n + 1) % pages.len()], pages[0]);
+/// Configures a member that gossips over its admin port and joins through two others.
+fn member(n: usize, admin_addresses: &[SocketAddr], more: &str) -> Setup {
+    let (one, two) = (admin_addresses[(n + 1) % admin_addresses.len()], admin_addresses[0]);
     let extra =
         format!("cluster: {{ name: c1, transport: http, join: [ '{one}', '{two}' ] }}\nlocal_view: {{}}\n{more}");
-    Setup { name: format!("n{}", n + 1), http: pages[n], extra, ..Setup::default() }
+    Setup { name: format!("n{}", n + 1), http: admin_addresses[n], extra, ..Setup::default() }
 }
 
 fn start(setup: Setup) -> Member {
@@ -41,10 +41,10 @@ fn start(setup: Setup) -> Member {
 
 fn met(members: &[Member]) {
     let all = names(members);
-    wait_for("all see the same members", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
 }
 
-/// Targets without an owner, and targets with two.
+/// Returns the numbers of targets without an owner and with several owners.
 fn misassigned(members: &[Member], targets: usize) -> (usize, usize) {
     let mut owners = BTreeMap::<String, usize>::new();
     members.iter().flat_map(Member::scraped_urls).for_each(|url| *owners.entry(url).or_default() += 1);
@@ -55,20 +55,20 @@ fn misassigned(members: &[Member], targets: usize) -> (usize, usize) {
 async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
     const TARGETS: usize = 1000;
     let _guard = alone().await;
-    let pages: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
-    // Nothing listens there: only ownership is tested.
+    let admin_addresses: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
+    // Nothing listens on these ports, because only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("'127.0.0.1:{port}'")).collect();
     let scrape = format!("scrape: {{ static: {{ web: {{ targets: [ {} ], interval: 60s }} }} }}\n", list.join(", "));
-    let mut members: Vec<Member> = (0..MEMBERS).map(|n| start(member(n, &pages, &scrape))).collect();
+    let mut members: Vec<Member> = (0..MEMBERS).map(|n| start(member(n, &admin_addresses, &scrape))).collect();
     met(&members);
-    let (mut killed, mut left, mut unreachable_address, mut two, mut looks) = (Vec::new(), Vec::new(), 0, 0, 0);
-    let mut look = |members: &[Member]| {
-        // The guarantee is a deadline: by then, not sooner, every target has one owner.
+    let (mut killed, mut left, mut unowned, mut two, mut checks) = (Vec::new(), Vec::new(), 0, 0, 0);
+    let mut check = |members: &[Member]| {
+        // The guarantee is a deadline, so check only once it has passed.
         std::thread::sleep(HANDED_OVER);
         let (none, several) = misassigned(members, TARGETS);
-        (unreachable_address, two, looks) = (unreachable_address + none, two + several, looks + 1);
+        (unowned, two, checks) = (unowned + none, two + several, checks + 1);
     };
-    // One goes, by force or gracefully, and comes again: two changes.
+    // Each round makes two changes: a member is killed or leaves, and then rejoins.
     for round in 0..rounds("BULKHEAD_CHANGES", 4) / 2 {
         let Member { setup, gateway } = members.remove(round as usize * 5 % MEMBERS);
         let at_ms = now_ms();
@@ -81,48 +81,49 @@ async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
             assert!(gateway.terminate().0.success());
         }
         met(&members);
-        look(&members);
+        check(&members);
         members.push(start(setup));
         met(&members);
-        look(&members);
+        check(&members);
     }
     let worst = |known: &[Duration]| known.iter().max().copied().unwrap_or_default();
     print_line(&format!(
-        "cluster over HTTP, {} deaths: known to all after {:?} at worst; {} farewells: {:?}; {looks} looks at {TARGETS} targets: {unreachable_address} without an owner, {two} with two",
+        "cluster over HTTP, {} crashes: detected by all within {:?}; {} leaves: within {:?}; {checks} checks of \
+         {TARGETS} targets: {unowned} without an owner, {two} with two",
         killed.len(),
         worst(&killed),
         left.len(),
         worst(&left)
     ));
     assert!(worst(&killed) <= KILLED_KNOWN && worst(&left) <= LEFT_KNOWN, "{killed:?} {left:?}");
-    assert_eq!((unreachable_address, two), (0, 0));
+    assert_eq!((unowned, two), (0, 0));
 }
 
-/// What a receiver has of the targets.
+/// Statistics about the samples at a receiver.
 #[derive(Debug, Default)]
 struct Tally {
     targets: usize,
     samples: usize,
-    /// Moments at which a target should have been scraped, and that are not there; of all, and of the worst target.
+    /// The number of missed scrapes, in total and for the worst target.
     missing: usize,
     worst: usize,
-    /// Moments at which two members have scraped: their samples are closer together than any schedule allows.
+    /// The number of duplicate scrapes, detected as samples that are closer together than the schedule allows.
     twice: usize,
     down: usize,
-    /// The phase of the scenario in which ticks are missing.
+    /// The number of missed scrapes in each phase of the test.
     when: BTreeMap<&'static str, usize>,
 }
 
 /// Phases of the scenario, each with the Unix milliseconds at which it begins.
-type Parts = Vec<(i64, &'static str)>;
+type Phases = Vec<(i64, &'static str)>;
 
 impl Tally {
-    fn of(receiver: &Prometheus, interval: Duration, parts: &Parts) -> Tally {
+    fn of(receiver: &Prometheus, interval: Duration, phases: &Phases) -> Tally {
         let (every, mut tally) = (interval.as_millis() as i64, Tally::default());
         for (_, samples) in receiver.stored("job", "web").iter().filter(|(labels, _)| labels["__name__"] == "up") {
             let times: Vec<i64> = samples.keys().copied().collect();
             let steps = || times.windows(2).map(|pair| pair[1] - pair[0]);
-            // By the time between the first and the last: a late sample makes one step longer and the next shorter.
+            // Use the whole time span, because a late sample makes one step longer and the next shorter.
             let wanted = times.first().zip(times.last()).map_or(0, |(a, b)| (b - a + every / 2) / every + 1) as usize;
             let twice = steps().filter(|step| *step < every / 2).count();
             let missing = wanted.saturating_sub(times.len() - twice);
@@ -134,8 +135,9 @@ impl Tally {
             for pair in times.windows(2) {
                 for n in 1..(pair[1] - pair[0] + every / 2) / every {
                     let at = pair[0] + n * every;
-                    let part = parts.iter().rev().find(|(begins, _)| *begins <= at).map_or("before", |(_, name)| name);
-                    *tally.when.entry(part).or_default() += 1;
+                    let phase =
+                        phases.iter().rev().find(|(begins, _)| *begins <= at).map_or("before", |(_, name)| name);
+                    *tally.when.entry(phase).or_default() += 1;
                 }
             }
             tally.down += samples.values().filter(|up| **up != Sample::Plain(1f64.to_bits())).count();
@@ -154,11 +156,11 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     };
     let count = rounds("BULKHEAD_TARGETS", 200) as usize;
     let options = targets::Options { count, series: 1, ..targets::Options::default() };
-    let fixture = Targets::start(options).await.expect("a free port");
+    let fixture = Targets::start(options).await.expect("start the test server");
     let stored = e2e::Scratch::default();
     let file = stored.path().join("targets.json");
-    std::fs::write(&file, fixture.file_sd().to_string()).expect("a file");
-    // One receiver takes late samples, as we advise; the other has Prometheus' defaults.
+    std::fs::write(&file, fixture.file_sd().to_string()).expect("write the file");
+    // One receiver accepts late samples, as the manual recommends. The other has Prometheus' defaults.
     let receive =
         |name: &str, config: &str| Prometheus::start(&binary, &stored.path().join(name), config, local(free_port()));
     let patient = receive("patient", "storage: { tsdb: { out_of_order_time_window: 30m } }\n");
@@ -170,74 +172,74 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
         file.display(),
         INTERVAL.as_secs()
     );
-    let pages: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
-    let mut members: Vec<Member> = (0..2).map(|n| start(member(n, &pages, &more))).collect();
-    // Samples are made by the clock: three rounds of them are between two changes.
+    let admin_addresses: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
+    let mut members: Vec<Member> = (0..2).map(|n| start(member(n, &admin_addresses, &more))).collect();
+    // Wait three scrape intervals between two changes.
     let rest = || std::thread::sleep(3 * INTERVAL);
-    let mut parts = Parts::new();
-    let mut part = |name| parts.push((now_ms() as i64, name));
-    // What the gateways themselves report that they left out: a busy machine, not a change of owners.
-    let mut left_out = BTreeMap::<String, u64>::new();
-    let mut send_request = |member: &Member| {
-        let metrics = http::get(member.setup.http, "/metrics").expect("the port answers").text();
+    let mut phases = Phases::new();
+    let mut phase = |name| phases.push((now_ms() as i64, name));
+    // Count the scrapes that the gateways report as missed, which a busy machine causes and not a change of owner.
+    let mut missed = BTreeMap::<String, u64>::new();
+    let mut count_missed = |member: &Member| {
+        let metrics = http::get(member.setup.http, "/metrics").expect("send the HTTP request").text();
         for line in metrics.lines().filter(|line| line.starts_with("bulkhead_scrapes_missed_total")) {
             let reason = line.split("reason=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default();
             let count = line.rsplit(' ').next().and_then(|n| n.parse::<f64>().ok()).unwrap_or_default();
-            *left_out.entry(reason.to_owned()).or_default() += count as u64;
+            *missed.entry(reason.to_owned()).or_default() += count as u64;
         }
     };
     met(&members);
-    part("two");
+    phase("two");
     rest();
-    part("four come");
-    members.extend((2..MEMBERS).map(|n| start(member(n, &pages, &more))));
+    phase("four join");
+    members.extend((2..MEMBERS).map(|n| start(member(n, &admin_addresses, &more))));
     met(&members);
-    part("six");
+    phase("six");
     rest();
-    part("four leave");
+    phase("four leave");
     let mut leaving_nodes = Vec::new();
     for member in members.split_off(2) {
-        send_request(&member);
+        count_missed(&member);
         assert!(member.gateway.terminate().0.success());
         leaving_nodes.push(member.setup);
     }
     met(&members);
-    part("two again");
+    phase("two again");
     rest();
-    members.iter().for_each(&mut send_request);
+    members.iter().for_each(&mut count_missed);
     print_line(&format!(
-        "2-6-2 members, {count} targets: left out by the gateways themselves {left_out:?}; the targets saw {:?}",
+        "2-6-2 members, {count} targets: scrapes that the gateways skipped {missed:?}; the targets saw {:?}",
         fixture.report(INTERVAL)
     ));
-    let look = |when: &str| {
+    let check = |when: &str| {
         for (name, receiver) in [("with an out-of-order window", &patient), ("without", &strict)] {
-            let tally = Tally::of(receiver, INTERVAL, &parts);
+            let tally = Tally::of(receiver, INTERVAL, &phases);
             print_line(&format!("2-6-2 members, {count} targets, receiver {name}, {when}: {tally:?}"));
         }
-        Tally::of(&patient, INTERVAL, &parts)
+        Tally::of(&patient, INTERVAL, &phases)
     };
-    look("when they have left");
-    // What they had not sent is in their logs. Started again without a part in the cluster, they send it.
+    check("after four members left");
+    // The members that left still have a backlog in their WALs. Restart them outside the cluster to deliver it.
     let quarantined =
         |gateway: &Gateway| ["patient", "strict"].map(|name| gateway.destination("remote_write", name).quarantined);
     let mut refused = Vec::new();
     for mut setup in leaving_nodes {
         setup.extra = format!("local_view: {{}}\n{send}");
         let gateway = setup.start();
-        wait_for("all is sent", TIMEOUT, || {
+        wait_for("all records are sent", TIMEOUT, || {
             let waits = |name| gateway.destination("remote_write", name).waiting > 0;
             (!waits("patient") && !waits("strict")).then_some(())
         });
         refused.push(quarantined(&gateway));
     }
-    let tally = look("when their logs are sent");
-    // A receiver without that window rejects late samples; they must show in quarantine.
+    let tally = check("after their backlog was delivered");
+    // A receiver without an out-of-order window rejects late samples, which must appear in the quarantine.
     refused.extend(members.iter().map(|member| quarantined(&member.gateway)));
     print_line(&format!(
         "2-6-2 members, {count} targets: records in quarantine (patient, strict), leaving nodes first: {refused:?}"
     ));
     assert_eq!(tally.targets, count);
-    // The guarantee is one missed scrape a move; a busy machine that skipped scrapes may add one.
-    let most = if left_out.values().all(|count| *count == 0) { 1 } else { 2 };
-    assert!(tally.worst <= most && tally.missing * 20 <= tally.samples, "{tally:?} {left_out:?}");
+    // The guarantee is one missed scrape per move. A busy machine that skipped scrapes may add one.
+    let max_missing = if missed.values().all(|count| *count == 0) { 1 } else { 2 };
+    assert!(tally.worst <= max_missing && tally.missing * 20 <= tally.samples, "{tally:?} {missed:?}");
 }

@@ -1,5 +1,4 @@
-//! Scenario: an operator uses systemd, log levels and the support archive.
-//! Guarantee: systemd learns each state, and the archive holds no secret.
+//! Tests systemd notifications, log levels, `gateway top` and the support archive, which must contain no secret.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -19,7 +18,7 @@ use std::time::Duration;
 struct Systemd(UnixDatagram);
 
 impl Systemd {
-    /// The next message with this line; what comes before it is passed over.
+    /// Returns the next message that contains this line, and skips earlier messages.
     fn receive(&self, wanted: &str) -> String {
         let mut bytes = [0; 1024];
         loop {
@@ -32,11 +31,11 @@ impl Systemd {
     }
 }
 
-/// The notification socket, and the command that starts a gateway as systemd does.
+/// Returns the notification socket, and the command that starts a gateway as systemd does.
 fn under_systemd(setup: &Setup) -> (Systemd, Vec<String>) {
     let path = setup.scratch.path().join("notify");
-    let socket = UnixDatagram::bind(&path).expect("a socket in the scenario's folder");
-    socket.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
+    let socket = UnixDatagram::bind(&path).expect("bind the socket");
+    socket.set_read_timeout(Some(Duration::from_secs(20))).expect("set the read timeout");
     let variables = [format!("NOTIFY_SOCKET={}", path.display()), "WATCHDOG_USEC=400000".to_owned()];
     let command = ["env".to_owned()].into_iter().chain(variables).chain(setup.command()).collect();
     (Systemd(socket), command)
@@ -49,7 +48,7 @@ async fn systemd_is_notified_of_readiness_liveness_and_shutdown() {
     let (systemd, command) = under_systemd(&setup);
     let gateway = setup.spawn(&command);
     let reported = systemd.receive("READY=1");
-    assert!(gateway.ready(), "it reported readiness, and does not serve");
+    assert!(gateway.ready(), "the gateway sent READY=1 but is not ready");
     assert!(reported.contains(&format!("STATUS=serving; the page is at {}", setup.http)), "{reported}");
     systemd.receive("WATCHDOG=1");
     systemd.receive("WATCHDOG=1");
@@ -58,12 +57,12 @@ async fn systemd_is_notified_of_readiness_liveness_and_shutdown() {
     assert!(gateway.terminate().0.success());
 }
 
-/// A verb of the running gateway's own program.
+/// Runs a gateway command with the configuration of the running gateway.
 fn gateway(setup: &Setup, words: &[&str]) -> Output {
     let file = setup.scratch.path().join("gateway.yaml");
     let mut command = Command::new(binary("gateway"));
     let command = command.arg(words[0]).arg("-c").arg(file).args(&words[1..]).env("MARKED", "hunter2-variable");
-    command.output().expect("the program starts")
+    command.output().expect("run the command")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,7 +71,7 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
     let sink = sink().await;
     let file = |setup: &Setup, name: &str| {
         let path = setup.scratch.path().join(name);
-        fs::write(&path, format!("hunter2-{name}\n")).expect("a secret");
+        fs::write(&path, format!("hunter2-{name}\n")).expect("write the file");
         path.display().to_string()
     };
     let mut setup = Setup::default();
@@ -80,7 +79,9 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
     setup = setup
         .loki("file", sink.loki, &format!("bearer_file: \"{token}\", headers: {{ X-Key: {{ file: \"{header}\" }} }}"))
         .loki("inline", sink.loki, "basic: { user: u, password: hunter2-inline }");
-    setup.extra = "  otlp:\n    away:\n      endpoint: 127.0.0.1:9\n      tls: off\n      signals: [ traces ]\n      bearer: ${MARKED}\n".into();
+    setup.extra = "  otlp:\n    away:\n      endpoint: 127.0.0.1:9\n      tls: off\n      signals: [ traces ]\n      \
+        bearer: ${MARKED}\n"
+        .into();
     let mut command = vec!["env".to_owned(), "MARKED=hunter2-variable".to_owned()];
     command.extend(setup.command());
     let mut running = setup.spawn(&command);
@@ -91,18 +92,18 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
     });
 
     let archive = setup.scratch.path().join("support.tar.gz");
-    let out = gateway(&setup, &["support", "-o", archive.to_str().expect("a path in UTF-8")]);
+    let out = gateway(&setup, &["support", "-o", archive.to_str().expect("the path should be UTF-8")]);
     let listed = String::from_utf8_lossy(&out.stdout);
     assert!(out.status.success(), "{listed}{}", String::from_utf8_lossy(&out.stderr));
-    let unpacked = Command::new("tar").arg("-xzOf").arg(&archive).output().expect("tar");
+    let unpacked = Command::new("tar").arg("-xzOf").arg(&archive).output().expect("run the command");
     let text = String::from_utf8_lossy(&unpacked.stdout);
     for document in ["about.txt", "config.yaml", "status.json", "targets.json", "metrics.txt", "wal.json", "log.txt"] {
-        assert!(listed.contains(document), "{document} in: {listed}");
+        assert!(listed.contains(document), "{document} is missing from: {listed}");
     }
     for held in ["bulkhead_accepted_records_total", "otlp/away", "(secret)", "recovered", "kernel "] {
         assert!(text.contains(held), "no {held} in the archive");
     }
-    let token = fs::read_to_string(setup.storage.join("token")).expect("the page's token");
+    let token = fs::read_to_string(setup.storage.join("token")).expect("read the web UI's token");
     for secret in ["hunter2", token.trim()] {
         assert!(!text.contains(secret), "the archive shows {secret}");
     }
@@ -111,8 +112,8 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
         let out = gateway(&setup, &["support", "-o", name]);
         let listed = String::from_utf8_lossy(&out.stderr);
         assert!(out.status.success() && listed.contains("status.json"), "-o {name}: {listed}");
-        fs::write(&archive, out.stdout).expect("a file");
-        let unpacked = Command::new("tar").arg("-tzf").arg(&archive).output().expect("tar");
+        fs::write(&archive, out.stdout).expect("write the file");
+        let unpacked = Command::new("tar").arg("-tzf").arg(&archive).output().expect("run the command");
         let has_log = String::from_utf8_lossy(&unpacked.stdout).contains("bulkhead-support/log.txt");
         assert!(unpacked.status.success() && unpacked.stderr.is_empty() && has_log, "-o {name}: {unpacked:?}");
     }
@@ -123,7 +124,7 @@ async fn the_log_level_changes_while_it_runs() {
     let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let _running = setup.start();
-    let level = || http::get(setup.http, "/api/v1/log").expect("an answer").json()["level"].clone();
+    let level = || http::get(setup.http, "/api/v1/log").expect("send the HTTP request").json()["level"].clone();
     assert_eq!(level(), "info");
     let out = gateway(&setup, &["log-level", "info,gateway=debug"]);
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
@@ -134,7 +135,7 @@ async fn the_log_level_changes_while_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rates_are_printed_for_scripts_and_a_terminal_is_given_back() {
+async fn rates_are_printed_for_scripts_and_a_terminal_is_restored() {
     let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let running = setup.start();
@@ -145,28 +146,32 @@ async fn rates_are_printed_for_scripts_and_a_terminal_is_given_back() {
     assert!(!text.contains('\u{1b}'), "{text:?}");
 
     let size = Winsize { ws_row: 8, ws_col: 30, ws_xpixel: 0, ws_ypixel: 0 };
-    let OpenptyResult { master, slave } = openpty(Some(&size), None).expect("a terminal");
-    let keys = tcgetattr(&master).expect("its settings").local_flags;
-    let end = || slave.try_clone().expect("another end of it");
+    let OpenptyResult { master, slave } = openpty(Some(&size), None).expect("open a pseudo-terminal");
+    let keys = tcgetattr(&master).expect("read the terminal settings").local_flags;
+    let end = || slave.try_clone().expect("duplicate the descriptor");
     let mut command = Command::new(binary("gateway"));
     command.args(["top", "--interval", "100ms", "-c"]).arg(setup.scratch.path().join("gateway.yaml"));
-    let mut top = command.stdin(end()).stdout(end()).spawn().expect("the program starts");
-    // Both hold ends of the terminal: it would outlive the program, and be read for ever.
+    let mut top = command.stdin(end()).stdout(end()).spawn().expect("start the process");
+    // Close our copies of the terminal's slave side. Otherwise the read below would never reach the end.
     drop((command, slave));
     let mut terminal = fs::File::from(master);
     let (mut seen, mut piece) = (String::new(), [0; 4096]);
-    // Two tables, so that one was drawn over another; then the key. The terminal is gone when the program is.
+    // Wait for two tables, so that one was drawn over another, then press q. The read ends when the program exits.
     while let Ok(length @ 1..) = terminal.read(&mut piece) {
         let before = seen.matches("\x1b[H").count();
         seen += &String::from_utf8_lossy(&piece[..length]);
         if before < 2 && seen.matches("\x1b[H").count() >= 2 {
-            assert_ne!(tcgetattr(&terminal).expect("its settings").local_flags, keys, "keys need no return key");
-            terminal.write_all(b"q").expect("a key is pressed");
+            assert_ne!(
+                tcgetattr(&terminal).expect("read the terminal settings").local_flags,
+                keys,
+                "the terminal should be in raw mode"
+            );
+            terminal.write_all(b"q").expect("send a key press");
         }
     }
-    assert!(top.wait().expect("it ends").success());
-    assert_eq!(tcgetattr(&terminal).expect("its settings").local_flags, keys);
-    let (drawn, left) = seen.rsplit_once("\x1b[?1049l").expect("the page from before is back");
+    assert!(top.wait().expect("wait for the child process").success());
+    assert_eq!(tcgetattr(&terminal).expect("read the terminal settings").local_flags, keys);
+    let (drawn, left) = seen.rsplit_once("\x1b[?1049l").expect("the program should leave the alternate screen");
     assert!(drawn.contains("\x1b[?25h") && left.contains("DESTINATION") && !left.contains('\u{1b}'), "{seen:?}");
     assert!(left.lines().all(|line| line.trim_end().len() <= 30), "{left}");
 

@@ -1,5 +1,5 @@
-//! Scenario: a member with a backlog is stopped or killed, and does not come back.
-//! Guarantee: the others report its WAL as orphaned until it returns, and report no member that left nothing behind.
+//! Tests that a stopped or killed member's backlog is reported as an orphaned WAL until the member returns, and that a
+//! member without a backlog is not reported.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Members that all name each other, with a backend that is down.
+/// Configures members that all join each other, with a backend that is down.
 async fn cluster<const N: usize>(names: [&str; N]) -> (Sink, [Setup; N]) {
     let sink = sink().await;
     sink.fault(Fault { status: Some(503), ..Fault::default() });
@@ -28,7 +28,7 @@ async fn cluster<const N: usize>(names: [&str; N]) -> (Sink, [Setup; N]) {
 }
 
 fn status(at: &Setup) -> Value {
-    http::get(at.http, "/api/v0/web/cluster").expect("the admin port answers").json()
+    http::get(at.http, "/api/v0/web/cluster").expect("send the HTTP request").json()
 }
 
 fn wait_for_members(at: &Setup, count: usize) {
@@ -48,36 +48,38 @@ async fn a_backlog_is_reported_as_orphaned_until_its_member_returns() {
     let _guard = shared().await;
     let (_sink, [stays, stopped, killed, newcomer]) = cluster(["stays", "stopped", "killed", "newcomer"]).await;
     let (observer, to_stop) = (stays.start(), stopped.start());
-    // It has a backlog from its start, which it reports to each member that it meets.
+    // This member starts with a backlog, which it reports to each member that it meets.
     let first_run = killed.start();
     send(&killed, 300).await;
     assert!(first_run.terminate().0.success());
     let to_kill = killed.start();
     [&stays, &stopped, &killed].into_iter().for_each(|member| wait_for_members(member, 3));
-    // Only the report at its departure can have the second part.
+    // Only the report that the member sends at its departure can include the second load.
     send(&stopped, 100).await;
     send(&stopped, 100).await;
     assert!(to_stop.terminate().0.success());
     to_kill.kill();
 
     let both = |at: &Setup| (orphaned(at, "stopped"), orphaned(at, "killed"));
-    wait_for("both are reported", TIMEOUT, || (both(&stays) == (Some(200), Some(300))).then_some(()));
+    wait_for("both WALs are reported as orphaned", TIMEOUT, || (both(&stays) == (Some(200), Some(300))).then_some(()));
     let notice = status(&stays)["notice"].to_string();
     assert!(notice.contains("killed (300 records), stopped (200 records)"), "{notice}");
     assert!(observer.terminate().0.success());
     let _observer = stays.start();
-    assert_eq!(both(&stays), (Some(200), Some(300)), "the list survives a restart");
+    assert_eq!(both(&stays), (Some(200), Some(300)), "the list should survive a restart");
     let _newcomer = newcomer.start();
-    wait_for("a new member knows them too", TIMEOUT, || (both(&newcomer) == both(&stays)).then_some(()));
+    wait_for("a new member reports the orphaned WALs too", TIMEOUT, || (both(&newcomer) == both(&stays)).then_some(()));
 
     let _returned = stopped.start();
     for at in [&stays, &newcomer] {
-        wait_for("the one that is back is cleared", TIMEOUT, || (both(at) == (None, Some(300))).then_some(()));
+        wait_for("the returned member is no longer reported", TIMEOUT, || {
+            (both(at) == (None, Some(300))).then_some(())
+        });
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_away_meanwhile() {
+async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_down_meanwhile() {
     let _guard = shared().await;
     let (_sink, [stays, away, leaves]) = cluster(["stays", "away", "leaves"]).await;
     let mut leaving = leaves.start();
@@ -92,9 +94,9 @@ async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_away_mean
     assert_eq!(remembered(), Some(100));
 
     let mut leave = std::process::Command::new(e2e::binary("gateway"));
-    assert!(leave.args(["leave", "-c"]).arg(leaves.write()).status().expect("the verb runs").success());
+    assert!(leave.args(["leave", "-c"]).arg(leaves.write()).status().expect("run the command").success());
     assert!(leaving.wait_exit(TIMEOUT).success());
     let _back = away.start();
-    wait_for("the other member has corrected it", TIMEOUT, || (remembered() == Some(0)).then_some(()));
+    wait_for("the stale backlog entry is corrected", TIMEOUT, || (remembered() == Some(0)).then_some(()));
     assert_eq!((orphaned(&away, "leaves"), orphaned(&stays, "leaves")), (None, None));
 }

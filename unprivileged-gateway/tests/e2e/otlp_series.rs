@@ -1,5 +1,5 @@
-//! Scenario: metrics are translated between OTLP and series, in both directions.
-//! Guarantee: a real Prometheus ends up with the series that it would have made itself, and a kill changes nothing.
+//! Tests the translation of metrics between OTLP and series in both directions. A real Prometheus must store the series
+//! that it would have produced itself, even if the gateway is killed.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
@@ -28,7 +28,7 @@ fn prometheus_3() -> Result<PathBuf, String> {
     std::env::var_os("BULKHEAD_PROMETHEUS_3").map(PathBuf::from).ok_or("BULKHEAD_PROMETHEUS_3 is not set".to_owned())
 }
 
-/// Returns the series of the Go target that came one way, each with its first samples.
+/// Returns the series of the Go target that arrived by the route `via`, each with its first samples.
 fn first_samples(stored: &Stored, via: &str) -> BTreeMap<Labels, Vec<Sample>> {
     // OTLP has neither fractional counts nor gauge histograms.
     let is_compared = |name: &str| name == "up" || name.starts_with("go_app") && !name.contains("weighted");
@@ -56,7 +56,7 @@ fn without_zero_threshold(sample: &Sample) -> Sample {
 fn comparable(labels: &Labels) -> Labels {
     let label = |(name, value): (&String, &String)| match name.as_str() {
         "via" => None,
-        "le" | "quantile" => Some((name.clone(), value.parse::<f64>().expect("a bound").to_string())),
+        "le" | "quantile" => Some((name.clone(), value.parse::<f64>().expect("parse the bucket bound").to_string())),
         _ => Some((name.clone(), value.clone())),
     };
     labels.iter().filter_map(label).collect()
@@ -75,7 +75,8 @@ async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
     let relay = Setup {
         receive: format!("remote_write: {{ listen: '{pushed_at}' }}"),
         send: format!(
-            "otlp: {{ out: {{ endpoint: 'http://{at}/api/v1/otlp', protocol: http, series: true, signals: [metrics] }} }}"
+            "otlp: {{ out: {{ endpoint: 'http://{at}/api/v1/otlp', protocol: http, series: true, signals: [metrics] \
+             }} }}"
         ),
         ..Setup::default()
     };
@@ -85,19 +86,21 @@ async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
              write_relabel: [{{ target_label: via, replacement: pushed }}] }} }}"
         ),
         extra: format!(
-            "scrape: {{ host: {{ interval: 1s }}, static: {{ app: {{ targets: ['{page}'], interval: 1s, labels: {{ via: scraped }} }} }} }}\n"
+            "scrape: {{ host: {{ interval: 1s }}, static: {{ app: {{ targets: ['{page}'], interval: 1s, labels: {{ \
+             via: scraped }} }} }} }}\n"
         ),
         ..Setup::default()
     };
     let scraper = scraper.otlp("relay", Some(relay.grpc), "signals: [metrics], series: true");
     let config = format!(
         "scrape_configs: [{{ job_name: app, scrape_interval: 1s, scrape_native_histograms: true, \
-         always_scrape_classic_histograms: true, static_configs: [{{ targets: ['{page}'], labels: {{ via: direct }} }}] }}]\n"
+         always_scrape_classic_histograms: true, static_configs: [{{ targets: ['{page}'], labels: {{ via: direct }} \
+         }}] }}]\n"
     );
     let prometheus = Prometheus::start_otlp(&program, &relay.scratch.path().join("prometheus"), &config, at);
     let gateways = [relay.start(), scraper.start()];
-    let all_have = |query: &str| (prometheus.query(query).expect("an answer").len() == 3).then_some(());
-    wait_for("each way has brought its scrapes", TIMEOUT, || {
+    let all_have = |query: &str| (prometheus.query(query).expect("query Prometheus").len() == 3).then_some(());
+    wait_for("enough scrapes arrive by each route", TIMEOUT, || {
         all_have(&format!("sum_over_time(up{{job='app'}}[5m]) > {SCRAPES}"))
     });
     drop(target);
@@ -121,14 +124,14 @@ async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
         assert_eq!(ours.len(), direct.len(), "{via}: {:?}", ours.keys());
     }
     assert!(exemplars("direct").len() > SCRAPES);
-    // Of a native histogram's exemplars, our scraper keeps one for each millisecond.
+    // The gateway's scraper keeps only one exemplar per millisecond for a native histogram.
     let (ours, theirs) = (exemplars("scraped"), exemplars("direct"));
     let is_native = |(labels, _): &(Labels, String)| labels["__name__"] == "go_app_both_seconds";
     assert!(ours.is_subset(&theirs) && ours.iter().any(is_native), "{ours:?}");
     assert_eq!(theirs.difference(&ours).find(|exemplar| !is_native(exemplar)), None);
-    let unended = prometheus.query("{__name__=~'go_app.*'}").expect("an answer");
+    let unended = prometheus.query("{__name__=~'go_app.*'}").expect("query Prometheus");
     assert!(unended.is_empty(), "{unended:?}");
-    assert_eq!(prometheus.query("node_load1{job='host', via=''}").expect("an answer").len(), 1);
+    assert_eq!(prometheus.query("node_load1{job='host', via=''}").expect("query Prometheus").len(), 1);
     for (gateway, name) in gateways.iter().zip(["out", "relay"]) {
         let ledger = gateway.destination("otlp", name);
         assert!(ledger.adds_up() && ledger.quarantined == 0 && ledger.last_error.is_empty(), "{ledger:?}");
@@ -148,16 +151,16 @@ impl Backend {
         wait_bucket{le=\"1\"} 1\nwait_bucket{le=\"+Inf\"} 2\nwait_sum 3\nwait_count 2\n";
 
     fn start() -> Arc<Backend> {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let at = listener.local_addr().expect("its address");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind the socket");
+        let at = listener.local_addr().expect("get the listener's address");
         let backend = Arc::new(Backend { at, requests: Mutex::default(), rejects_histogram: true.into() });
         let served = backend.clone();
         // A gateway that is killed leaves a request unfinished.
-        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(served.answer(stream))));
+        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(served.respond(stream))));
         backend
     }
 
-    fn answer(&self, mut stream: std::net::TcpStream) -> std::io::Result<()> {
+    fn respond(&self, mut stream: std::net::TcpStream) -> std::io::Result<()> {
         let mut reader = BufReader::new(&stream);
         let head: Vec<String> =
             reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
@@ -169,7 +172,7 @@ impl Backend {
         } else if self.rejects_histogram.load(SeqCst) && !points(&body, "wait", 9).is_empty() {
             (400, "text/plain", "normalization for label name failed")
         } else {
-            self.requests.lock().expect("no panic").push(body);
+            self.requests.lock().expect("the lock should not be poisoned").push(body);
             (200, "application/x-protobuf", "")
         };
         let length = text.len();
@@ -180,7 +183,12 @@ impl Backend {
     }
 
     fn points(&self, metric: &str, data: u32) -> BTreeSet<(u64, u64)> {
-        self.requests.lock().expect("no panic").iter().flat_map(|request| points(request, metric, data)).collect()
+        self.requests
+            .lock()
+            .expect("the lock should not be poisoned")
+            .iter()
+            .flat_map(|request| points(request, metric, data))
+            .collect()
     }
 }
 
@@ -203,7 +211,7 @@ fn points(request: &[u8], name: &str, data: u32) -> Vec<(u64, u64)> {
                     None
                 }
             })
-            .expect("a time")
+            .expect("the point should have a timestamp")
     };
     let points = metrics.flat_map(|metric| below(metric, data)).flat_map(|data| below(data, 1));
     points.map(|point| (time(point, 2), time(point, 3))).collect()
@@ -211,7 +219,7 @@ fn points(request: &[u8], name: &str, data: u32) -> Vec<(u64, u64)> {
 
 fn wal(setup: &Setup, words: &[&str]) -> String {
     let output = Command::new(binary("gateway")).arg("wal").args(words).arg("-c").arg(setup.write()).output();
-    let output = output.expect("the command runs");
+    let output = output.expect("run the command");
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -236,15 +244,23 @@ async fn translated_series_keep_their_start_times_through_kills_and_can_be_quara
     run(&setup).kill();
     let gateway = run(&setup);
     let ledger = settled(&gateway, "otlp", "backend");
-    assert_eq!((ledger.quarantined * 10, ledger.dropped), (ledger.accepted * 4, 0), "4 of the 10 samples of a scrape");
+    assert_eq!(
+        (ledger.quarantined * 10, ledger.dropped),
+        (ledger.accepted * 4, 0),
+        "4 of the 10 samples of each scrape should be quarantined"
+    );
     let ledger = settled(&gateway, "otlp", "unasked");
-    assert!(ledger.dropped == ledger.accepted && unasked.requests.lock().expect("no panic").is_empty(), "{ledger:?}");
+    assert!(
+        ledger.dropped == ledger.accepted
+            && unasked.requests.lock().expect("the lock should not be poisoned").is_empty(),
+        "{ledger:?}"
+    );
     gateway.terminate();
     setup.extra.clear();
     let gateway = setup.start();
     settled(&gateway, "otlp", "backend");
     let hits = backend.points("hits_total", 7);
-    let first = hits.first().expect("a point").1;
+    let first = hits.first().expect("the series should have a point").1;
     assert!(hits.iter().all(|(start, _)| *start == first), "{hits:?}");
     assert!(wal(&setup, &["quarantine", "export"]).contains("explicitBounds"));
     assert!(wal(&setup, &["export"]).contains("wait_bucket"));
@@ -252,15 +268,17 @@ async fn translated_series_keep_their_start_times_through_kills_and_can_be_quara
     backend.rejects_histogram.store(false, SeqCst);
     wal(&setup, &["quarantine", "replay", "otlp/backend"]);
     assert_eq!(backend.points("wait", 9), hits);
-    backend.requests.lock().expect("no panic").clear();
+    backend.requests.lock().expect("the lock should not be poisoned").clear();
     wal(&setup, &["replay", "otlp/backend", "--since", "1h"]);
-    // The oldest segments are deleted, and a replay finds start times of its own.
+    // The oldest segments are deleted, so the replay determines its own start times.
     let replayed = backend.points("hits_total", 7);
     assert!(replayed.len() >= 2 && backend.points("wait", 9) == replayed, "{replayed:?}");
 }
 
 fn settled(gateway: &Gateway, kind: &str, name: &str) -> e2e::gateway::Destination {
-    let ledger = wait_for("no backlog", TIMEOUT, || Some(gateway.destination(kind, name)).filter(|it| it.waiting == 0));
+    let ledger = wait_for("the backlog is empty", TIMEOUT, || {
+        Some(gateway.destination(kind, name)).filter(|it| it.waiting == 0)
+    });
     assert!(ledger.adds_up(), "{ledger:?}");
     ledger
 }
@@ -272,8 +290,10 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
         Ok(program) => program,
         Err(why) => return skip("zeros at start times in Prometheus 3", &why),
     };
-    let (at, now_ms) =
-        (free_address(), SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64);
+    let (at, now_ms) = (
+        free_address(),
+        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as i64,
+    );
     let new_setup = || Setup {
         send: format!("remote_write: {{ out: {{ url: 'http://{at}/api/v1/write', otlp: {{ start_zeros: all }} }} }}"),
         ..Setup::default()
@@ -293,8 +313,8 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
         let body =
             json!({ "resourceMetrics": [{ "resource": { "attributes": attributes }, "scopeMetrics": [scope] }] });
         let headers = [("content-type", "application/json")];
-        let answer = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, body.to_string().as_bytes());
-        assert_eq!(answer.expect("an answer").status, 200);
+        let response = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, body.to_string().as_bytes());
+        assert_eq!(response.expect("send the HTTP request").status, 200);
     };
     let setup = new_setup();
     let prometheus = Prometheus::start(&program, &setup.scratch.path().join("prometheus"), "{}", at);
@@ -303,7 +323,9 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
         let mut gateway = setup.spawn(&compressing);
         gateway.wait_ready(TIMEOUT);
         post(&setup, "a", &[("delta", 1, start_s, at_s), ("cumulative", 2, 120, at_s)]);
-        wait_for("it is accepted", TIMEOUT, || (gateway.destination("remote_write", "out").accepted > 0).then_some(()));
+        wait_for("the request is accepted", TIMEOUT, || {
+            (gateway.destination("remote_write", "out").accepted > 0).then_some(())
+        });
         settled(&gateway, "remote_write", "out");
         gateway.terminate();
     }
@@ -313,7 +335,7 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
     for tenant in ["a", "b", "a", "b"] {
         post(&other, tenant, &[("cumulative", 2, 120, 60), ("new", 2, 70, 60)]);
     }
-    let ledger = wait_for("all are read", TIMEOUT, || {
+    let ledger = wait_for("all samples are accepted", TIMEOUT, || {
         Some(settled(&gateway, "remote_write", "out")).filter(|it| it.accepted == 8)
     });
     assert_eq!((ledger.sent, ledger.quarantined), (2, 0), "{ledger:?}");
@@ -326,10 +348,11 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
     assert_eq!(samples("delta_total"), [(120, 0.0), (100, 5.0), (80, 10.0)]);
     assert_eq!(samples("cumulative_total"), [(120, 0.0), (100, 5.0), (80, 5.0), (60, 5.0)]);
     assert_eq!(samples("new_total"), [(70, 0.0), (60, 5.0)]);
-    let shown = || http::get(other.http, "/api/v1/query_range?query=new_total").expect("an answer").json();
-    let points = wait_for("the local view has it", TIMEOUT, || shown()["series"][0]["points"].as_array().cloned());
+    let shown = || http::get(other.http, "/api/v1/query_range?query=new_total").expect("send the HTTP request").json();
+    let points =
+        wait_for("the local view has the series", TIMEOUT, || shown()["series"][0]["points"].as_array().cloned());
     assert_eq!(points, [json!([now_ms - 70_000, 0.0]), json!([now_ms - 60_000, 5.0])]);
-    let log = std::fs::read_to_string(other.stderr_path()).expect("the log");
+    let log = std::fs::read_to_string(other.stderr_path()).expect("read the process log");
     let reports: Vec<&str> = log.lines().filter(|line| line.contains("otlp.instance_attributes")).collect();
     assert!(matches!(reports[..], [line] if line.contains("tenant.id")), "{log}");
 }

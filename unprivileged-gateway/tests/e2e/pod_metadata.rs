@@ -1,7 +1,6 @@
-//! Scenario: pods send OTLP to a gateway that watches the Kubernetes API.
-//! Guarantee: records reach the backend with the metadata of their own pod, or with none.
+//! Tests that OTLP records from pods reach the backend with the metadata of their own pod, or with none.
 //!
-//! The sender is this process, so the pod behind its address is the one whose address is 127.0.0.1.
+//! The test process is the sender, so its records belong to the pod whose address is 127.0.0.1.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
@@ -15,9 +14,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-const SEEN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pod `at` of the generator, at another address.
+/// Returns the generator's pod number `at` with a different IP address.
 fn pod(at: usize, ip: &str) -> Value {
     let mut pod = generate::pod(at);
     pod["status"]["podIP"] = ip.into();
@@ -26,18 +25,18 @@ fn pod(at: usize, ip: &str) -> Value {
 }
 
 fn uid(at: usize) -> String {
-    generate::pod(at)["metadata"]["uid"].as_str().expect("a uid").to_owned()
+    generate::pod(at)["metadata"]["uid"].as_str().expect("the value should be a string").to_owned()
 }
 
 fn name(at: usize) -> String {
-    generate::pod(at)["metadata"]["name"].as_str().expect("a name").to_owned()
+    generate::pod(at)["metadata"]["name"].as_str().expect("the value should be a string").to_owned()
 }
 
 fn attributes(pairs: &[(&str, &str)]) -> Value {
     pairs.iter().map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } })).collect()
 }
 
-/// One request with a span (or a line) called by its number under each resource.
+/// Sends one request in which each resource has one span or log line, named after the resource's index.
 fn send(setup: &Setup, signal: &str, resources: &[&[(&str, &str)]]) {
     send_with(setup, signal, &[], resources);
 }
@@ -54,15 +53,18 @@ fn send_with(setup: &Setup, signal: &str, headers: &[(&str, &str)], resources: &
         }
         _ => json!({ "body": { "stringValue": at.to_string() } }),
     };
-    let group = |(at, resource): (usize, &&[(&str, &str)])| json!({ "resource": { "attributes": attributes(resource) }, scopes: [{ records: [record(at)] }] });
+    let group = |(at, resource): (usize, &&[(&str, &str)])| {
+        let resource = json!({ "attributes": attributes(resource) });
+        json!({ "resource": resource, scopes: [{ records: [record(at)] }] })
+    };
     let request = json!({ groups: resources.iter().enumerate().map(group).collect::<Vec<_>>() }).to_string();
     let headers = [&[("content-type", "application/json")], headers].concat();
-    let answer = http::request(setup.otlp_http, "POST", &format!("/v1/{signal}"), &headers, request.as_bytes());
-    let answer = answer.expect("the gateway answers");
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = http::request(setup.otlp_http, "POST", &format!("/v1/{signal}"), &headers, request.as_bytes());
+    let response = response.expect("send the HTTP request");
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
-/// Resource attributes of every span at the backend, by the span's name.
+/// Returns the resource attributes of every span at the backend, by span name.
 fn spans(sink: &Sink) -> BTreeMap<String, BTreeMap<String, String>> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut found = BTreeMap::new();
@@ -72,7 +74,7 @@ fn spans(sink: &Sink) -> BTreeMap<String, BTreeMap<String, String>> {
             let pairs: Vec<(String, String)> =
                 pairs.map(|p| (text(&p["key"]), text(&p["value"]["stringValue"]))).collect();
             let resource: BTreeMap<String, String> = pairs.iter().cloned().collect();
-            assert_eq!(resource.len(), pairs.len(), "a name is there once: {pairs:?}");
+            assert_eq!(resource.len(), pairs.len(), "duplicate attribute name: {pairs:?}");
             for span in group["scopeSpans"][0]["spans"].as_array().into_iter().flatten() {
                 found.insert(text(&span["name"]), resource.clone());
             }
@@ -86,11 +88,11 @@ fn objects(gateway: &Gateway) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_away() {
+async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
+    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     for pod in [pod(0, "127.0.0.1"), pod(1, "10.0.0.2"), pod(2, "10.0.0.3")] {
-        api.apply(pod).expect("our own pod");
+        api.apply(pod).expect("apply the Kubernetes object");
     }
     let mut setup = Setup::default().otlp("tempo", sink.otlp_grpc, "protocol: grpc, signals: [ traces ]");
     setup.extra = format!("kubernetes: {{ api: \"{}\" }}\n", api.url());
@@ -110,14 +112,14 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_away
         send(&setup, "traces", &resources);
         (0..3).for_each(|at| {
             let pod = generate::pod(at);
-            let namespace = pod["metadata"]["namespace"].as_str().expect("a namespace");
-            api.delete("pods", namespace, &name(at)).expect("it is there");
+            let namespace = pod["metadata"]["namespace"].as_str().expect("the value should be a string");
+            api.delete("pods", namespace, &name(at)).expect("delete the pod");
         });
-        wait_for("the gateway has heard of it", SEEN, || objects(&gateway).filter(|n| *n == 0));
+        wait_for("the gateway sees the deleted pods", TIMEOUT, || objects(&gateway).filter(|n| *n == 0));
         gateway.kill();
         let gateway = setup.start();
         sink.fault(Fault::default());
-        let spans = wait_for("all spans at the backend", SEEN, || Some(spans(&sink)).filter(|s| s.len() == 6));
+        let spans = wait_for("all spans at the backend", TIMEOUT, || Some(spans(&sink)).filter(|s| s.len() == 6));
         let of = |span: usize, name: &str| spans[&span.to_string()].get(name).cloned().unwrap_or_default();
         let pods: Vec<String> = (0..6).map(|span| of(span, "k8s.pod.name")).collect();
         assert_eq!(pods, [name(0), name(1), name(2), name(1), String::new(), String::new()]);
@@ -135,28 +137,31 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_away
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_get_labels_from_the_pod_once_it_is_known() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
+    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     let mut setup = Setup::default().loki("body", sink.loki, "");
     setup.extra = format!("kubernetes: {{ api: \"{}\" }}\n", api.url());
     let gateway = setup.start();
     tokio::task::block_in_place(|| {
         send(&setup, "logs", &[&[("service.name", "x")]]);
         assert_eq!(stream(&sink, 1), r#"{exporter="OTLP", job="x", service_name="x"}"#);
-        api.apply(pod(0, "127.0.0.1")).expect("our own pod");
-        wait_for("the gateway knows the pod", SEEN, || objects(&gateway).filter(|n| *n == 1));
+        api.apply(pod(0, "127.0.0.1")).expect("apply the Kubernetes object");
+        wait_for("the gateway knows the pod", TIMEOUT, || objects(&gateway).filter(|n| *n == 1));
         send(&setup, "logs", &[&[("service.name", "x")]]);
         let expected = format!(
-            r#"{{app="app-0", container="main", exporter="OTLP", job="x", namespace="team-0", pod="{}", service_name="x"}}"#,
+            concat!(
+                r#"{{app="app-0", container="main", exporter="OTLP", job="x", namespace="team-0", "#,
+                r#"pod="{}", service_name="x"}}"#
+            ),
             name(0)
         );
         assert_eq!(stream(&sink, 2), expected);
     });
 }
 
-/// The labels of the stream that holds the `number`th line, counted from 1.
+/// Returns the labels of the stream that holds line `number`, counted from 1.
 fn stream(sink: &Sink, number: usize) -> String {
-    let kept = wait_for("the line at the backend", SEEN, || Some(sink.recent()).filter(|kept| kept.len() >= number));
-    kept[number - 1]["labels"].as_str().expect("labels").to_owned()
+    let kept = wait_for("the line at the backend", TIMEOUT, || Some(sink.recent()).filter(|kept| kept.len() >= number));
+    kept[number - 1]["labels"].as_str().expect("the value should be a string").to_owned()
 }
 
 fn attributions(setup: &Setup, result: &str) -> Option<f64> {
@@ -166,13 +171,13 @@ fn attributions(setup: &Setup, result: &str) -> Option<f64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_an_ingress_passes_on_do_not_get_its_names() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
+    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     let mut client = pod(1, "10.0.0.2");
     client["spec"]["hostname"] = "client".into();
     client["status"]["containerStatuses"][0]["lastState"] =
         json!({ "terminated": { "containerID": "cri-o://crashed" } });
     for pod in [pod(0, "127.0.0.1"), client] {
-        api.apply(pod).expect("our own pod");
+        api.apply(pod).expect("apply the Kubernetes object");
     }
     let mut setup = Setup::default().loki("body", sink.loki, "");
     setup.extra = format!("kubernetes: {{ api: \"{}\" }}\n", api.url());
@@ -195,12 +200,12 @@ async fn records_that_an_ingress_passes_on_do_not_get_its_names() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_line_of_a_pod_with_a_reused_address_has_its_own_names() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
+    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     let (mut first, mut second) = (pod(0, "127.0.0.1"), generate::pod(1));
     first["status"]["phase"] = "Succeeded".into();
     second["status"] = json!({ "phase": "Pending" });
     for pod in [first, second] {
-        api.apply(pod).expect("our own pod");
+        api.apply(pod).expect("apply the Kubernetes object");
     }
     let mut setup = Setup::default().loki("body", sink.loki, "");
     setup.extra = format!("kubernetes: {{ api: \"{}\" }}\n", api.url());
@@ -209,8 +214,8 @@ async fn the_first_line_of_a_pod_with_a_reused_address_has_its_own_names() {
         std::thread::scope(|scope| {
             scope.spawn(|| send(&setup, "logs", &[&[]]));
             let holds_memory = || gateway.status()["memory"]["used_bytes"].as_u64().filter(|bytes| *bytes > 0);
-            wait_for("the request waits", SEEN, holds_memory);
-            api.apply(pod(1, "127.0.0.1")).expect("our own pod");
+            wait_for("the request waits", TIMEOUT, holds_memory);
+            api.apply(pod(1, "127.0.0.1")).expect("apply the Kubernetes object");
         });
         assert!(stream(&sink, 1).contains(&name(1)), "{}", stream(&sink, 1));
         assert_eq!(setup.metric("bulkhead_receiver_pod_waits_total", "result=\"found\""), Some(1.0));
@@ -236,18 +241,18 @@ fn node(zone: &str, other: &str) -> Value {
 }
 
 fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970").as_millis() as i64
+    std::time::UNIX_EPOCH.elapsed().expect("the clock should be after 1970").as_millis() as i64
 }
 
 fn wait_for_sample(sink: &Sink, labels: &[(&str, &str)], at_ms: i64) {
     let series = loadgen::sink::series::identity(labels.iter().copied());
-    wait_for(&format!("a sample of {labels:?}"), SEEN, || sink.series(|stored| stored.at(series, at_ms)));
+    wait_for(&format!("a sample of {labels:?}"), TIMEOUT, || sink.series(|stored| stored.at(series, at_ms)));
 }
 
 /// Serves the sample `queue` with a fixed time, and returns the port.
 async fn serve_sample(at_ms: i64) -> u16 {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = listener.local_addr().expect("an address").port();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind the socket");
+    let port = listener.local_addr().expect("get the listener's address").port();
     let response = format!("HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\nqueue 1 {at_ms}\n");
     tokio::spawn(async move {
         while let Ok((mut socket, _)) = listener.accept().await {
@@ -262,17 +267,18 @@ async fn serve_sample(at_ms: i64) -> u16 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
+    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     for object in [pod(0, "127.0.0.1"), namespace("sales"), node("z1", "a")] {
-        api.apply(object).expect("our own object");
+        api.apply(object).expect("apply the Kubernetes object");
     }
     let tempo = "protocol: grpc, signals: [ traces ]";
     let mut setup = Setup::default().loki("body", sink.loki, "").otlp("tempo", sink.otlp_grpc, tempo);
     setup.extra = format!(
-        "  pyroscope: {{ profiles: {{ url: 'http://{}' }} }}\n  remote_write: {{ metrics: {{ url: 'http://{}/api/v1/write' }} }}\n\
+        "  pyroscope: {{ profiles: {{ url: 'http://{}' }} }}\n  remote_write: {{ metrics: {{ url: \
+         'http://{}/api/v1/write' }} }}\n\
          kubernetes:\n  api: {}\n  node: node-0{CHOSEN}",
-        sink.pyroscope.expect("a listener"),
-        sink.remote_write.expect("a listener"),
+        sink.pyroscope.expect("the sink should have this listener"),
+        sink.remote_write.expect("the sink should have this listener"),
         api.url()
     );
     let gateway = setup.start();
@@ -280,8 +286,8 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
     tokio::task::block_in_place(|| {
         let post = |path: &str, body: &str| {
             let headers = [("content-type", "application/json")];
-            let answer = http::request(setup.otlp_http, "POST", path, &headers, body.as_bytes());
-            assert_eq!(answer.expect("the gateway answers").status, 200);
+            let response = http::request(setup.otlp_http, "POST", path, &headers, body.as_bytes());
+            assert_eq!(response.expect("send the HTTP request").status, 200);
         };
         send(&setup, "logs", &[&[]]);
         send(&setup, "traces", &[&[]]);
@@ -291,23 +297,26 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
         post("/v1/metrics", &json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [metric] }] }] }).to_string());
         post("/ingest?name=cart.cpu%7Bzone%3Down%7D&format=folded", "main 1");
 
-        // Only the change of a chosen key is an event.
+        // Only a change to a selected label or annotation counts as an event.
         for object in [node("z1", "b"), node("z2", "b"), namespace("support")] {
-            api.apply(object).expect("our own object");
+            api.apply(object).expect("apply the Kubernetes object");
         }
         let modified = |kind: &str| {
             setup.metric("prometheus_sd_kubernetes_events_total", &format!("role=\"{kind}\",event=\"update\""))
         };
-        wait_for("the gateway has seen the changes", SEEN, || modified("namespace").filter(|n| *n > 0.0));
-        assert_eq!(wait_for("the node too", SEEN, || modified("node").filter(|n| *n > 0.0)), 1.0);
+        wait_for("the gateway has seen the changes", TIMEOUT, || modified("namespace").filter(|n| *n > 0.0));
+        assert_eq!(
+            wait_for("the gateway has seen the node's change", TIMEOUT, || modified("node").filter(|n| *n > 0.0)),
+            1.0
+        );
         gateway.kill();
         let _gateway = setup.start();
         sink.fault(Fault::default());
 
-        let kept = |lane: &str| wait_for(lane, SEEN, || sink.recent().into_iter().find(|kept| kept["lane"] == lane));
+        let kept = |lane: &str| wait_for(lane, TIMEOUT, || sink.recent().into_iter().find(|kept| kept["lane"] == lane));
         let labels = kept("loki")["labels"].to_string();
         assert!(labels.ends_with(r#"team=\"sales\", zone=\"z1\"}""#) && !labels.contains("cost"), "{labels}");
-        let resource = wait_for("the span", SEEN, || spans(&sink).remove("0"));
+        let resource = wait_for("the span", TIMEOUT, || spans(&sink).remove("0"));
         assert_eq!(["team", "zone", "cost.center"].map(|name| &resource[name]), ["sales", "z1", "4711"]);
         let instance = format!("team-0.{}.main", name(0));
         wait_for_sample(
@@ -315,7 +324,7 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
             &[("__name__", "queue"), ("instance", &instance), ("team", "sales"), ("zone", "z1")],
             at_ms,
         );
-        let profile = wait_for("the profile", SEEN, || sink.profiles().ingested.pop());
+        let profile = wait_for("the profile", TIMEOUT, || sink.profiles().ingested.pop());
         assert_eq!(profile.query, "name=cart.cpu%7Bzone%3Down%2Cteam%3Dsales%7D&format=folded");
     });
     let nodes: Vec<String> = api.requests().into_iter().filter(|request| request.contains("/nodes")).collect();
@@ -325,26 +334,29 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scraped_series_follow_the_chosen_values_of_their_pod() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
+    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     let mut setup = Setup::default();
     let (mut target, at_ms) = (pod(0, "127.0.0.1"), now_ms());
     target["metadata"]["annotations"]["prometheus.io/port"] = serve_sample(at_ms).await.to_string().into();
     for object in [target, namespace("sales")] {
-        api.apply(object).expect("our own object");
+        api.apply(object).expect("apply the Kubernetes object");
     }
     setup.extra = format!(
         "send:\n  remote_write:\n    metrics:\n      url: http://{}/api/v1/write\n      \
          write_relabel: [ {{ action: labelkeep, regex: '__name__|team' }} ]\n\
          scrape: {{ annotated_pods: {{ interval: 1s }} }}\n\
          kubernetes: {{ api: '{}', metadata: [ {{ name: team, from: [ namespace.label.team ] }} ] }}\n",
-        sink.remote_write.expect("a listener"),
+        sink.remote_write.expect("the sink should have this listener"),
         api.url()
     );
     let _gateway = setup.start();
     tokio::task::block_in_place(|| {
         wait_for_sample(&sink, &[("__name__", "queue"), ("team", "sales")], at_ms);
-        api.apply(namespace("support")).expect("our own object");
+        api.apply(namespace("support")).expect("apply the Kubernetes object");
         wait_for_sample(&sink, &[("__name__", "queue"), ("team", "support")], at_ms);
     });
-    assert!(api.requests().iter().all(|request| !request.contains("/nodes")), "no rule reads nodes");
+    assert!(
+        api.requests().iter().all(|request| !request.contains("/nodes")),
+        "nodes should not be watched if no rule needs them"
+    );
 }

@@ -1,5 +1,4 @@
-//! Scenario: probe, sandbox and gateway are killed while logs and stacks flow.
-//! Guarantee: what the probe read arrives.
+//! Tests that the data that the probe has read arrives when the probe, the sandbox and the gateway are killed.
 
 use crate::alone;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
@@ -14,14 +13,14 @@ use nix::unistd::Pid;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Containers, and the lines they write together each second.
+/// The sender numbers of the containers, and their total lines per second.
 const PODS: std::ops::Range<u32> = 9_000..9_004;
-const LINES_A_SECOND: u64 = 2_000;
-/// Sent again after a crash, at most what was sent in the last second; pod logs with an open partial: 5 s.
-const AGAIN_S: u64 = 5;
-/// What one push or one window in flight holds beyond it.
-const AGAIN_SLACK: u64 = 4_000;
-/// Seconds of one window of stacks in these scenarios.
+const LINES_PER_SECOND: u64 = 2_000;
+/// After a crash, the last second may be resent, or the last 5 s for a pod log with an unfinished line.
+const RESEND_WINDOW_S: u64 = 5;
+/// The additional duplicates allowed for one push or window in flight.
+const RESEND_SLACK: u64 = 4_000;
+/// The length of a profile window in these tests.
 const WINDOW_S: u64 = 1;
 
 struct ProbeScenario {
@@ -30,7 +29,7 @@ struct ProbeScenario {
     probe: ProbeSetup,
     probe_runs: Option<Probe>,
     gateway: Option<Gateway>,
-    /// Profiles that the last gateway has acknowledged to the probe, as it reported itself.
+    /// The number of profiles that earlier runs of the gateway reported as accepted.
     acknowledged: u64,
     acknowledged_now: u64,
 }
@@ -43,8 +42,9 @@ impl ProbeScenario {
         probe.arguments = vec!["--window".into(), format!("{WINDOW_S}s")];
         setup.storage_max = "256MiB".into();
         setup.extra = format!(
-            "  pyroscope:\n    profiles: {{ url: \"http://{}\" }}\nprobe: {{ socket: {} }}\nlogs:\n  pods: {{}}\nprofiles:\n  cpu: {{ window: {WINDOW_S}s }}\n",
-            sink.pyroscope.expect("a listener"),
+            "  pyroscope:\n    profiles: {{ url: \"http://{}\" }}\nprobe: {{ socket: {} }}\nlogs:\n  pods: {{}}\n\
+             profiles:\n  cpu: {{ window: {WINDOW_S}s }}\n",
+            sink.pyroscope.expect("the sink should have this listener"),
             probe.socket().display()
         );
         ProbeScenario { sink, setup, probe, probe_runs: None, gateway: None, acknowledged: 0, acknowledged_now: 0 }
@@ -55,8 +55,8 @@ impl ProbeScenario {
         self.gateway = Some(self.setup.start());
     }
 
-    /// Profiles taken from the probe by this run of the gateway.
-    fn look(&mut self) {
+    /// Updates the number of profiles that the current run of the gateway has accepted.
+    fn update_acknowledged(&mut self) {
         let Some(gateway) = &self.gateway else { return };
         let status = gateway.status();
         let rows = status["sources"].as_array().cloned().unwrap_or_default();
@@ -65,27 +65,27 @@ impl ProbeScenario {
     }
 
     fn kill_gateway(&mut self) {
-        self.look();
+        self.update_acknowledged();
         self.acknowledged += self.acknowledged_now;
         self.acknowledged_now = 0;
-        self.gateway.take().expect("it runs").kill();
+        self.gateway.take().expect("the process should be running").kill();
         let mut next = self.setup.spawn(&self.setup.command());
         next.wait_ready(READY_MAX);
         self.gateway = Some(next);
     }
 
     fn kill_probe(&mut self) {
-        self.probe_runs.take().expect("it runs").kill();
+        self.probe_runs.take().expect("the process should be running").kill();
         self.probe_runs = Some(self.probe.start());
     }
 
-    /// The probe notices, and exits to be started again.
+    /// Kills the sandbox and restarts the probe, which must detect that and exit.
     fn kill_sandbox(&mut self) {
-        let probe = self.probe_runs.take().expect("it runs");
+        let probe = self.probe_runs.take().expect("the process should be running");
         let sandbox = wait_for("a sandbox", Duration::from_secs(5), || probe.sandbox());
-        kill(Pid::from_raw(sandbox as i32), Signal::SIGKILL).expect("a grandchild of ours");
+        kill(Pid::from_raw(sandbox as i32), Signal::SIGKILL).expect("send the signal");
         let status = probe.wait(Duration::from_secs(10));
-        assert_eq!(status.code(), Some(75), "a probe without its parser sandbox asks to be started again");
+        assert_eq!(status.code(), Some(75), "a probe without its parser sandbox should exit with code 75");
         self.probe_runs = Some(self.probe.start());
     }
 
@@ -94,13 +94,13 @@ impl ProbeScenario {
     }
 }
 
-/// Keeps one processor busy while the scenario runs, so that there are stacks to lose.
+/// Keeps one CPU busy during the test, so that there are stacks to sample.
 struct Busy(Child);
 
 impl Busy {
     fn start() -> Busy {
         let child = Command::new("sh").args(["-c", "while :; do :; done"]).stdin(Stdio::null()).spawn();
-        Busy(child.expect("a shell"))
+        Busy(child.expect("start the process"))
     }
 }
 
@@ -120,10 +120,10 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
     let _busy = Busy::start();
-    let pods = Pods::start(&fixture.probe.log_root, PODS, LINES_A_SECOND);
+    let pods = Pods::start(&fixture.probe.log_root, PODS, LINES_PER_SECOND);
     let kills = rounds("BULKHEAD_PROBE_KILLS", 2);
     for round in 0..kills * 3 {
-        // Moments spread over a commit, a save of positions and a window, the same in every run.
+        // Spread the kills over commits, saves of positions and windows, identically in every run.
         tokio::time::sleep(Duration::from_millis(300 + u64::from(round) * 617 % 2_300)).await;
         let victim = ["gateway", "probe", "sandbox"][round as usize % 3];
         tokio::task::block_in_place(|| match victim {
@@ -133,7 +133,7 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
         });
         println!("round {round}: {victim} killed");
     }
-    // Long enough for one more window, so that there is a profile even after the last kill.
+    // Wait for one more window, so that there is a profile after the last kill.
     tokio::time::sleep(Duration::from_secs(WINDOW_S * 2)).await;
     let written = pods.stop();
     let lines: u64 = written.iter().map(|w| w.1).sum();
@@ -141,11 +141,11 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
         wait_for("every line at the backend", Duration::from_secs(60), || {
             (fixture.missing(&written) == 0).then_some(())
         });
-        fixture.look();
+        fixture.update_acknowledged();
     });
     let report = fixture.sink.report(false);
-    let again: u64 = report.senders.iter().filter(|s| PODS.contains(&s.sender)).map(|s| s.duplicates).sum();
-    let allowed = u64::from(kills * 3) * (AGAIN_S * LINES_A_SECOND + AGAIN_SLACK);
+    let duplicated: u64 = report.senders.iter().filter(|s| PODS.contains(&s.sender)).map(|s| s.duplicates).sum();
+    let allowed = u64::from(kills * 3) * (RESEND_WINDOW_S * LINES_PER_SECOND + RESEND_SLACK);
     let acknowledged = fixture.acknowledged + fixture.acknowledged_now;
     let profiles = tokio::task::block_in_place(|| {
         wait_for("every acknowledged profile at the backend", Duration::from_secs(20), || {
@@ -154,32 +154,33 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
         })
     });
     println!(
-        "{} kills: {lines} lines, {again} twice (allowed {allowed}); {acknowledged} profiles acknowledged, {} at the backend, {} twice, {} stacks",
+        "{} kills: {lines} lines, {duplicated} duplicated (allowed {allowed}); {acknowledged} profiles acknowledged, \
+         {} at the backend, {} duplicated, {} stacks",
         kills * 3,
         profiles.by_id.len(),
         profiles.repeats(),
         profiles.stacks()
     );
-    assert!(again <= allowed, "{again} lines twice, allowed {allowed}");
+    assert!(duplicated <= allowed, "{duplicated} duplicate lines, allowed {allowed}");
     assert!(acknowledged > 0 && profiles.stacks() > 0, "nothing was sampled");
-    let waiting = fixture.gateway.as_ref().expect("it runs").destination("loki", "logs");
+    let waiting = fixture.gateway.as_ref().expect("the gateway should be running").destination("loki", "logs");
     assert!(waiting.adds_up() && waiting.damaged == 0 && waiting.dropped == 0, "{waiting:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_three_processes_hold_what_they_need_and_no_more() {
+async fn the_three_processes_have_only_the_privileges_they_need() {
     if let Some(why) = missing() {
         return skip("privileges of gateway, probe and sandbox", &why);
     }
     let _guard = alone().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
-    let probe = fixture.probe_runs.as_ref().expect("it runs");
+    let probe = fixture.probe_runs.as_ref().expect("the gateway should be running");
     let field = |status: &str, name: &str| {
         let line = status.lines().find(|l| l.starts_with(name)).unwrap_or_default();
         line[name.len()..].trim().to_owned()
     };
-    let status = wait_for("the probe has dropped what it started with", Duration::from_secs(20), || {
+    let status = wait_for("the probe has dropped its privileges", Duration::from_secs(20), || {
         let status = probe.proc("status");
         (field(&status, "Seccomp:") == "2").then_some(status)
     });
@@ -189,8 +190,8 @@ async fn the_three_processes_hold_what_they_need_and_no_more() {
     }
     assert!(field(&status, "Uid:").split_whitespace().all(|uid| uid == UID.to_string()), "{status}");
     assert_eq!(field(&status, "NoNewPrivs:"), "1");
-    let sandbox = probe.sandbox().expect("a sandbox");
-    let status = std::fs::read_to_string(format!("/proc/{sandbox}/status")).expect("its /proc entry");
+    let sandbox = probe.sandbox().expect("the sandbox should be running");
+    let status = std::fs::read_to_string(format!("/proc/{sandbox}/status")).expect("read /proc/PID/status");
     for set in ["CapEff:", "CapPrm:", "CapInh:", "CapAmb:"] {
         assert_eq!(field(&status, set), "0000000000000000", "{set} of the parser sandbox");
     }
@@ -217,7 +218,7 @@ async fn a_node_whose_probe_cannot_sample_is_listed_with_the_reason() {
         (probe.start(), setup.start(), setup, probe)
     };
     let nodes = [start("without-perfmon", &[]), start("switched-off", &["--no-cpu"])];
-    let listed = wait_for("the reason, and the other node as healthy", 2 * READY_MAX, || {
+    let listed = wait_for("one node is listed as failing and the other as healthy", 2 * READY_MAX, || {
         let nodes = e2e::http::get(core.http, "/api/v1/fleet").ok()?.json()["nodes"].take();
         (nodes[0]["last_error"].as_str()?.starts_with("no CPU profiles: ") && nodes[1]["state"] == "ok")
             .then_some(nodes)

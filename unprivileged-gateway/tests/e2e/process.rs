@@ -1,5 +1,5 @@
-//! Scenario: stages of `process` run between real senders and backends.
-//! Guarantee: dropped records are acknowledged and never stored, and redacted text reaches no disk.
+//! Tests the stages of `process` between real senders and backends. Dropped records must be acknowledged but never
+//! stored, and redacted text must not reach the disk.
 
 use crate::reload::noticed;
 use crate::shared;
@@ -18,7 +18,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// What must reach neither a disk nor a backend.
+/// Secrets that must reach neither the disk nor a backend.
 const CARD: &str = "4111111111111111";
 const TOKEN: &str = "hunter2-hunter2";
 const POD: &[u8] = b"shop_cart-1_0d1c2b3a-0000-4000-8000-00000000abcd/web/0.log";
@@ -32,19 +32,19 @@ const STAGES: &str = "process:
   - { name: gc, signal: metrics, relabel: [ { action: drop, source_labels: [ __name__ ], regex: \"go_gc_.*\" } ] }
 ";
 
-/// A probe that passes one container's log.
+/// A fake probe that sends one container's log.
 struct FakeProbe(UnixListener);
 
 impl FakeProbe {
     fn greet(&self) -> Container {
         let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, ..Hello::default() };
         let hello = Message::Hello(hello);
-        // On a busy machine the gateway may have given up on its first connections.
+        // On a busy machine the gateway may already have closed its first connections.
         let stream = wait_for("a connection of the gateway", TIMEOUT, || {
-            let (mut stream, _) = self.0.accept().expect("the gateway comes");
+            let (mut stream, _) = self.0.accept().expect("accept the gateway's connection");
             ipc::write_frame(&mut stream, 0, &hello, b"").is_ok().then_some(stream)
         });
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket takes a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set the read timeout");
         let mut container = Container { stream, seq: 0 };
         for _ in StreamId::ALL {
             container.durable();
@@ -77,16 +77,16 @@ struct Container {
 impl Container {
     fn durable(&mut self) -> (u32, u64) {
         let mut record = [0; ACK_BYTES];
-        self.stream.read_exact(&mut record).expect("a number comes");
+        self.stream.read_exact(&mut record).expect("read an acknowledgement");
         let record = Ack::from_bytes(record);
         (record.index, record.seq)
     }
 
     fn send_message(&mut self, seq: u64, message: &Message, bytes: &[u8]) {
-        ipc::write_frame(&mut self.stream, seq, message, bytes).expect("the gateway reads");
+        ipc::write_frame(&mut self.stream, seq, message, bytes).expect("send a frame to the gateway");
     }
 
-    /// Returns once the gateway acknowledges that the bytes are safe.
+    /// Sends lines, waits for their acknowledgement, and returns the next offset.
     fn lines(&mut self, offset: u64, lines: &[&str]) -> u64 {
         let text: String = lines.iter().map(|line| format!("2026-01-01T00:00:00Z stdout F {line}\n")).collect();
         self.seq += 1;
@@ -96,10 +96,10 @@ impl Container {
     }
 }
 
-/// Answers every scrape with the same three series.
+/// Starts a target that responds to every scrape with the same three series.
 fn target() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let at = listener.local_addr().expect("its address");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind the socket");
+    let at = listener.local_addr().expect("get the listener's address");
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let _ = stream.read(&mut [0; 4096]);
@@ -113,10 +113,10 @@ fn target() -> SocketAddr {
 
 fn post(setup: &Setup, signal: &str, request: &Value) {
     let headers = [("content-type", "application/json")];
-    let answer =
+    let response =
         http::request(setup.otlp_http, "POST", &format!("/v1/{signal}"), &headers, request.to_string().as_bytes());
-    let answer = answer.expect("the gateway answers");
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = response.expect("send the HTTP request");
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 fn logs(setup: &Setup, lines: &[&str]) {
@@ -124,11 +124,12 @@ fn logs(setup: &Setup, lines: &[&str]) {
     post(setup, "logs", &json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }));
 }
 
-/// Two spans of each of a hundred traces, in two requests.
+/// Sends a hundred traces of two spans each, split over two requests.
 fn traces(setup: &Setup) {
     for half in 0..2 {
         let span = |trace: u32| {
-            json!({ "traceId": format!("{:032x}", trace + 1), "spanId": format!("{:016x}", trace * 2 + half + 1), "name": trace.to_string(),
+            json!({ "traceId": format!("{:032x}", trace + 1), "spanId": format!("{:016x}", trace * 2 + half + 1),
+                    "name": trace.to_string(),
                     "startTimeUnixNano": "1", "endTimeUnixNano": "2" })
         };
         let spans: Vec<Value> = (0..100).map(span).collect();
@@ -136,7 +137,7 @@ fn traces(setup: &Setup) {
     }
 }
 
-/// Lines at the backend, sorted.
+/// Returns the sorted lines at the backend.
 fn lines(sink: &Sink) -> Vec<String> {
     let kept = sink.recent();
     let mut lines: Vec<String> = kept.iter().filter_map(|kept| Some(kept["line"].as_str()?.to_owned())).collect();
@@ -144,7 +145,7 @@ fn lines(sink: &Sink) -> Vec<String> {
     lines
 }
 
-/// How many spans of each trace are at the backend; each must state where it runs.
+/// Returns the number of spans of each trace at the backend, and asserts that each has the environment attribute.
 fn spans(sink: &Sink) -> BTreeMap<String, u64> {
     let mut found = BTreeMap::new();
     let kept = sink.recent();
@@ -159,10 +160,10 @@ fn spans(sink: &Sink) -> BTreeMap<String, u64> {
     found
 }
 
-/// Whether any file below a folder holds these bytes.
-fn holds(folder: &Path, text: &str) -> bool {
-    let entries = std::fs::read_dir(folder).expect("a folder of the gateway");
-    entries.map(|entry| entry.expect("an entry").path()).any(|path| match path.is_dir() {
+/// Returns whether any file below a directory contains this text.
+fn holds(dir: &Path, text: &str) -> bool {
+    let entries = std::fs::read_dir(dir).expect("list the directory");
+    entries.map(|entry| entry.expect("read the directory entry").path()).any(|path| match path.is_dir() {
         true => holds(&path, text),
         false => {
             std::fs::read(&path).is_ok_and(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
@@ -171,9 +172,9 @@ fn holds(folder: &Path, text: &str) -> bool {
 }
 
 fn series(setup: &Setup, name: &str) -> Vec<Value> {
-    let answer =
-        http::get(setup.http, &format!("/api/v1/query_range?query={name}&max_points=2000")).expect("the page answers");
-    answer.json()["series"].as_array().cloned().unwrap_or_default()
+    let response = http::get(setup.http, &format!("/api/v1/query_range?query={name}&max_points=2000"))
+        .expect("send the HTTP request");
+    response.json()["series"].as_array().cloned().unwrap_or_default()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,9 +190,10 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         "protocol: grpc, signals: [ traces ]",
     );
     let socket = setup.scratch.path().join("probe.sock");
-    let listener = FakeProbe(UnixListener::bind(&socket).expect("a socket in a temporary folder"));
+    let listener = FakeProbe(UnixListener::bind(&socket).expect("bind the socket"));
     let rest = format!(
-        "probe: {{ socket: {} }}\nlogs: {{ pods: {{}} }}\nlocal_view: {{}}\nscrape: {{ static: {{ t: {{ targets: [ \"{}\" ], interval: 1s }} }} }}\n",
+        "probe: {{ socket: {} }}\nlogs: {{ pods: {{}} }}\nlocal_view: {{}}\n\
+         scrape: {{ static: {{ t: {{ targets: [ \"{}\" ], interval: 1s }} }} }}\n",
         socket.display(),
         target()
     );
@@ -225,7 +227,7 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         assert!((20..80).contains(&kept.len()) && kept.values().all(|spans| *spans == 2), "{kept:?}");
         assert_eq!((sent.accepted, sent.sent, sent.dropped), (200, 2 * kept.len() as u64, 200 - 2 * kept.len() as u64));
         let logs_row =
-            wait_for("the ledger of the lines", TIMEOUT, || Some(row("logs")).filter(|row| row.waiting == 0));
+            wait_for("the backlog of logs is empty", TIMEOUT, || Some(row("logs")).filter(|row| row.waiting == 0));
         assert_eq!((logs_row.accepted, logs_row.sent, logs_row.dropped), (9, 4, 5));
         assert!(logs_row.adds_up() && sent.adds_up());
         let status = gateway.status();
@@ -243,11 +245,11 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         );
         assert!(series(&setup, "go_gc_cycles").is_empty() && !series(&setup, "plain").is_empty());
         for (kept, secret) in [("paid with ***", CARD), ("upper-left", TOKEN)] {
-            assert!(holds(&setup.storage, kept), "{kept} is found, so the search works");
+            assert!(holds(&setup.storage, kept), "{kept} should be on the disk, which proves that the search works");
             assert!(!holds(&setup.storage, secret), "{secret} is on the disk");
         }
 
-        // Dropped lines are not stored later: the probe resends them, and the WAL recognises the range.
+        // Dropped lines must not be stored later. The probe resends them, and the WAL recognises the range.
         gateway.kill();
         drop(container);
         setup.extra = rest.clone();
@@ -256,17 +258,23 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         let gateway = setup.start();
         let mut container = listener.greet();
         assert_eq!(container.lines(0, &noise), behind);
-        assert_eq!(gateway.status()["signals"]["logs"]["dropped"]["no-health"], 0, "it is held, and not judged again");
+        assert_eq!(
+            gateway.status()["signals"]["logs"]["dropped"]["no-health"],
+            0,
+            "resent lines should not be processed again"
+        );
         container.lines(end, &["GET /healthz 200"]);
         assert_eq!(gateway.status()["signals"]["logs"]["dropped"]["no-health"], 1);
 
-        // Without the stages everything comes through, on the same connections.
-        std::fs::write(setup.scratch.path().join("gateway.yaml"), changed).expect("our own file");
-        let answer = http::request(setup.http, "POST", "/-/reload", &[], b"").expect("the page answers");
-        assert_eq!(answer.status, 200, "{}", answer.text());
+        // After a reload without the stages, all records pass on the same connections.
+        std::fs::write(setup.scratch.path().join("gateway.yaml"), changed).expect("write the file");
+        let response = http::request(setup.http, "POST", "/-/reload", &[], b"").expect("send the HTTP request");
+        assert_eq!(response.status, 200, "{}", response.text());
         logs(&setup, &["GET /healthz 404"]);
-        wait_for("what fell before", TIMEOUT, || lines(&sink).contains(&"GET /healthz 404".to_owned()).then_some(()));
-        // What was sent in the last second before the kill may have come twice.
+        wait_for("a previously dropped line arrives", TIMEOUT, || {
+            lines(&sink).contains(&"GET /healthz 404".to_owned()).then_some(())
+        });
+        // Lines that were sent in the last second before the kill may be duplicated.
         let mut all = lines(&sink);
         all.dedup();
         assert_eq!(all.len(), 5, "{all:?}");
@@ -279,7 +287,7 @@ async fn a_changed_hash_key_takes_effect_automatically() {
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let key = setup.scratch.path().join("redact.key");
-    let write = |text: &str| std::fs::write(&key, text).expect("a file");
+    let write = |text: &str| std::fs::write(&key, text).expect("write the file");
     let redact = format!("redact: {{ line: '\\d{{16}}', with: hash, key_file: '{}' }}", key.display());
     setup.extra = format!("process: [ {{ name: cards, signal: logs, {redact} }} ]\n");
     write("one key");

@@ -1,5 +1,5 @@
-//! Scenario: a scripted probe sends stacks for a recording Pyroscope, or the one that `BULKHEAD_PYROSCOPE_BIN` names.
-//! Guarantee: every sample arrives, also after an outage.
+//! Tests that every sample of a scripted probe reaches Pyroscope, even after an outage. The backend is a recording
+//! sink, or the real one that `BULKHEAD_PYROSCOPE_BIN` names.
 
 use crate::real_backends::{UP, start};
 use crate::shared;
@@ -15,16 +15,15 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Nothing here takes this long.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SECOND_NS: u64 = 1_000_000_000;
-/// Samples of a window are its number times this.
-const A_WINDOW: u64 = 10;
+/// A window has its sequence number times this many samples.
+const SAMPLES_PER_WINDOW: u64 = 10;
 
 /// A probe that follows a script.
 pub(crate) struct FakeProbe(UnixListener);
 
-/// One connection of it, and what the gateway holds of its stacks.
+/// One connection of the fake probe, and the last window that the gateway had acknowledged when it connected.
 pub(crate) struct FakeConnection {
     stream: UnixStream,
     holds: u64,
@@ -32,45 +31,46 @@ pub(crate) struct FakeConnection {
 
 impl FakeProbe {
     pub(crate) fn listen(setup: &Setup) -> FakeProbe {
-        FakeProbe(UnixListener::bind(socket(setup)).expect("a socket in a temporary folder"))
+        FakeProbe(UnixListener::bind(socket(setup)).expect("bind the socket"))
     }
 
     pub(crate) fn greet(&self) -> FakeConnection {
-        let (mut stream, _) = self.0.accept().expect("the gateway comes");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket takes a timeout");
+        let (mut stream, _) = self.0.accept().expect("accept the gateway's connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set the read timeout");
         let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, hz: 97, ..Hello::default() };
-        ipc::write_frame(&mut stream, 0, &Message::Hello(hello), b"").expect("the gateway reads");
-        let mut line = FakeConnection { stream, holds: 0 };
+        ipc::write_frame(&mut stream, 0, &Message::Hello(hello), b"").expect("send a frame to the gateway");
+        let mut connection = FakeConnection { stream, holds: 0 };
         for _ in StreamId::ALL {
-            if let (StreamId::Profiles, seq) = line.durable() {
-                line.holds = seq;
+            if let (StreamId::Profiles, seq) = connection.durable() {
+                connection.holds = seq;
             }
         }
-        line
+        connection
     }
 }
 
 impl FakeConnection {
     fn durable(&mut self) -> (StreamId, u64) {
         let mut record = [0; ACK_BYTES];
-        self.stream.read_exact(&mut record).expect("a number comes");
+        self.stream.read_exact(&mut record).expect("read an acknowledgement");
         let record = Ack::from_bytes(record);
-        (StreamId::from_number(record.index).expect("a stream"), record.seq)
+        (StreamId::from_number(record.index).expect("the stream number should be valid"), record.seq)
     }
 
-    /// Windows of 15 s, the last of which ends now.
+    /// Sends consecutive windows of 15 s, the last of which ends now.
     fn windows(&mut self, seqs: std::ops::RangeInclusive<u64>) {
         let last = *seqs.end();
         self.windows_of_age(seqs, |seq| (last - seq) * 15);
     }
 
-    /// Windows that ended as many seconds ago as `age_s` gives for their numbers.
+    /// Sends windows that each ended `age_s(seq)` seconds ago, and waits for their acknowledgement.
     pub(crate) fn windows_of_age(&mut self, seqs: std::ops::RangeInclusive<u64>, age_s: impl Fn(u64) -> u64) {
-        let (last, now) = (*seqs.end(), SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970"));
+        let (last, now) =
+            (*seqs.end(), SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970"));
         for seq in seqs {
             let (head, table) = window(seq, now.as_nanos() as u64 - age_s(seq) * SECOND_NS);
             ipc::write_frame(&mut self.stream, seq, &Message::Stacks(head), &table.encode())
-                .expect("the gateway reads");
+                .expect("send a frame to the gateway");
         }
         while self.durable() != (StreamId::Profiles, last) {}
     }
@@ -79,8 +79,9 @@ impl FakeConnection {
 fn window(seq: u64, to_ns: u64) -> (Stacks, Table) {
     let mut strings = StringTable::default();
     let functions = ["work", "main"].map(|name| strings.number(name));
-    let location = |function| Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: Kind::User };
-    let count = (seq * A_WINDOW) as u32;
+    let location =
+        |function| Location { address: 4096, mapping: 0, function, file: 0, connection: 0, kind: Kind::User };
+    let count = (seq * SAMPLES_PER_WINDOW) as u32;
     let table = Table {
         strings: strings.into_list(),
         mappings: vec![],
@@ -103,11 +104,12 @@ fn socket(setup: &Setup) -> PathBuf {
     setup.scratch.path().join("probe.sock")
 }
 
-/// A gateway between the probe's socket and a Pyroscope.
+/// Configures a gateway that reads from the probe socket and sends to a Pyroscope.
 pub(crate) fn setup(pyroscope: SocketAddr) -> Setup {
     let mut setup = Setup::default();
     setup.extra = format!(
-        "probe: {{ socket: {} }}\nprofiles: {{ cpu: {{ }} }}\nsend: {{ pyroscope: {{ p: {{ url: \"http://{pyroscope}\", external_labels: {{ cluster: c1 }} }} }} }}\n",
+        "probe: {{ socket: {} }}\nprofiles: {{ cpu: {{ }} }}\n\
+         send: {{ pyroscope: {{ p: {{ url: \"http://{pyroscope}\", external_labels: {{ cluster: c1 }} }} }} }}\n",
         socket(&setup).display()
     );
     setup
@@ -117,38 +119,41 @@ pub(crate) fn setup(pyroscope: SocketAddr) -> Setup {
 async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
     let _guard = shared().await;
     let sink = sink().await;
-    let setup = setup(sink.pyroscope.expect("a listener"));
+    let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let probe = FakeProbe::listen(&setup);
     sink.fault(Fault { status: Some(503), text: Some(r#"{"code":"unavailable"}"#.into()), ..Fault::default() });
     let gateway = setup.start();
     probe.greet().windows(1..=10);
     let waiting = gateway.destination("pyroscope", "p");
-    assert!(waiting.adds_up() && waiting.waiting == 10, "an outage holds them: {waiting:?}");
+    assert!(
+        waiting.adds_up() && waiting.waiting == 10,
+        "the profiles should be in the backlog during the outage: {waiting:?}"
+    );
     gateway.kill();
 
     let gateway = setup.start();
-    let mut line = probe.greet();
-    assert_eq!(line.holds, 10, "the log remembers what it holds of this probe start");
+    let mut connection = probe.greet();
+    assert_eq!(connection.holds, 10, "the WAL should remember the acknowledged windows of this probe process");
     sink.fault(Fault::default());
     wait_for("ten windows arrive", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 10));
     let text = r#"{"code":"invalid_argument","message":"too old: outside of ingestion window"}"#.to_owned();
     sink.fault(Fault { status: Some(400), text: Some(text), ..Fault::default() });
-    line.windows(11..=11);
-    let ledger = wait_for("the refusal is settled", TIMEOUT, || {
+    connection.windows(11..=11);
+    let ledger = wait_for("the rejected profile is quarantined", TIMEOUT, || {
         Some(gateway.destination("pyroscope", "p")).filter(|d| d.quarantined == 1)
     });
     assert!(ledger.adds_up() && ledger.sent == 10, "{ledger:?}");
     sink.fault(Fault::default());
-    line.windows(12..=12);
-    wait_for("the next one arrives", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 11));
+    connection.windows(12..=12);
+    wait_for("the next profile arrives", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 11));
 
     let profiles = sink.profiles();
-    assert_eq!(profiles.stacks(), A_WINDOW * ((1..=10).sum::<u64>() + 12));
-    let labels = profiles.by_id.values().next().expect("eleven").labels.clone();
+    assert_eq!(profiles.stacks(), SAMPLES_PER_WINDOW * ((1..=10).sum::<u64>() + 12));
+    let labels = profiles.by_id.values().next().expect("the sink should have a profile").labels.clone();
     let expected = [("__name__", "process_cpu"), ("cluster", "c1"), ("node", "e2e"), ("service_name", "ebpf/app")];
     assert_eq!(labels, expected.map(|(n, v)| (n.to_owned(), v.to_owned())).into());
     assert!(profiles.by_id.values().all(|p| (p.period, p.duration_ns) == (10_309_278, 15 * SECOND_NS)));
-    let shown = http::get(setup.http, "/api/v1/probe").expect("the admin port answers").json();
+    let shown = http::get(setup.http, "/api/v1/probe").expect("send the HTTP request").json();
     assert_eq!((&shown["connected"], &shown["hello"]["host"]), (&true.into(), &"e2e".into()));
 }
 
@@ -156,34 +161,41 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
 async fn a_push_of_an_sdk_survives_a_kill_and_arrives_unchanged() {
     let _guard = shared().await;
     let sink = sink().await;
-    let setup = setup(sink.pyroscope.expect("a listener"));
+    let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let gateway = setup.start();
     let push = |query: &str, body: &[u8]| {
         let headers = [("content-type", "multipart/form-data; boundary=x")];
         let path = format!("/ingest?{query}");
-        http::request(setup.otlp_http, "POST", &path, &headers, body).expect("the listener answers").status
+        http::request(setup.otlp_http, "POST", &path, &headers, body).expect("send the HTTP request").status
     };
     let query = "name=shop.cpu%7Benv%3Dtest%7D&from=1700000000&until=1700000010&format=jfr&spyName=javaspy";
     let body = b"--x\r\n\r\nFLR\0\x01\xff\r\n--x--\r\n";
     assert_eq!(push(query, body), 200);
-    assert_eq!(push("format=pprof", body), 400, "without a name it is unknown whose it is");
+    assert_eq!(push("format=pprof", body), 400, "a profile without a name should be rejected");
     gateway.kill();
 
     let gateway = setup.start();
     sink.fault(Fault::default());
-    wait_for("it arrives", TIMEOUT, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 1));
-    let [arrived] = &sink.profiles().ingested[..] else { panic!("once: {:?}", sink.profiles().ingested) };
+    wait_for("the profile arrives", TIMEOUT, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 1));
+    let [arrived] = &sink.profiles().ingested[..] else {
+        panic!("expected exactly one profile: {:?}", sink.profiles().ingested)
+    };
     assert_eq!((&arrived.body[..], arrived.content_type.as_str()), (&body[..], "multipart/form-data; boundary=x"));
-    assert_eq!(arrived.query, query.replace("%7Benv", "%7Bcluster%3Dc1%2Cenv"), "with this destination's label");
+    assert_eq!(
+        arrived.query,
+        query.replace("%7Benv", "%7Bcluster%3Dc1%2Cenv"),
+        "the destination's label should be added"
+    );
 }
 
-fn pyroscope_yaml(folder: &std::path::Path, at: u16, grpc: u16) -> String {
-    let folder = folder.display();
+fn pyroscope_yaml(dir: &std::path::Path, at: u16, grpc: u16) -> String {
+    let dir = dir.display();
     format!(
-        "server: {{ http_listen_address: 127.0.0.1, http_listen_port: {at}, grpc_listen_address: 127.0.0.1, grpc_listen_port: {grpc} }}
-pyroscopedb: {{ data_path: {folder}/data }}
-storage: {{ backend: filesystem, filesystem: {{ dir: {folder}/blocks }} }}
+        "server: {{ http_listen_address: 127.0.0.1, http_listen_port: {at}, grpc_listen_address: 127.0.0.1, \
+         grpc_listen_port: {grpc} }}
+pyroscopedb: {{ data_path: {dir}/data }}
+storage: {{ backend: filesystem, filesystem: {{ dir: {dir}/blocks }} }}
 memberlist: {{ bind_addr: [ 127.0.0.1 ], bind_port: 0 }}
 analytics: {{ reporting_enabled: false }}
 "
@@ -191,32 +203,32 @@ analytics: {{ reporting_enabled: false }}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_real_pyroscope_answers_a_query_with_every_sample() {
+async fn a_real_pyroscope_returns_every_sample() {
     let _guard = shared().await;
-    let scenario = "a_real_pyroscope_answers_a_query_with_every_sample";
+    let scenario = "a_real_pyroscope_returns_every_sample";
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let setup = setup(at);
-    let folder = setup.scratch.path().join("pyroscope");
-    let yaml = pyroscope_yaml(&folder, at.port(), free_port());
-    let Some(_pyroscope) = start("BULKHEAD_PYROSCOPE_BIN", scenario, &folder, &yaml) else { return };
+    let dir = setup.scratch.path().join("pyroscope");
+    let yaml = pyroscope_yaml(&dir, at.port(), free_port());
+    let Some(_pyroscope) = start("BULKHEAD_PYROSCOPE_BIN", scenario, &dir, &yaml) else { return };
     wait_for("Pyroscope is ready", UP, || http::get(at, "/ready").ok().filter(|a| a.status == 200));
     let probe = FakeProbe::listen(&setup);
     let gateway = setup.start();
     probe.greet().windows(1..=3);
     wait_for("three windows are sent", UP, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 3));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as u64;
     let query = serde_json::json!({
         "profileTypeID": "process_cpu:cpu:nanoseconds:cpu:nanoseconds",
         "labelSelector": "{service_name=\"ebpf/app\", cluster=\"c1\"}",
         "start": now - 600_000,
         "end": now + 60_000,
     });
-    let total = (A_WINDOW * 6 * 10_309_278).to_string();
+    let total = (SAMPLES_PER_WINDOW * 6 * 10_309_278).to_string();
     let path = "/querier.v1.QuerierService/SelectMergeStacktraces";
     let headers = [("content-type", "application/json")];
-    let graph = wait_for("every sample by query", UP, || {
-        let answer = http::request(at, "POST", path, &headers, query.to_string().as_bytes()).ok()?;
-        let graph = Some(answer).filter(|a| a.status == 200)?.json()["flamegraph"].clone();
+    let graph = wait_for("a query returns every sample", UP, || {
+        let response = http::request(at, "POST", path, &headers, query.to_string().as_bytes()).ok()?;
+        let graph = Some(response).filter(|a| a.status == 200)?.json()["flamegraph"].clone();
         (graph["total"].as_str() == Some(total.as_str())).then_some(graph)
     });
     let names = graph["names"].as_array().cloned().unwrap_or_default();

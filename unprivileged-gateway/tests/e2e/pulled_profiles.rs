@@ -1,5 +1,4 @@
-//! Scenario: profiles are pulled from a Go program with `net/http/pprof`.
-//! Guarantee: they reach Pyroscope.
+//! Tests that profiles pulled from a Go program with `net/http/pprof` reach Pyroscope.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Ends the program with the test.
+/// A child process that is killed when the test ends.
 struct Program(Child);
 
 impl Drop for Program {
@@ -22,14 +21,14 @@ impl Drop for Program {
     }
 }
 
-/// None: there is no Go here.
+/// Builds and starts the Go program. Returns `None` if Go is not installed.
 fn program(setup: &Setup, at: SocketAddr) -> Option<Program> {
     let source = e2e::workspace().join("unprivileged-gateway/tests/senders/pprof/main.go");
     let binary = setup.scratch.path().join("profiled");
     let built = Command::new("go").args(["build", "-o"]).args([&binary, &source]).env("GO111MODULE", "off").output();
     let built = built.ok()?;
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    Some(Program(Command::new(binary).arg(at.to_string()).spawn().expect("it was just built")))
+    Some(Program(Command::new(binary).arg(at.to_string()).spawn().expect("start the process")))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +38,7 @@ async fn five_types_of_profiles_come_from_a_go_program_under_the_names_that_quer
     let sink = sink().await;
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let pull = format!("profiles: {{ pull: {{ interval: 2s, static: {{ shop: {{ targets: [ \"{at}\" ] }} }} }} }}");
-    let to = sink.pyroscope.expect("a listener");
+    let to = sink.pyroscope.expect("the sink should have this listener");
     let extra = format!("{pull}\nsend: {{ pyroscope: {{ p: {{ url: \"http://{to}\" }} }} }}\n");
     let setup = Setup { extra, ..Setup::default() };
     let Some(_program) = program(&setup, at) else {
@@ -48,7 +47,7 @@ async fn five_types_of_profiles_come_from_a_go_program_under_the_names_that_quer
     wait_for("the program listens", TIMEOUT, || http::get(at, "/debug/pprof/").ok());
     let gateway = setup.start();
     let names = ["block", "goroutine", "memory", "mutex", "process_cpu"];
-    let found = wait_for("all five types", TIMEOUT, || {
+    let found = wait_for("all five profile types arrive", TIMEOUT, || {
         let profiles = sink.profiles().by_id.into_values().filter(|profile| profile.value > 0);
         let found: BTreeMap<String, _> = profiles.map(|p| (p.labels["__name__"].clone(), p.labels)).collect();
         (found.len() == names.len()).then_some(found)

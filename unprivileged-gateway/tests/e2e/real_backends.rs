@@ -1,4 +1,5 @@
-//! Starts a real backend that the environment names. Scenarios that need no probe are in `tests/real` (`make real`).
+//! Starts a real backend that an environment variable names. Tests that need no probe are in `tests/real` (`make
+//! real`).
 
 use e2e::skip;
 use std::fs;
@@ -17,18 +18,18 @@ impl Drop for Backend {
     }
 }
 
-pub(crate) fn start(variable: &str, scenario: &str, folder: &Path, yaml: &str) -> Option<Backend> {
+pub(crate) fn start(variable: &str, scenario: &str, dir: &Path, yaml: &str) -> Option<Backend> {
     let Some(binary) = std::env::var_os(variable) else {
         skip(scenario, &format!("{variable} is not set"));
         return None;
     };
-    fs::create_dir_all(folder).expect("the backend's folder");
-    let file = folder.join("config.yaml");
-    fs::write(&file, yaml).expect("the backend's configuration");
-    let log = fs::File::create(folder.join("log")).expect("the backend's log");
-    let second = log.try_clone().expect("a second handle");
+    fs::create_dir_all(dir).expect("create the directory");
+    let file = dir.join("config.yaml");
+    fs::write(&file, yaml).expect("write the file");
+    let log = fs::File::create(dir.join("log")).expect("create the file");
+    let second = log.try_clone().expect("duplicate the descriptor");
     let mut command = Command::new(&binary);
-    command.arg(format!("-config.file={}", file.display())).current_dir(folder);
+    command.arg(format!("-config.file={}", file.display())).current_dir(dir);
     let child = command.stdin(Stdio::null()).stdout(second).stderr(log).spawn();
     Some(Backend(child.unwrap_or_else(|e| panic!("{variable}={}: {e}", binary.display()))))
 }

@@ -1,9 +1,9 @@
-//! Scenario: the configuration changes under load.
-//! Guarantee: only what differs is restarted, no record is lost, and an invalid file changes nothing.
+//! Tests configuration reloads under load. Only changed components may restart, no record may be lost, and an invalid
+//! file must change nothing.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
-use e2e::http::{self, Answer};
+use e2e::http::{self, Response};
 use e2e::load::{Load, sink};
 use e2e::{binary, wait_for};
 use loadgen::sink::Sink;
@@ -14,19 +14,19 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn post(setup: &Setup) -> Answer {
-    http::request(setup.http, "POST", "/-/reload", &[], &[]).expect("an answer")
+fn post(setup: &Setup) -> Response {
+    http::request(setup.http, "POST", "/-/reload", &[], &[]).expect("send the HTTP request")
 }
 
-/// What `gateway check` reports of the file as it is now.
+/// Returns the exit code and standard error of `gateway check` for the current file.
 fn check(setup: &Setup) -> (Option<i32>, String) {
     let file = setup.scratch.path().join("gateway.yaml");
     let mut command = Command::new(binary("gateway"));
-    let out = command.args(["check", "--offline", "-c"]).arg(file).output().expect("gateway check");
+    let out = command.args(["check", "--offline", "-c"]).arg(file).output().expect("run the command");
     (out.status.code(), String::from_utf8_lossy(&out.stderr).into_owned())
 }
 
-/// Does `change` and waits until the gateway's status shows that it has noticed.
+/// Runs `change`, and waits until `field` of the configuration status changes.
 pub(super) fn noticed(gateway: &Gateway, field: &str, change: impl FnOnce()) {
     let before = gateway.status()["config"][field].clone();
     change();
@@ -35,7 +35,7 @@ pub(super) fn noticed(gateway: &Gateway, field: &str, change: impl FnOnce()) {
     });
 }
 
-/// Until the sink has some hundred records more: the load runs while the configuration changes, not before and after.
+/// Waits for 200 more records at the sink, which ensures that the load is running while the configuration changes.
 fn more_at(sink: &Sink) {
     let before = sink.report(false).unique;
     wait_for("more records at the sink", TIMEOUT, || (sink.report(false).unique > before + 200).then_some(()));
@@ -49,16 +49,16 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
     let gateway = setup.start();
     let early = Load::new(&setup, Protocol::Grpc, Kind::Logs).rate(1_000.0, 120.0).begin();
 
-    setup.loki.push(("moving".into(), moving.loki.expect("a listener"), String::new()));
+    setup.loki.push(("moving".into(), moving.loki.expect("the sink should have this listener"), String::new()));
     setup.write();
-    let answer = post(&setup);
-    assert_eq!((answer.status, answer.text().contains("send.loki.moving")), (200, true), "{}", answer.text());
-    // Accepted after the reload has returned, so both destinations must get it.
+    let response = post(&setup);
+    assert_eq!((response.status, response.text().contains("send.loki.moving")), (200, true), "{}", response.text());
+    // This load is accepted after the reload has returned, so both destinations must receive it.
     let late = Load::new(&setup, Protocol::Http, Kind::Logs).rate(1_000.0, 120.0).begin();
 
     tokio::task::block_in_place(|| {
         for round in 1..=5 {
-            // Bad: refused with the message of `gateway check`, shown everywhere, and nothing changes.
+            // An invalid file is rejected with the message of `gateway check`, which the status shows too.
             setup.extra = "memory: { budgte: 1MiB }\n".into();
             setup.write();
             let (refused, (code, reported)) = (post(&setup), check(&setup));
@@ -72,7 +72,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
             assert_eq!(setup.metric("alloy_config_last_load_successful", ""), Some(0.0));
             more_at(&steady);
 
-            // Good, by signal: another timeout towards one of the two.
+            // Reload by signal, changing the timeout of one destination.
             setup.extra.clear();
             setup.loki[1].2 = format!("timeout: {}s", 10 + round);
             noticed(&gateway, "loaded_ms", || {
@@ -83,15 +83,16 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
             assert_eq!(setup.metric("alloy_config_last_load_successful", ""), Some(1.0));
             more_at(&moving);
 
-            // Good, by request: other listeners on the same ports, under both loads.
+            // Reload by HTTP request, replacing the listeners on the same ports while both loads run.
             setup.otlp_more = format!("max_connection_age: {}m", 10 + round);
             setup.write();
-            let answer = post(&setup);
-            assert_eq!(answer.text(), "loaded; changed: receive.otlp\n");
+            let response = post(&setup);
+            assert_eq!(response.text(), "loaded; changed: receive.otlp\n");
             more_at(&steady);
 
-            // Good, by a file change alone: the destination is removed, keeps its cursor, and gets what it missed when it is back.
-            let row = setup.loki.pop().expect("two destinations");
+            // Reload by a file change alone. The removed destination keeps its cursor, and catches up when it is added
+            // again.
+            let row = setup.loki.pop().expect("the setup should have two destinations");
             noticed(&gateway, "loaded_ms", || drop(setup.write()));
             assert!(!gateway.destination("loki", "moving").configured);
             more_at(&steady);
@@ -105,11 +106,11 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
     for sent in [&early, &late] {
         sent.assert_complete_and_once(&steady);
     }
-    // A destination that is changed repeats what was under way; it misses nothing.
+    // A changed destination may resend requests that were in flight, but must lose nothing.
     let verdict = late.verdict(&moving);
     assert_eq!((verdict.lost, verdict.stored_though_refused), (0, 0), "{verdict:?}");
     for name in ["steady", "moving"] {
-        let row = wait_for("nothing waits", TIMEOUT, || {
+        let row = wait_for("the backlog is empty", TIMEOUT, || {
             Some(gateway.destination("loki", name)).filter(|row| row.waiting == 0)
         });
         assert!(row.adds_up() && row.quarantined + row.dropped == 0, "{row:?}");
@@ -128,8 +129,8 @@ async fn a_reload_serves_a_new_signal_and_restart_only_settings_wait_for_a_resta
     let mut setup = setup.otlp("tempo", sink.otlp_grpc, "protocol: grpc, signals: [ traces ]");
     setup.storage_max = "2GiB".into();
     setup.write();
-    let answer = post(&setup).text();
-    assert!(answer.contains("send.otlp.tempo") && answer.contains("needs a restart: storage.max"), "{answer}");
+    let response = post(&setup).text();
+    assert!(response.contains("send.otlp.tempo") && response.contains("needs a restart: storage.max"), "{response}");
     assert_eq!(gateway.status()["config"]["needs_restart"][0], "storage.max");
     let sent = Load::new(&setup, Protocol::Grpc, Kind::Traces).records(2_000).send().await;
     sent.assert_complete_and_once(&sink);
@@ -141,19 +142,19 @@ async fn a_reload_serves_a_new_signal_and_restart_only_settings_wait_for_a_resta
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_is_taken_refuses_the_whole_reload() {
+async fn an_address_in_use_fails_the_whole_reload() {
     let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let before = std::mem::replace(&mut setup.grpc, taken.local_addr().expect("its address"));
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("bind the socket");
+    let before = std::mem::replace(&mut setup.grpc, taken.local_addr().expect("get the listener's address"));
     let mut setup = setup.loki("second", sink.loki, "");
     setup.write();
-    let answer = post(&setup);
-    assert!(answer.status == 400 && answer.text().contains(&setup.grpc.to_string()), "{}", answer.text());
+    let response = post(&setup);
+    assert!(response.status == 400 && response.text().contains(&setup.grpc.to_string()), "{}", response.text());
     let known = gateway.status()["destinations"].as_array().map(Vec::len);
-    assert_eq!(known, Some(1), "nothing of a refused configuration is begun");
+    assert_eq!(known, Some(1), "no part of a rejected configuration should be applied");
     setup.grpc = before;
     let sent = Load::new(&setup, Protocol::Grpc, Kind::Logs).records(1_000).send().await;
     sent.assert_complete_and_once(&sink);

@@ -1,11 +1,11 @@
-//! Scenario: Prometheus and other senders write into `receive.remote_write` while the gateway is killed, reloaded or
-//! replaced. Guarantee: every acknowledged sample reaches the backend, in the order of its series.
+//! Tests `receive.remote_write` with Prometheus and other senders while the gateway is killed, reloaded or replaced.
+//! Every acknowledged sample must reach the backend in the order of its series.
 
 use crate::edge::Certificates;
 use crate::leave::sees_both;
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
-use e2e::http::{self, Answer};
+use e2e::http::{self, Response};
 use e2e::load::sink;
 use e2e::prometheus::{Prometheus, Sample, Stored};
 use e2e::{Scratch, binary, free_port, print_line, skip, wait_for};
@@ -27,7 +27,7 @@ fn free_address() -> SocketAddr {
 }
 
 fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as i64
 }
 
 fn listener(at: SocketAddr) -> String {
@@ -41,12 +41,12 @@ fn destination(at: SocketAddr, protocol: u32) -> String {
 /// Returns a gateway between a sender and the sink, and the address of its listener.
 fn gateway_before(sink: &Sink) -> (Setup, SocketAddr) {
     let at = free_address();
-    let send = destination(sink.remote_write.expect("a listener"), 1);
+    let send = destination(sink.remote_write.expect("the sink should have this listener"), 1);
     (Setup { receive: listener(at), send, ..Setup::default() }, at)
 }
 
-/// Writes one sample of each series for each time, as a shard of Prometheus does that has fallen behind.
-fn write(to: SocketAddr, series: Range<u32>, times: Range<u64>) -> Answer {
+/// Writes one sample of each series for each time, like a Prometheus shard that has fallen behind.
+fn write(to: SocketAddr, series: Range<u32>, times: Range<u64>) -> Response {
     let mut request = Vec::new();
     for (at_ms, number) in times.flat_map(|at_ms| series.clone().map(move |number| (at_ms, number))) {
         let (mut entry, mut sample) = (Vec::new(), Vec::new());
@@ -62,7 +62,7 @@ fn write(to: SocketAddr, series: Range<u32>, times: Range<u64>) -> Answer {
         put_bytes(&mut request, 1, &entry);
     }
     let headers = [("content-type", "application/x-protobuf"), ("content-encoding", "identity")];
-    http::request(to, "POST", "/api/v1/write", &headers, &request).expect("the listener responds")
+    http::request(to, "POST", "/api/v1/write", &headers, &request).expect("send the HTTP request")
 }
 
 fn assert_delivered_once_and_in_order(gateway: &Gateway, sink: &Sink, samples: u64) {
@@ -79,9 +79,9 @@ fn backend_is_down(sink: &Sink) {
     sink.fault(Fault { status: Some(503), ..Fault::default() });
 }
 
-fn reload(setup: &Setup) -> Answer {
+fn reload(setup: &Setup) -> Response {
     setup.write();
-    http::request(setup.http, "POST", "/-/reload", &[], &[]).expect("a response")
+    http::request(setup.http, "POST", "/-/reload", &[], &[]).expect("send the HTTP request")
 }
 
 /// The agent scrapes some of its own series, among them native histograms with and without custom buckets.
@@ -98,7 +98,7 @@ fn agent_job(agent: SocketAddr) -> String {
     )
 }
 
-/// Its series get the label `way`, whose value ends with the number of the protocol.
+/// Returns a remote write queue that sets the label `way` to `way` followed by the protocol version.
 fn agent_queue(to: SocketAddr, protocol: u32, way: &str) -> String {
     let message = if protocol == 1 { "prometheus.WriteRequest" } else { "io.prometheus.write.v2.Request" };
     format!(
@@ -130,7 +130,7 @@ async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
     let _agent = Prometheus::start_agent(&prometheus, &scratch.path().join("agent"), &config, agent_at);
     let wait_for_a_later_scrape = || {
         let later = format!("count(timestamp(up) > {}) == 4", (now_ms() + 500) as f64 / 1000.0);
-        wait_for("a later scrape arrives on all four ways", TIMEOUT, || far.query(&later).ok()?.pop());
+        wait_for("a later scrape arrives by all four routes", TIMEOUT, || far.query(&later).ok()?.pop());
     };
     wait_for_a_later_scrape();
     let begin_ms = now_ms();
@@ -177,7 +177,7 @@ async fn a_request_that_is_repeated_after_a_kill_is_delivered_once() {
     let (setup, at) = gateway_before(&sink);
     let gateway = setup.start();
     assert_eq!(write(at, 0..50, 1..4).status, 204);
-    // Other shards write on, so the request is not the last in the WAL.
+    // Other shards keep writing, so the request is not the last in the WAL.
     (0..100).for_each(|time| assert_eq!(write(at, 50..51, time..time + 1).status, 204));
     gateway.kill();
     let gateway = setup.start();
@@ -194,7 +194,10 @@ async fn parallel_shards_stay_in_order_over_the_edge_hop_while_its_listener_is_r
     // A third of the requests fail, so that any request that is allowed to overtake another does.
     sink.fault(Fault { status: Some(503), ratio: Some(0.3), ..Fault::default() });
     let (core_at, at) = (free_address(), free_address());
-    let mut core = Setup { send: destination(sink.remote_write.expect("a listener"), 1), ..Setup::default() };
+    let mut core = Setup {
+        send: destination(sink.remote_write.expect("the sink should have this listener"), 1),
+        ..Setup::default()
+    };
     let certificates = Certificates::new(&core);
     let tls = certificates.tls("core");
     core.receive = format!("edge: {{ listen: '{core_at}', {tls} }}");
@@ -227,7 +230,7 @@ async fn a_sender_that_moves_on_from_a_leaving_member_waits_for_the_hand_over() 
     backend_is_down(&sink);
     let ((mut stays, new), (mut goes, old)) = (gateway_before(&sink), gateway_before(&sink));
     let (key, gossip) = (stays.scratch.path().join("key"), [free_address(), free_address()]);
-    std::fs::write(&key, "a key that both of them know").expect("a file");
+    std::fs::write(&key, "a key that both of them know").expect("write the file");
     for (number, member) in [&mut stays, &mut goes].into_iter().enumerate() {
         let (own, other, key) = (gossip[number], gossip[1 - number], key.display());
         member.name = format!("member-{number}");
@@ -239,7 +242,7 @@ async fn a_sender_that_moves_on_from_a_leaving_member_waits_for_the_hand_over() 
     goes.receive = format!("remote_write: {{ listen: '{old}', shutdown_delay: 1m }}");
     let successor = stays.start();
     let mut leaving = goes.spawn(&[goes.command(), vec!["--set".into(), "storage.ephemeral=true".into()]].concat());
-    wait_for("each sees the other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
+    wait_for("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
     assert_eq!(write(old, 0..50, 1..3).status, 204);
     leaving.signal(Signal::SIGTERM);
     wait_for("the successor knows of the departure", TIMEOUT, || sees_both(&stays).is_none().then_some(()));
@@ -253,7 +256,7 @@ async fn a_sender_that_moves_on_from_a_leaving_member_waits_for_the_hand_over() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reload_opens_and_closes_the_listener_and_everything_knows_its_series() {
+async fn a_reload_opens_and_closes_the_listener_and_its_series_appear_everywhere() {
     let _guard = shared().await;
     let sink = sink().await;
     let (mut setup, at) = gateway_before(&sink);
@@ -267,7 +270,7 @@ async fn a_reload_opens_and_closes_the_listener_and_everything_knows_its_series(
     assert_eq!(source(), None);
 
     // A port that is in use fails the whole reload.
-    let holder = TcpListener::bind(at).expect("a free port");
+    let holder = TcpListener::bind(at).expect("bind the socket");
     (setup.receive, setup.otlp_more) = (listener(at), "max_connections: 9".into());
     let refused = reload(&setup);
     assert!(refused.status == 400 && refused.text().contains("receive.remote_write.listen"), "{}", refused.text());
@@ -285,8 +288,9 @@ async fn a_reload_opens_and_closes_the_listener_and_everything_knows_its_series(
     });
     let mut export = Command::new(binary("gateway"));
     let export = export.args(["wal", "export", "--signal", "metrics", "-c"]).arg(setup.write()).output();
-    let export =
-        export.map(|it| String::from_utf8_lossy(&[it.stdout, it.stderr].concat()).into_owned()).expect("it runs");
+    let export = export
+        .map(|it| String::from_utf8_lossy(&[it.stdout, it.stderr].concat()).into_owned())
+        .expect("run `gateway wal export`");
     assert!(export.contains("\"digest\"") && export.contains("queue_length"), "{export}");
 
     setup.receive.clear();

@@ -1,7 +1,8 @@
-//! Scenario: gateways run as pods that find each other through the Kubernetes API, and are replaced as in a roll-out.
-//! Guarantee: a replica is ready only when it has met the others, and its backlog reaches one that starts after it.
+//! Tests gateways that run as pods, find each other through the Kubernetes API, and are replaced as in a rollout. A
+//! replica must become ready only after it has joined the others, and its backlog must reach a replica that starts
+//! later.
 //!
-//! The pods share one gossip port on different loopback addresses. No name leads from one to another.
+//! The pods use the same gossip port on different loopback addresses, and have no DNS names.
 
 use crate::shared;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
@@ -30,7 +31,7 @@ fn address(n: u8) -> IpAddr {
     IpAddr::from([127, 0, 9, n + 1])
 }
 
-/// A pod that runs and is not ready.
+/// Returns a pod that is running but not ready.
 fn pod(n: u8) -> Value {
     let labels = json!({ "app.kubernetes.io/name": "gateway" });
     json!({
@@ -42,15 +43,16 @@ fn pod(n: u8) -> Value {
 
 impl Replicas {
     async fn new() -> Replicas {
-        let api = Api::start(Default::default()).await.expect("a free port");
+        let api = Api::start(Default::default()).await.expect("start the test server");
         Replicas { api, sink: sink().await, port: free_port() }
     }
 
     fn apply(&self, pod: Value) {
-        self.api.apply(pod).expect("a kind that it knows");
+        self.api.apply(pod).expect("apply the Kubernetes object");
     }
 
-    /// `join`: further entries, each with a comma before it. `more`: further keys of `cluster`.
+    /// Configures replica `n`. `join` holds additional entries, each preceded by a comma, and `more` holds additional
+    /// keys of `cluster`.
     fn setup(&self, n: u8, join: &str, more: &str) -> Setup {
         let mut setup = Setup::default().loki("logs", self.sink.loki, "");
         let gossip = SocketAddr::new(address(n), self.port);
@@ -67,13 +69,13 @@ impl Replicas {
         setup
     }
 
-    /// How often the pods were listed for `cluster.join`.
+    /// Returns how often the pods were listed for `cluster.join`.
     fn lookups(&self) -> usize {
         self.api.requests().iter().filter(|request| request.contains("/namespaces/telemetry/pods?")).count()
     }
 }
 
-/// Starts a replica whose disk ends with it.
+/// Starts a replica with ephemeral storage.
 fn spawn(setup: &Setup) -> Gateway {
     let pod = ["env".into(), format!("POD_NAME={}", setup.name), "POD_NAMESPACE=telemetry".into()];
     setup.spawn(&[&pod[..], &setup.command(), &["--set".into(), "storage.ephemeral=true".into()]].concat())
@@ -86,7 +88,7 @@ fn start(setup: &Setup) -> Gateway {
 }
 
 fn members(at: &Setup) -> usize {
-    http::get(at.http, "/api/v0/web/peers").expect("the admin port answers").json().as_array().map_or(0, Vec::len)
+    http::get(at.http, "/api/v0/web/peers").expect("send the HTTP request").json().as_array().map_or(0, Vec::len)
 }
 
 fn log(of: &Setup) -> String {
@@ -100,23 +102,23 @@ async fn a_replica_is_not_ready_until_it_has_met_a_running_one() {
     let setups = [0, 1, 2].map(|n| replicas.setup(n, "", PATIENT));
     (0..3).for_each(|n| replicas.apply(pod(n)));
     let mut first = spawn(&setups[0]);
-    wait_for("it has looked repeatedly", TIMEOUT, || (replicas.lookups() >= 3).then_some(()));
-    let answer = http::get(setups[0].http, "/-/ready").expect("the admin port answers");
-    assert!(answer.status == 503 && answer.text().contains("cluster.join_timeout"), "{}", answer.text());
+    wait_for("the replica has listed the pods three times", TIMEOUT, || (replicas.lookups() >= 3).then_some(()));
+    let response = http::get(setups[0].http, "/-/ready").expect("send the HTTP request");
+    assert!(response.status == 503 && response.text().contains("cluster.join_timeout"), "{}", response.text());
 
     let mut others = [spawn(&setups[1]), spawn(&setups[2])];
     for (gateway, setup) in [&mut first].into_iter().chain(&mut others).zip(&setups) {
         gateway.wait_ready(READY_MAX);
         assert!(members(setup) > 1, "{} is ready alone", setup.name);
     }
-    wait_for("all see all", TIMEOUT, || setups.iter().all(|setup| members(setup) == 3).then_some(()));
+    wait_for("all members see each other", TIMEOUT, || setups.iter().all(|setup| members(setup) == 3).then_some(()));
     for other in others {
         assert!(other.terminate().0.success());
     }
     wait_for("the others have left", TIMEOUT, || (members(&setups[0]) == 1).then_some(()));
-    assert!(first.ready(), "a member that has joined stays ready");
+    assert!(first.ready(), "a member that has joined should stay ready");
     for setup in &setups {
-        assert!(!log(setup).to_lowercase().contains("warn"), "an orderly stop has warned:\n{}", log(setup));
+        assert!(!log(setup).to_lowercase().contains("warn"), "a graceful shutdown logged a warning:\n{}", log(setup));
     }
 }
 
@@ -135,13 +137,13 @@ async fn the_only_running_replica_is_ready_at_once() {
     ];
     for (n, (path, value)) in (0..).zip(changes) {
         let mut changed = pod(n);
-        *changed.pointer_mut(path).expect("a field of the pod") = value;
+        *changed.pointer_mut(path).expect("the pod should have the field") = value;
         replicas.apply(changed);
     }
     let mut terminating = pod(9);
     terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     replicas.apply(terminating);
-    // The second entry stands for an old answer of DNS.
+    // The second entry simulates a stale DNS record.
     start(&replicas.setup(0, &format!(", '{}'", address(51)), PATIENT));
 }
 
@@ -152,7 +154,10 @@ async fn without_the_right_to_list_pods_the_other_entries_and_the_timeout_apply(
     replicas.api.fault(Fault { status: Some(403), ..Fault::default() });
     let first = replicas.setup(0, "", "join_timeout: 2s");
     let mut alone = spawn(&first);
-    assert!(alone.wait_ready(READY_MAX) >= Duration::from_secs(2), "it cannot know that it is the only one");
+    assert!(
+        alone.wait_ready(READY_MAX) >= Duration::from_secs(2),
+        "without the pod list, the replica should wait for the join timeout"
+    );
     let logged = log(&first);
     assert_eq!(logged.matches("the right to list pods in telemetry").count(), 1, "{logged}");
     assert!(logged.contains("ready alone"), "{logged}");
@@ -173,7 +178,9 @@ async fn a_backlog_goes_to_a_replica_that_starts_after_the_signal() {
         let mut leaving = start(&old);
         let sent = Load::new(&old, Protocol::Grpc, Records::Logs).records(1_000).send().await;
         leaving.signal(Signal::SIGTERM);
-        wait_for("it finds no successor", TIMEOUT, || log(&old).contains("no member can take over").then_some(()));
+        wait_for("the leaving replica reports that it has no successor", TIMEOUT, || {
+            log(&old).contains("no member can take over").then_some(())
+        });
 
         let mut pod = pod(listed);
         if listed == 0 {
@@ -184,7 +191,9 @@ async fn a_backlog_goes_to_a_replica_that_starts_after_the_signal() {
         assert!(leaving.wait_exit(TIMEOUT).success(), "{transport}, pod {listed} is listed:\n{}", log(&old));
         assert_eq!(successor.destination("loki", "logs").waiting, sent.summary.acked);
         replicas.sink.fault(Fault::default());
-        wait_for("nothing waits", TIMEOUT, || (successor.destination("loki", "logs").waiting == 0).then_some(()));
+        wait_for("the backlog is empty", TIMEOUT, || {
+            (successor.destination("loki", "logs").waiting == 0).then_some(())
+        });
         sent.assert_complete_and_once(&replicas.sink);
     }
 }

@@ -1,6 +1,5 @@
-//! Scenario: single requests of a few megabytes hold millions of tiny values, or use one long value many times.
-//! Guarantee: the local view, a search, an export and the preview of a configuration take little more memory than the
-//! request itself.
+//! Tests requests of a few megabytes that hold millions of tiny values or reuse one long value many times. The local
+//! view, searches, exports and configuration previews must need little more memory than the request itself.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
@@ -10,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The limit for the whole gateway, whose view has 16 MiB.
+/// The memory limit for the whole gateway, of which the local view has 16 MiB.
 const MEMORY_MAX: u64 = 100 << 20;
 
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
@@ -45,7 +44,7 @@ fn assert_small(gateway: &Gateway, what: &str) {
     assert!(peak < MEMORY_MAX, "{what} took {} MiB", peak >> 20);
 }
 
-/// Sends one request to a new gateway, waits until the view has read it, and requests the pages.
+/// Sends one request to a new gateway, waits until the local view has read it, and requests the API paths in `pages`.
 fn check(what: &str, signal: &str, body: &[u8], pages: &[&str]) -> (Setup, Gateway) {
     let (setup, gateway) = start();
     let headers = [("Content-Type", "application/x-protobuf")];
@@ -70,7 +69,7 @@ async fn logs_are_decoded_in_parts() {
     let (setup, _gateway) = check("many records", "logs", &request(&[], &empty(2, 1_000_000)), &pages);
     let export = "ulimit -d 200000 && exec \"$0\" wal export -c \"$1\" >/dev/null";
     let status = Command::new("sh").args(["-c", export]).arg(binary("gateway")).arg(setup.write()).status();
-    assert!(status.expect("a shell").success(), "the export needs more than 200 MB");
+    assert!(status.expect("run the command").success(), "the export needs more than 200 MB");
 
     for (what, body) in [
         ("many attributes", request(&[], &field(2, &empty(6, 3_000_000)))),

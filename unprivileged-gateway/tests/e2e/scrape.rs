@@ -1,8 +1,8 @@
-//! Scenario: hundreds of targets, a third of which never respond, and a restart between two scrapes.
-//! Guarantee: the others keep their schedule, and API, commands and series agree on each target's health.
+//! Tests scraping with hundreds of targets of which three in ten never respond, and with a restart between two scrapes.
+//! The other targets must keep their schedule, and the API, commands and series must agree on each target's health.
 //!
-//! Scenario: a sloppy device with unusual pages, scraped ten times a second.
-//! Guarantee: its series reach two receivers and the local view, and what is left out is counted and shown.
+//! Also tests a non-conforming device with unusual responses. Its series must reach two receivers and the local view,
+//! and skipped samples must be reported.
 
 use crate::{alone, shared};
 use e2e::gateway::Setup;
@@ -17,24 +17,24 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
-/// Targets of the large scenario; `BULKHEAD_TARGETS` sets another number. More than 1000 are scraped every 30 s instead of every 2.
+/// The default for `BULKHEAD_TARGETS`. More than 1000 targets are scraped every 30 s instead of every 2 s.
 const TARGETS: u32 = 600;
 
 fn get(at: SocketAddr, path: &str) -> Value {
-    let answer = http::get(at, path).expect("the port answers");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    let response = http::get(at, path).expect("send the HTTP request");
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    response.json()
 }
 
 async fn fixture(count: usize) -> Targets {
     let options = targets::Options { count, series: 20, ..targets::Options::default() };
-    Targets::start(options).await.expect("a free port")
+    Targets::start(options).await.expect("start the test server")
 }
 
-/// Takes every connection and never responds.
+/// Starts a server that accepts every connection and never responds.
 async fn silence() -> SocketAddr {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-    let at = listener.local_addr().expect("its address");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("bind the socket");
+    let at = listener.local_addr().expect("get the listener's address");
     tokio::spawn(async move {
         let mut held = Vec::new();
         while let Ok((socket, _)) = listener.accept().await {
@@ -44,7 +44,7 @@ async fn silence() -> SocketAddr {
     at
 }
 
-/// Up and down targets of the only job.
+/// Returns the numbers of up and down targets of the only job.
 fn health(setup: &Setup) -> (usize, usize) {
     let job = get(setup.http, "/api/v1/targets?limit=1")["data"]["jobs"][0].clone();
     let count = |key: &str| job[key].as_u64().unwrap_or(0) as usize;
@@ -52,22 +52,23 @@ fn health(setup: &Setup) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn targets_that_never_answer_are_down_with_their_reason_and_delay_no_other() {
+async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_other() {
     let _guard = alone().await;
     let all = rounds("BULKHEAD_TARGETS", TARGETS) as usize;
-    // Three of ten accept a request and never respond.
+    // Three in ten targets accept a request and never respond.
     let (silent_count, good) = (all * 3 / 10, all - all * 3 / 10);
     let (interval, timeout, turns) = if all > 1000 { (30, 10, 3) } else { (2, 1, 6) };
     let max_wait = TIMEOUT + Duration::from_secs(interval * turns);
     let (fixture, silent) = (fixture(good).await, silence().await);
     let mut list = fixture.file_sd();
     let silents = (0..silent_count).map(|n| {
-        json!({ "targets": [silent], "labels": { "instance": format!("silent-{n}"), "__metrics_path__": format!("/{n}") } })
+        let labels = json!({ "instance": format!("silent-{n}"), "__metrics_path__": format!("/{n}") });
+        json!({ "targets": [silent], "labels": labels })
     });
-    list.as_array_mut().expect("a list").extend(silents);
+    list.as_array_mut().expect("the value should be an array").extend(silents);
     let mut setup = Setup::default();
     let file = setup.scratch.path().join("targets.json");
-    std::fs::write(&file, list.to_string()).expect("a file");
+    std::fs::write(&file, list.to_string()).expect("write the file");
     let job = format!("web: {{ paths: [ '{}' ], interval: {interval}s, timeout: {timeout}s }}", file.display());
     setup.extra = format!("scrape: {{ files: {{ {job} }} }}\nlocal_view: {{}}\n");
     let gateway = setup.start();
@@ -86,38 +87,48 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_no_other
     }
 
     let scrapes = || fixture.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
-    wait_for("some rounds", max_wait, || Some(()).filter(|()| scrapes().requests > turns * good as u64));
+    wait_for("several scrapes of every target", max_wait, || {
+        Some(()).filter(|()| scrapes().requests > turns * good as u64)
+    });
     let scrapes = scrapes();
     if all > 1000 {
-        print_line(&format!("{good} targets answer, {silent_count} do not: {scrapes:?}"));
+        print_line(&format!("{good} targets respond, {silent_count} do not: {scrapes:?}"));
     }
     // `make bench` measures the real lateness.
     assert!(scrapes.late_p99_ms < 500.0, "{scrapes:?}");
     assert_eq!(health(&setup), (good, silent_count));
 
     let config = setup.write();
-    let verb = Command::new(binary("gateway")).args(["targets", "--health", "down", "-c"]).arg(config).output();
-    let verb = verb.expect("the verb runs");
-    let text = String::from_utf8_lossy(&verb.stdout).into_owned();
-    assert_eq!(verb.status.code(), Some(1), "something is down: {text}{}", String::from_utf8_lossy(&verb.stderr));
+    let process = Command::new(binary("gateway")).args(["targets", "--health", "down", "-c"]).arg(config).output();
+    let process = process.expect("run the gateway command");
+    let text = String::from_utf8_lossy(&process.stdout).into_owned();
+    assert_eq!(
+        process.status.code(),
+        Some(1),
+        "the command should fail if a target is down: {text}{}",
+        String::from_utf8_lossy(&process.stderr)
+    );
     assert_eq!(text.matches("no answer began").count(), silent_count, "{text}");
     let (status, took) = gateway.terminate();
-    assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}: nothing waits for the silent");
+    assert!(
+        status.success() && took < Duration::from_secs(5),
+        "{status} after {took:?}: shutdown should not wait for unresponsive targets"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_scrapes_at_the_same_moments_and_ends_no_series() {
     let _guard = shared().await;
     let one = fixture(1).await;
-    let at = one.generated().next().expect("one target");
+    let at = one.generated().next().expect("the fixture should have a target");
     let job = format!("{{ targets: [ '{at}' ], interval: 1s }}");
     let extra = format!("scrape: {{ static: {{ one: {job} }} }}\nlocal_view: {{}}\n");
     let setup = Setup { extra, ..Setup::default() };
     let times = |n: usize| {
-        wait_for("points", TIMEOUT, || {
-            let answer = get(setup.http, "/api/v1/query_range?query=scrape_samples_scraped&max_points=2000");
-            let points = answer["series"][0]["points"].as_array()?.clone();
-            assert!(points.iter().all(|point| point[1].is_number()), "an end within {points:?}");
+        wait_for("enough points in the local view", TIMEOUT, || {
+            let response = get(setup.http, "/api/v1/query_range?query=scrape_samples_scraped&max_points=2000");
+            let points = response["series"][0]["points"].as_array()?.clone();
+            assert!(points.iter().all(|point| point[1].is_number()), "unexpected stale marker in {points:?}");
             let times: Vec<i64> = points.iter().filter_map(|point| point[0].as_i64()).collect();
             Some(times).filter(|times| times.len() >= n)
         })
@@ -128,22 +139,22 @@ async fn a_restart_scrapes_at_the_same_moments_and_ends_no_series() {
     let _gateway = setup.start();
     let after = times(before.len() + 3);
     assert!(before.iter().all(|at| after.contains(at)), "{before:?} is not within {after:?}");
-    // Starts that were late by more than the tolerance carry their own time; on a busy machine that may be some.
+    // A scrape that starts later than the tolerance gets its actual time, which happens on a busy machine.
     let phase = |at: &i64| at % 1000;
     let spread = after.iter().map(phase).max().unwrap_or(0) - after.iter().map(phase).min().unwrap_or(0);
     assert!(spread < 250, "{after:?}");
 }
 
-/// Serves `page` with a head that only a lenient client accepts.
+/// Serves `page` with response headers that only a lenient client accepts.
 async fn device(page: String) -> SocketAddr {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-    let at = listener.local_addr().expect("its address");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("bind the socket");
+    let at = listener.local_addr().expect("get the listener's address");
     let response = format!("HTTP/1.1  200\nServer : power\n meter\nContent-Encoding: UTF-8\n\n{page}");
     tokio::spawn(async move {
         while let Ok((mut socket, _)) = listener.accept().await {
             let mut lines = BufReader::new(&mut socket).lines();
             while lines.next_line().await.is_ok_and(|line| line.is_some_and(|line| !line.is_empty())) {}
-            // A scrape that has timed out is no longer there.
+            // The write fails if the scrape has already timed out.
             let _ = socket.write_all(response.as_bytes()).await;
         }
     });
@@ -151,17 +162,22 @@ async fn device(page: String) -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wide_series_and_utf8_names_arrive_and_what_is_left_out_is_shown() {
+async fn wide_series_and_utf8_names_arrive_and_skipped_samples_are_reported() {
     let _guard = shared().await;
-    let at_ms = UNIX_EPOCH.elapsed().expect("a time after 1970").as_millis();
+    let at_ms = UNIX_EPOCH.elapsed().expect("the clock should be after 1970").as_millis();
     let labels = |count: usize| (0..count).map(|n| format!("l{n:05}=\"v\",")).collect::<String>();
     let (wide, long) = (labels(300), "v".repeat(20_000));
     let page = format!("{{\"a.b\",{wide}\"z.z\"=\"{long}\"}} 7 {at_ms}\nhuge{{{}}} 1\n", labels(17_000));
     let (meter, ahead) = (device(page).await, device(format!("x 1 {}\n", at_ms + 3_600_000)).await);
     let (kept, escaped) = (e2e::load::sink().await, e2e::load::sink().await);
-    let url = |sink: &loadgen::sink::Sink| format!("http://{}/api/v1/write", sink.remote_write.expect("a listener"));
+    let url = |sink: &loadgen::sink::Sink| {
+        format!("http://{}/api/v1/write", sink.remote_write.expect("the sink should have this listener"))
+    };
     let config = json!({
-        "remote_write": { "kept": { "url": url(&kept), "protocol": 2 }, "escaped": { "url": url(&escaped), "names": "dots" } },
+        "remote_write": {
+            "kept": { "url": url(&kept), "protocol": 2 },
+            "escaped": { "url": url(&escaped), "names": "dots" },
+        },
         "static": {
             "ahead": { "targets": [ahead], "interval": "100ms" },
             "meter": { "targets": [meter], "interval": "1s", "names": "utf8", "labels": { "instance": "i" } },
@@ -179,8 +195,8 @@ async fn wide_series_and_utf8_names_arrive_and_what_is_left_out_is_shown() {
         assert_eq!(wait_for(name, TIMEOUT, || sink.series(|all| all.at(series, at_ms as i64))), 7_f64.to_bits());
     }
     wait_for("the series in the local view", TIMEOUT, || {
-        let answer = get(setup.http, "/api/v1/query_range?query=%7B%22a.b%22,%22z.z%22!=%22%22%7D");
-        Some(()).filter(|()| answer["series"][0]["labels"]["z.z"] == *long)
+        let response = get(setup.http, "/api/v1/query_range?query=%7B%22a.b%22,%22z.z%22!=%22%22%7D");
+        Some(()).filter(|()| response["series"][0]["labels"]["z.z"] == *long)
     });
     for (job, health, field, text) in [
         ("meter", "up", "lastWarning", "1 sample is left out (too large, as in \"huge\""),
@@ -194,5 +210,5 @@ async fn wide_series_and_utf8_names_arrive_and_what_is_left_out_is_shown() {
             })
         });
     }
-    assert!(http::get(setup.http, "/metrics").expect("the port answers").text().contains("\"scrape_limits\""));
+    assert!(http::get(setup.http, "/metrics").expect("send the HTTP request").text().contains("\"scrape_limits\""));
 }

@@ -1,5 +1,4 @@
-//! Scenario: OpenTelemetry's own SDKs send.
-//! Guarantee: the backends get the values that the SDKs sent.
+//! Tests that the backends receive exactly the values that OpenTelemetry's own SDKs sent.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -77,19 +76,19 @@ fn compare(sent: &Value, sink: &Sink) {
     });
     let kept = sink.recent();
     let lines: Vec<&Value> = kept.iter().filter(|r| r["lane"] == "loki").collect();
-    assert_eq!(lines.len(), RECORDS, "each line once");
+    assert_eq!(lines.len(), RECORDS, "each line should arrive once");
     for log in logs {
         compare_log(log, &sent["resource"], &lines);
     }
     let received = spans_of(&kept);
-    assert_eq!(received.len(), 2 * RECORDS, "each span once");
+    assert_eq!(received.len(), 2 * RECORDS, "each span should arrive once");
     for span in spans {
         let found = received.get(text(&span["span_id"])).unwrap_or_else(|| panic!("span {span} did not arrive"));
         compare_span(span, found, &sent["resource"]);
     }
 }
 
-/// A body's string form: strings as they are, anything else as JSON or as its digits.
+/// Returns whether `line` is the string form of a body. Strings are unchanged, and other values are JSON.
 fn same_line(body: &Value, line: &str) -> bool {
     match body {
         Value::String(s) => s == line,
@@ -124,11 +123,11 @@ fn compare_log(log: &Value, resource: &Value, lines: &[&Value]) {
     assert_eq!(is("detected_level"), Some(level), "{metadata:?}");
     for (attribute, label) in LABELS {
         let wanted = format!("{label}=\"{}\"", text(&resource[attribute]));
-        assert!(text(&line["labels"]).contains(&wanted), "{wanted} in {}", line["labels"]);
+        assert!(text(&line["labels"]).contains(&wanted), "{wanted} is missing from {}", line["labels"]);
     }
 }
 
-/// Spans by id, each with the resource it came under.
+/// Returns the spans by ID, each with its resource.
 fn spans_of(kept: &[Value]) -> BTreeMap<String, (Value, Value)> {
     let requests =
         kept.iter().filter(|r| r["lane"] == "otlp_traces").flat_map(|r| list(&r["request"]["resourceSpans"]));
@@ -136,13 +135,13 @@ fn spans_of(kept: &[Value]) -> BTreeMap<String, (Value, Value)> {
     for resource in requests {
         for span in list(&resource["scopeSpans"]).iter().flat_map(|s| list(&s["spans"])) {
             let twice = spans.insert(text(&span["spanId"]).to_owned(), (span.clone(), resource["resource"].clone()));
-            assert!(twice.is_none(), "span {} came twice", span["spanId"]);
+            assert!(twice.is_none(), "span {} arrived twice", span["spanId"]);
         }
     }
     spans
 }
 
-/// OTLP's key-value list as plain JSON.
+/// Converts an OTLP key-value list to plain JSON.
 fn plain(attributes: &Value) -> BTreeMap<String, Value> {
     list(attributes).iter().map(|kv| (text(&kv["key"]).to_owned(), plain_value(&kv["value"]))).collect()
 }
@@ -165,7 +164,7 @@ fn compare_span(sent: &Value, (span, resource): &(Value, Value), sent_resource: 
     assert_eq!(sent["status"].as_u64().unwrap_or(0), span["status"]["code"].as_u64().unwrap_or(0), "{span:#}");
     let attributes = plain(&span["attributes"]);
     for (name, value) in sent["attributes"].as_object().into_iter().flatten() {
-        // 0.0 and 1.0 may come back as whole numbers of another JSON kind.
+        // 0.0 and 1.0 may come back as JSON integers.
         let same =
             attributes.get(name).is_some_and(|v| v == value || v.as_f64().is_some() && v.as_f64() == value.as_f64());
         assert!(same, "{name}: sent {value}, arrived {:?}", attributes.get(name));
@@ -174,6 +173,6 @@ fn compare_span(sent: &Value, (span, resource): &(Value, Value), sent_resource: 
     assert_eq!(list(&sent["events"]).iter().map(text).collect::<Vec<_>>(), events);
     let resource = plain(&resource["attributes"]);
     for (name, value) in sent_resource.as_object().into_iter().flatten() {
-        assert_eq!(resource.get(name), Some(value), "resource attributes go out as received");
+        assert_eq!(resource.get(name), Some(value), "resource attributes should be forwarded unchanged");
     }
 }

@@ -1,6 +1,6 @@
-//! Scenario: credentials are in URLs and parameters, and every server repeats the whole request in its error.
-//! Guarantee: no credential appears in the API, the metrics, the log, the WAL or the output of a command, and no
-//! control character of a sender reaches a terminal.
+//! Tests credentials in URLs and parameters, with servers that echo the whole request in their errors. No credential
+//! may appear in the API, the metrics, the process log, the WAL or a command's output, and no control character from a
+//! sender may reach a terminal.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -15,11 +15,11 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 /// Every secret begins with this.
 const SECRET: &str = "hunter2";
 
-/// Starts a server that issues a token at `/token` and repeats every other request: with status 200 at `/page`, and
-/// otherwise with 401.
+/// Starts a server that issues a token at `/token` and echoes every other request, with status 200 at `/page` and 401
+/// elsewhere.
 fn echo_server() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("its address");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind the socket");
+    let address = listener.local_addr().expect("get the listener's address");
     let respond = |socket: std::net::TcpStream| {
         let (mut reader, mut head) = (BufReader::new(&socket), String::new());
         while reader.read_line(&mut head)? > 2 {}
@@ -45,12 +45,12 @@ fn echo_server() -> SocketAddr {
 fn command(setup: &Setup, words: &str) -> String {
     let mut command = Command::new(binary("gateway"));
     command.args(words.split(' ')).arg("-c").arg(setup.write()).current_dir(setup.scratch.path());
-    let output = command.output().expect("the program runs");
+    let output = command.output().expect("run the command");
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 fn page(setup: &Setup, path: &str) -> String {
-    http::get(setup.http, path).expect("a response").text()
+    http::get(setup.http, path).expect("send the HTTP request").text()
 }
 
 fn send_line(setup: &Setup, service: &str, text: &str) {
@@ -63,14 +63,14 @@ fn send_line(setup: &Setup, service: &str, text: &str) {
 
 /// Checks everything that shows the configuration or the state of a gateway.
 fn assert_no_secret(setup: &Setup) {
-    let usual = ["/metrics", "/api/v1/config", "/api/v1/status", "/api/v1/targets", "/api/v1/wal/quarantine"];
-    let pages = usual.into_iter().map(|path| (path, page(setup, path)));
+    let paths = ["/metrics", "/api/v1/config", "/api/v1/status", "/api/v1/targets", "/api/v1/wal/quarantine"];
+    let pages = paths.into_iter().map(|path| (path, page(setup, path)));
     let commands = ["config print", "config print --explain", "check", "targets", "wal export"];
     let mut places: Vec<_> = pages.chain(commands.map(|words| (words, command(setup, words)))).collect();
     command(setup, "support -o support.tar.gz");
     let archive = Command::new("tar").arg("-xzOf").arg(setup.scratch.path().join("support.tar.gz")).output();
-    places.push(("support", String::from_utf8(archive.expect("tar runs").stdout).expect("text")));
-    places.push(("the log", std::fs::read_to_string(setup.stderr_path()).expect("a log")));
+    places.push(("support", String::from_utf8(archive.expect("run tar").stdout).expect("the output should be UTF-8")));
+    places.push(("the process log", std::fs::read_to_string(setup.stderr_path()).expect("read the process log")));
     for (place, text) in places {
         assert!(!text.is_empty(), "{place} is empty");
         let shown: Vec<&str> = text.split([' ', '"']).filter(|word| word.contains(SECRET)).collect();
@@ -94,12 +94,12 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
         "no-token": { "oauth2": oauth2("/no-token") },
         "page": { "path": "/page", "auth": { "bearer": format!("{SECRET}-bearer") }, "params": params },
     });
-    for job in jobs.as_object_mut().expect("a map").values_mut() {
+    for job in jobs.as_object_mut().expect("the value should be an object").values_mut() {
         (job["targets"], job["interval"]) = (json!([server.to_string()]), json!("1s"));
     }
     setup.extra = format!("local_view: {{}}\nscrape: {}\n", json!({ "static": jobs }));
     let _gateway = setup.start();
-    let targets = wait_for("every target has repeated its request", TIMEOUT, || {
+    let targets = wait_for("every target has echoed its request", TIMEOUT, || {
         let targets =
             http::get(setup.http, "/api/v1/targets").ok()?.json()["data"]["activeTargets"].as_array()?.clone();
         let has_echo = |target: &&serde_json::Value| target["lastError"].as_str().is_some_and(|e| e.contains("echo"));
@@ -109,7 +109,7 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
         let [pool, key] = ["scrapePool", "key"].map(|name| target[name].as_str().unwrap_or_default());
         for (method, page, expected) in [("GET", "relabeling", "steps"), ("POST", "response", "echo")] {
             let path = format!("/api/v1/targets/{page}?scrapePool={pool}&key={key}");
-            let text = http::request(setup.http, method, &path, &[], &[]).expect("a response").text();
+            let text = http::request(setup.http, method, &path, &[], &[]).expect("send the HTTP request").text();
             assert!(text.contains(expected) && !text.contains(SECRET), "{path}: {text}");
         }
     }
@@ -170,12 +170,15 @@ async fn the_control_characters_of_a_sender_reach_no_terminal() {
     let commands = ["logs", "logs --format json", "services", "services --format json", "wal export"];
     let pages = ["/metrics", "/api/v1/logs"].map(|path| (path, page(&setup, path)));
     command(&setup, "wal export -o export.json");
-    let file =
-        ("the exported file", std::fs::read_to_string(setup.scratch.path().join("export.json")).expect("a file"));
+    let file = (
+        "the exported file",
+        std::fs::read_to_string(setup.scratch.path().join("export.json")).expect("read the file"),
+    );
     for (place, shown) in commands.map(|words| (words, command(&setup, words))).into_iter().chain(pages).chain([file]) {
         let is_hidden = |c: char| text.contains(c) && !c.is_ascii_alphabetic();
         assert!(shown.contains("begin") && !shown.contains(is_hidden), "{place}: {shown:?}");
     }
-    let line: serde_json::Value = serde_json::from_str(&command(&setup, "logs --format json")).expect("JSON");
-    assert_eq!(line["service"], text, "escaping keeps the value");
+    let line: serde_json::Value =
+        serde_json::from_str(&command(&setup, "logs --format json")).expect("parse the JSON output");
+    assert_eq!(line["service"], text, "escaping should preserve the value");
 }

@@ -1,5 +1,4 @@
-//! Scenario: the gateway collects host metrics, its own metrics and spans, and OTLP metrics.
-//! Guarantee: the local view serves them.
+//! Tests that the local view serves host metrics, the gateway's own metrics and spans, and OTLP metrics.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
@@ -12,18 +11,18 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn send_request(setup: &Setup, path: &str) -> Value {
-    let answer = http::get(setup.http, path).expect("the admin port answers");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    let response = http::get(setup.http, path).expect("send the HTTP request");
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    response.json()
 }
 
-/// The times of the points of the first series of an answer.
-fn times(answer: &Value) -> Vec<i64> {
-    let points = answer["series"][0]["points"].as_array().cloned().unwrap_or_default();
+/// Returns the timestamps of the first series in a response.
+fn times(response: &Value) -> Vec<i64> {
+    let points = response["series"][0]["points"].as_array().cloned().unwrap_or_default();
     points.iter().filter_map(|point| point[0].as_i64()).collect()
 }
 
-/// Points of `up` of one job, once there are at least `n`.
+/// Waits until a job's `up` series has at least `n` points, and returns their timestamps.
 fn ups(setup: &Setup, job: &str, n: usize) -> Vec<i64> {
     let path = format!("/api/v1/query_range?query=up%7Bjob=%22{job}%22%7D&max_points=2000");
     wait_for("points of `up`", TIMEOUT, || Some(times(&send_request(setup, &path))).filter(|times| times.len() >= n))
@@ -35,7 +34,7 @@ fn scraping() -> Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_host_and_the_gateway_are_charted_and_a_kill_leaves_no_hole_behind_it() {
+async fn the_host_and_the_gateway_are_charted_and_a_kill_loses_no_earlier_point() {
     let _guard = shared().await;
     let setup = scraping();
     let gateway = setup.start();
@@ -60,7 +59,7 @@ async fn the_host_and_the_gateway_are_charted_and_a_kill_leaves_no_hole_behind_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_records_way_from_the_disk_to_the_backend_is_a_trace_that_no_backend_gets() {
+async fn commits_and_pushes_are_traced_in_the_local_view_only() {
     let _guard = shared().await;
     let sink = sink().await;
     let setup = scraping().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
@@ -81,12 +80,15 @@ async fn a_records_way_from_the_disk_to_the_backend_is_a_trace_that_no_backend_g
             })
         });
         let child = spans.iter().find(|span| span["name"] == push).unwrap();
-        let parent = spans.iter().find(|span| span["span_id"] == child["parent_id"]).expect("its commit");
+        let parent = spans
+            .iter()
+            .find(|span| span["span_id"] == child["parent_id"])
+            .expect("the push should have a commit span");
         let signal = if push.contains("loki") { "logs" } else { "traces" };
         assert_eq!(parent["name"], format!("commit {signal}"));
         assert!(child["start_ns"].as_str() >= parent["start_ns"].as_str(), "{spans:?}");
     }
-    // The spans were shown for seconds by now; had they gone into the log, Tempo would have them too.
+    // The gateway's own spans have existed for seconds. If they had been written to the WAL, Tempo would have them too.
     let tempo = gateway.destination("otlp", "tempo");
     assert_eq!((tempo.accepted, tempo.dropped), (sent, 0), "{tempo:?}");
 }
@@ -110,19 +112,20 @@ async fn metrics_sent_as_otlp_are_charted_under_the_names_that_prometheus_gives_
             }] }],
         }] });
         let headers = [("content-type", "application/json")];
-        let answer = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, request.to_string().as_bytes());
-        assert_eq!(answer.expect("the listener answers").status, 200);
+        let response = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, request.to_string().as_bytes());
+        assert_eq!(response.expect("send the HTTP request").status, 200);
     }
     let path = "/api/v1/query_range?query=http_requests_total%7Bhttp_method=%22GET%22%7D&rate=1";
-    let answer =
-        wait_for("two rates", TIMEOUT, || Some(send_request(&setup, path)).filter(|answer| times(answer).len() == 2));
+    let response = wait_for("two rates", TIMEOUT, || {
+        Some(send_request(&setup, path)).filter(|response| times(response).len() == 2)
+    });
     assert_eq!(
-        (answer["type"].as_str(), answer["series"][0]["labels"]["job"].as_str()),
+        (response["type"].as_str(), response["series"][0]["labels"]["job"].as_str()),
         (Some("counter"), Some("shop"))
     );
     let rates: Vec<f64> =
-        answer["series"][0]["points"].as_array().unwrap().iter().filter_map(|point| point[1].as_f64()).collect();
-    // After the reset the count begins again.
+        response["series"][0]["points"].as_array().unwrap().iter().filter_map(|point| point[1].as_f64()).collect();
+    // The counter starts from zero after the reset.
     assert_eq!(rates, [6.0, 4.0]);
     let view = gateway.destination("view", "local");
     assert!(view.adds_up() && view.sent == 3, "{view:?}");

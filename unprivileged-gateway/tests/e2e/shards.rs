@@ -1,5 +1,5 @@
-//! Scenario: logs and traces of eight senders are spread over the shards of a WAL, whose number changes between starts.
-//! Guarantee: destinations, counters, searches and the `wal` commands see one log with every record.
+//! Tests logs and traces of eight senders in a sharded WAL whose shard count changes between starts. Destinations,
+//! counters, searches and the `wal` commands must see one WAL with every record.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
-const SEEN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RECORDS: u64 = 8_000;
 
 async fn send(setup: &Setup, signal: Signal) -> Sent {
@@ -21,20 +21,21 @@ async fn send(setup: &Setup, signal: Signal) -> Sent {
 }
 
 fn gateway(setup: &Setup, words: &[&str]) -> String {
-    let out = Command::new(binary("gateway")).args(words).arg("-c").arg(setup.write()).output().expect("it runs");
+    let out =
+        Command::new(binary("gateway")).args(words).arg("-c").arg(setup.write()).output().expect("run the command");
     assert!(out.status.success(), "{words:?}: {}", String::from_utf8_lossy(&out.stderr));
-    String::from_utf8(out.stdout).expect("text")
+    String::from_utf8(out.stdout).expect("the output should be UTF-8")
 }
 
 fn objects(lines: &str) -> Vec<Value> {
-    lines.lines().map(|line| serde_json::from_str(line).expect("an object a line")).collect()
+    lines.lines().map(|line| serde_json::from_str(line).expect("parse the JSON output")).collect()
 }
 
 fn distinct(records: &[Value], key: &str) -> u64 {
     records.iter().map(|record| record[key].to_string()).collect::<BTreeSet<_>>().len() as u64
 }
 
-/// The records in the export of the logs, and the shards that they are in.
+/// Exports the WAL of logs, and returns the numbers of records and of shards in it.
 fn exported(setup: &Setup) -> (u64, u64) {
     let frames = objects(&gateway(setup, &["wal", "export", "--signal", "logs"]));
     assert!(frames.iter().all(|frame| frame["signal"] == "logs"));
@@ -51,7 +52,7 @@ async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
     let unsharded = send(&setup, Signal::Logs).await;
     running.kill();
 
-    // The new shards keep records for `b` too, although it is not configured when they are made.
+    // The new shards keep records for `b` too, although it is not configured when they are created.
     let absent = setup.loki.remove(1);
     setup.shards = 4;
     let running = setup.start();
@@ -63,7 +64,7 @@ async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
     let (records, shards) = exported(&setup);
     assert!(records == 2 * RECORDS && shards > 2, "{records} records in {shards} shards");
     running.kill();
-    assert_eq!(exported(&setup), (records, shards), "the same from the folder");
+    assert_eq!(exported(&setup), (records, shards), "the offline export should match the online one");
 
     setup.loki.push(absent);
     setup.shards = 1;
@@ -72,7 +73,9 @@ async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
     for (name, sink) in [("a", &a), ("b", &b)] {
         unsharded.assert_complete_and_once(sink);
         sharded.assert_complete_and_once(sink);
-        wait_for("all counts as sent", SEEN, || (running.destination("loki", name).sent == 2 * RECORDS).then_some(()));
+        wait_for("all records are counted as sent", TIMEOUT, || {
+            (running.destination("loki", name).sent == 2 * RECORDS).then_some(())
+        });
         let row = running.destination("loki", name);
         assert!(row.waiting == 0 && row.adds_up(), "{name}: {row:?}");
     }
@@ -88,19 +91,23 @@ async fn the_local_view_searches_and_a_replay_find_the_records_of_all_shards() {
     send(&setup, Signal::Logs).await.assert_complete_and_once(&sink);
     send(&setup, Signal::Traces).await.assert_complete_and_once(&sink);
 
-    let view = |query: &str| http::get(setup.http, &format!("/api/v1/logs?{query}")).expect("an answer").json();
-    wait_for("every line in the view", SEEN, || (view("limit=1")["total"] == RECORDS).then_some(()));
+    let view =
+        |query: &str| http::get(setup.http, &format!("/api/v1/logs?{query}")).expect("send the HTTP request").json();
+    wait_for("every line in the view", TIMEOUT, || (view("limit=1")["total"] == RECORDS).then_some(()));
     let mut shown: Vec<Value> = Vec::new();
     while (shown.len() as u64) < RECORDS {
         let before = shown.last().and_then(|line| line["id"].as_str()).unwrap_or_default();
-        let page = view(&format!("limit=1000&before={before}"))["lines"].as_array().cloned().expect("lines");
+        let page = view(&format!("limit=1000&before={before}"))["lines"]
+            .as_array()
+            .cloned()
+            .expect("the response should have lines");
         assert!(!page.is_empty(), "the pages end after {} lines", shown.len());
         shown.extend(page);
     }
     assert_eq!(distinct(&shown, "line"), RECORDS);
 
-    let first = http::get(setup.http, "/api/v1/stored/logs").expect("an answer").json();
-    assert_eq!(first["has_more"], true, "the search below takes several pages");
+    let first = http::get(setup.http, "/api/v1/stored/logs").expect("send the HTTP request").json();
+    assert_eq!(first["has_more"], true, "the search below should need several pages");
     let found = objects(&gateway(&setup, &["logs", "--since", "all", "--format", "json"]));
     assert_eq!([found.len() as u64, distinct(&found, "line"), distinct(&found, "id")], [RECORDS; 3]);
 

@@ -1,5 +1,5 @@
-//! Scenario: a gateway with `receive.otlp.shutdown_delay` gets SIGTERM while a load balancer still sends to it.
-//! Guarantee: it reports that it is not ready, answers every request, and makes its senders connect again.
+//! Tests SIGTERM with `receive.otlp.shutdown_delay` while a load balancer is still sending. The gateway must report
+//! that it is not ready, respond to every request, and make its senders reconnect.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -17,11 +17,13 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 fn post(connection: &mut BufReader<TcpStream>) -> String {
     let body = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a line"}}]}]}]}"#;
     let head = "POST /v1/logs HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json";
-    write!(connection.get_mut(), "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).expect("it is open");
-    let lines = connection.by_ref().lines().map(|line| line.expect("a response").to_lowercase());
+    write!(connection.get_mut(), "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).expect("send the request");
+    let lines = connection.by_ref().lines().map(|line| line.expect("read a line").to_lowercase());
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-    connection.read_exact(&mut vec![0; length.expect("a length")]).expect("a body");
+    connection
+        .read_exact(&mut vec![0; length.expect("the response should have a content length")])
+        .expect("read from the socket");
     head.join("\n")
 }
 
@@ -32,7 +34,7 @@ async fn a_gateway_serves_through_its_shutdown_delay_and_a_second_signal_ends_it
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     setup.otlp_more = "shutdown_delay: 1m".to_owned();
     let gateway = setup.start();
-    let mut kept_open = BufReader::new(TcpStream::connect(setup.otlp_http).expect("it listens"));
+    let mut kept_open = BufReader::new(TcpStream::connect(setup.otlp_http).expect("connect to the listener"));
     let before = post(&mut kept_open);
     assert!(before.starts_with("http/1.1 200") && !before.contains("connection: close"), "{before}");
 
@@ -48,12 +50,14 @@ async fn a_gateway_serves_through_its_shutdown_delay_and_a_second_signal_ends_it
         assert_eq!(sent.summary.acked, 500);
         accepted += sent.summary.acked;
     }
-    wait_for("all is delivered", TIMEOUT, || (gateway.destination("loki", "logs").sent == accepted).then_some(()));
+    wait_for("all records are delivered", TIMEOUT, || {
+        (gateway.destination("loki", "logs").sent == accepted).then_some(())
+    });
     assert!(gateway.terminate().0.success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_ends_when_its_shutdown_delay_is_over() {
+async fn a_gateway_exits_when_its_shutdown_delay_is_over() {
     let _guard = shared().await;
     let setup = Setup { otlp_more: "shutdown_delay: 2s".into(), extra: "local_view: {}\n".into(), ..Setup::default() };
     let (status, took) = setup.start().terminate();

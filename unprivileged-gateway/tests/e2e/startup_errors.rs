@@ -1,5 +1,4 @@
-//! Scenario: the gateway is started where it cannot work.
-//! Guarantee: it names the cause and exits with the documented code.
+//! Tests that a gateway that cannot start reports the cause and exits with the documented code.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -14,7 +13,7 @@ async fn setup() -> Setup {
 }
 
 #[tokio::test]
-async fn a_folder_in_use_ends_with_74_and_names_the_holder() {
+async fn a_directory_in_use_exits_with_74_and_names_the_holder() {
     let _guard = shared().await;
     let holder = setup().await;
     let gateway = holder.start();
@@ -22,16 +21,20 @@ async fn a_folder_in_use_ends_with_74_and_names_the_holder() {
     second.storage = holder.storage.clone();
     let (code, reported) = second.start_expecting_failure();
     assert_eq!(code, Some(74), "{reported}");
-    assert!(reported.contains(&gateway.pid.to_string()), "the holder's pid {} in: {reported}", gateway.pid);
-    assert!(reported.contains(&holder.storage.display().to_string()), "the folder in: {reported}");
+    assert!(
+        reported.contains(&gateway.pid.to_string()),
+        "the holder's pid {} is missing from: {reported}",
+        gateway.pid
+    );
+    assert!(reported.contains(&holder.storage.display().to_string()), "the directory is missing from: {reported}");
 }
 
 #[tokio::test]
-async fn a_path_that_cannot_be_written_ends_with_74_and_is_named() {
+async fn a_path_that_cannot_be_written_exits_with_74_and_is_named() {
     let _guard = shared().await;
     let mut setup = setup().await;
     let file = setup.scratch.path().join("a-file");
-    fs::write(&file, "in the way").expect("a file");
+    fs::write(&file, "in the way").expect("write the file");
     setup.storage = file.join("wal");
     let (code, reported) = setup.start_expecting_failure();
     assert_eq!(code, Some(74), "{reported}");
@@ -44,31 +47,31 @@ async fn storage_in_memory_is_refused_with_74() {
     let shm = Path::new("/dev/shm");
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     if !mounts.lines().any(|l| l.split(' ').nth(1) == Some("/dev/shm") && l.contains(" tmpfs ")) {
-        return skip("storage_in_memory_is_refused_with_74", "/dev/shm is no tmpfs here");
+        return skip("storage_in_memory_is_refused_with_74", "/dev/shm is not a tmpfs");
     }
-    let folder = tempfile::tempdir_in(shm).expect("a folder in /dev/shm");
+    let dir = tempfile::tempdir_in(shm).expect("create a temporary directory");
     let mut setup = setup().await;
-    setup.storage = folder.path().join("wal");
+    setup.storage = dir.path().join("wal");
     let (code, reported) = setup.start_expecting_failure();
     assert_eq!(code, Some(74), "{reported}");
     assert!(reported.contains("tmpfs"), "{reported}");
 }
 
 #[tokio::test]
-async fn a_taken_port_ends_with_69_and_is_named() {
+async fn a_port_in_use_exits_with_69_and_is_named() {
     let _guard = shared().await;
     for listener in 0..3 {
         let setup = setup().await;
         let at = [setup.http, setup.grpc, setup.otlp_http][listener];
-        let _taken = TcpListener::bind(at).expect("the port of the scenario");
+        let _taken = TcpListener::bind(at).expect("bind the socket");
         let (code, reported) = setup.start_expecting_failure();
         assert_eq!(code, Some(69), "{reported}");
-        assert!(reported.contains(&at.to_string()), "{at} in: {reported}");
+        assert!(reported.contains(&at.to_string()), "{at} is missing from: {reported}");
     }
 }
 
 #[tokio::test]
-async fn a_bad_configuration_ends_with_78_and_every_mistake_has_its_line() {
+async fn an_invalid_configuration_exits_with_78_and_every_error_has_its_line() {
     let _guard = shared().await;
     let mut setup = setup().await;
     setup.extra = "memory: { budgte: 1MiB }\nlocal_view: { max: 3 parsecs }\n".into();

@@ -1,5 +1,4 @@
-//! Scenario: `strace` observes a gateway that receives requests.
-//! Guarantee: each response follows the sync of its records.
+//! Uses `strace` to test that the gateway sends each response only after it has synced the request's records.
 
 use crate::alone;
 use e2e::gateway::Setup;
@@ -12,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// Requests sent one after the other; each needs a sync of its own.
+/// The number of sequential requests. Each needs its own sync.
 const REQUESTS: usize = 12;
 const TRACED: &str =
     "trace=fdatasync,fsync,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,readv,recvfrom,recvmsg";
@@ -20,35 +19,35 @@ const TRACED: &str =
 fn can_trace() -> Result<(), String> {
     let tried = Command::new("strace").args(["-f", "-o", "/dev/null", "true"]).output();
     match tried {
-        Err(e) => Err(format!("strace does not run: {e}")),
+        Err(e) => Err(format!("cannot run strace: {e}")),
         Ok(o) if !o.status.success() => {
-            Err(format!("strace may not trace: {}", String::from_utf8_lossy(&o.stderr).trim()))
+            Err(format!("strace is not permitted to trace: {}", String::from_utf8_lossy(&o.stderr).trim()))
         }
         Ok(_) => Ok(()),
     }
 }
 
-/// What happened, in the order in which the kernel let it happen.
+/// A relevant system call in the trace.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Event {
     Request,
     Written,
     Synced,
-    Answered,
+    Responded,
 }
 
-/// Reads strace's lines. `-y` names the file of each descriptor, so that syncs of the logs' segments can be distinguished from others.
-fn events(trace: &str, log_folder: &str) -> Vec<Event> {
-    // A call that was interrupted by another thread's line is finished on a line of its own; what was synced is on the first.
+/// Parses strace's output. `-y` shows each descriptor's file, which distinguishes syncs of WAL segments from others.
+fn events(trace: &str, wal_dir: &str) -> Vec<Event> {
+    // A call that another thread's line interrupts continues on a later line. Its file name is on the first.
     let mut unfinished = std::collections::HashMap::new();
     let mut events = Vec::new();
     for line in trace.lines() {
         let Some((thread, call)) = line.trim_start().split_once(char::is_whitespace) else { continue };
         let call = call.trim_start();
         if let Some(start) = call.strip_suffix("<unfinished ...>") {
-            // An answer counts from its beginning, a sync or write to the log from its end.
+            // A response counts from its start, and a sync or write to the WAL from its end.
             if start.contains("HTTP/1.1 200") && is_send(start) {
-                events.push(Event::Answered);
+                events.push(Event::Responded);
             }
             unfinished.insert(thread.to_owned(), start.to_owned());
             continue;
@@ -58,9 +57,9 @@ fn events(trace: &str, log_folder: &str) -> Vec<Event> {
             Some(start) => format!("{start}{call}"),
             None => call.to_owned(),
         };
-        let segment = whole.contains(log_folder);
+        let segment = whole.contains(wal_dir);
         if is_send(&whole) && whole.contains("HTTP/1.1 200") && !resumed {
-            events.push(Event::Answered);
+            events.push(Event::Responded);
         } else if (whole.starts_with("fdatasync(") || whole.starts_with("fsync(")) && segment && whole.ends_with("= 0")
         {
             events.push(Event::Synced);
@@ -77,8 +76,8 @@ fn is_send(call: &str) -> bool {
     ["sendto(", "sendmsg(", "write(", "writev("].iter().any(|c| call.starts_with(c))
 }
 
-/// Every answer to a request has, since that request, a write to the log and after that a sync of it. Gives how many have and how
-/// many have not; a response without an OTLP request before it belongs to another endpoint.
+/// Counts the responses that were, and were not, preceded by a WAL write and then a sync since their request. A
+/// response without an OTLP request before it belongs to another endpoint and is ignored.
 fn evaluate(events: &[Event]) -> (usize, usize) {
     let (mut requested, mut written, mut synced, mut good, mut bad) = (false, false, false, 0, 0);
     for event in events {
@@ -86,11 +85,11 @@ fn evaluate(events: &[Event]) -> (usize, usize) {
             Event::Request => (requested, written, synced) = (true, false, false),
             Event::Written => (written, synced) = (true, false),
             Event::Synced => synced = written,
-            Event::Answered if requested => {
+            Event::Responded if requested => {
                 requested = false;
                 *if synced { &mut good } else { &mut bad } += 1;
             }
-            Event::Answered => {}
+            Event::Responded => {}
         }
     }
     (good, bad)
@@ -116,24 +115,24 @@ async fn the_fdatasync_comes_before_the_2xx() {
     command.extend(setup.command());
     let mut gateway = setup.spawn(&command);
     gateway.wait_ready(Duration::from_secs(60));
-    gateway.pid = traced_child(gateway.pid).expect("strace's child");
+    gateway.pid = traced_child(gateway.pid).expect("strace should have a child process");
     let load = Load::new(&setup, Protocol::Http, Signal::Logs).records(REQUESTS as u64);
     let sent = load.with(|o| (o.batch, o.connections) = (1, 1)).send().await;
     assert_eq!(sent.summary.acked, REQUESTS as u64, "{:?}", sent.summary);
-    kill(Pid::from_raw(gateway.pid as i32), Kill::SIGTERM).expect("the traced process");
-    e2e::wait_for("the traced process ends", Duration::from_secs(20), || (!gateway.alive()).then_some(()));
+    kill(Pid::from_raw(gateway.pid as i32), Kill::SIGTERM).expect("send the signal");
+    e2e::wait_for("the traced process exits", Duration::from_secs(20), || (!gateway.alive()).then_some(()));
     check(&trace, &setup.storage.join("logs").display().to_string());
 }
 
-fn check(trace: &Path, log_folder: &str) {
-    let text = std::fs::read(trace).expect("strace's file");
-    let events = events(&String::from_utf8_lossy(&text), log_folder);
+fn check(trace: &Path, wal_dir: &str) {
+    let text = std::fs::read(trace).expect("read the file");
+    let events = events(&String::from_utf8_lossy(&text), wal_dir);
     let (good, bad) = evaluate(&events);
-    assert_eq!((good, bad), (REQUESTS, 0), "answers with and without a sync before them, in {events:?}");
+    assert_eq!((good, bad), (REQUESTS, 0), "responses with and without a sync before them, in {events:?}");
 }
 
 #[test]
-fn the_reader_of_traces_sees_an_answer_that_came_too_early() {
+fn the_trace_parser_detects_a_response_before_its_sync() {
     let line = |s: &str| format!("77 {s}\n");
     let request = line(r#"recvfrom(9<socket:[1]>, "POST /v1/logs HTTP/1.1\r\n"..., 8192, 0, NULL, NULL) = 300"#);
     let write = line(r#"pwrite64(5</w/logs/0.seg>, "x"..., 300, 4096) = 300"#);
@@ -142,10 +141,10 @@ fn the_reader_of_traces_sees_an_answer_that_came_too_early() {
         line("fdatasync(5</w/logs/0.seg> <unfinished ...>"),
         line("<... fdatasync resumed>) = 0")
     );
-    let answer = line(r#"sendto(9<socket:[1]>, "HTTP/1.1 200 OK\r\n"..., 90, MSG_NOSIGNAL, NULL, 0) = 90"#);
+    let response = line(r#"sendto(9<socket:[1]>, "HTTP/1.1 200 OK\r\n"..., 90, MSG_NOSIGNAL, NULL, 0) = 90"#);
     let of = |parts: &[&str]| evaluate(&events(&parts.concat(), "/w/logs"));
-    assert_eq!(of(&[&answer, &request, &write, &sync, &answer]), (1, 0));
-    assert_eq!(of(&[&request, &write, &answer, &sync]), (0, 1));
-    assert_eq!(of(&[&request, &sync, &write, &answer]), (0, 1));
-    assert_eq!(of(&[&request, &write, &sync, &answer, &request, &answer]), (1, 1));
+    assert_eq!(of(&[&response, &request, &write, &sync, &response]), (1, 0));
+    assert_eq!(of(&[&request, &write, &response, &sync]), (0, 1));
+    assert_eq!(of(&[&request, &sync, &write, &response]), (0, 1));
+    assert_eq!(of(&[&request, &write, &sync, &response, &request, &response]), (1, 1));
 }

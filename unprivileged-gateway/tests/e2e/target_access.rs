@@ -1,5 +1,5 @@
-//! Scenario: targets, backends and the Kubernetes API are behind DNS, a proxy or mutual TLS, and one declares the wrong format.
-//! Guarantee: each succeeds or fails without affecting the others.
+//! Tests targets, backends and the Kubernetes API behind DNS, a proxy or mutual TLS, and a target that declares the
+//! wrong format. Each must succeed or fail without affecting the others.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -26,47 +26,52 @@ use tokio_rustls::TlsAcceptor;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Of every certificate here: 3 February 2101, as Unix time.
-const LAST_SECOND: f64 = 4_136_832_000.0;
+/// The expiry of every leaf certificate in these tests, 3 February 2101, in Unix seconds.
+const EXPIRY_S: f64 = 4_136_832_000.0;
 
-/// A name that only the proxy knows.
+/// A name that only the proxy can resolve.
 const INNER: &str = "inner.invalid";
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
 
 fn authority() -> Authority {
-    let mut params = CertificateParams::new(Vec::<String>::new()).expect("no names");
+    let mut params = CertificateParams::new(Vec::<String>::new()).expect("create the certificate parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate")
+    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("generate a key"))
+        .expect("create the CA certificate")
 }
 
-/// Certificate and key for `localhost`, as PEM.
+/// Issues a certificate and key for `localhost` in PEM format.
 fn leaf(authority: &Authority) -> (String, String) {
-    let key = KeyPair::generate().expect("a key");
-    let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
+    let key = KeyPair::generate().expect("generate a key");
+    let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("create the certificate parameters");
     params.not_after = rcgen::date_time_ymd(2101, 2, 3);
-    (params.signed_by(&key, authority).expect("a certificate").pem(), key.serialize_pem())
+    (params.signed_by(&key, authority).expect("sign the certificate").pem(), key.serialize_pem())
 }
 
 async fn listen() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-    let at = listener.local_addr().expect("its address");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("bind the socket");
+    let at = listener.local_addr().expect("get the listener's address");
     (listener, at)
 }
 
-/// TLS in front of `behind`, for any client that has a certificate of the same authority.
-async fn guarded(authority: &Authority, behind: SocketAddr) -> SocketAddr {
+/// Starts a TLS proxy in front of `behind` that accepts any client certificate from the same CA.
+async fn tls_proxy(authority: &Authority, behind: SocketAddr) -> SocketAddr {
     let (certificate, key) = leaf(authority);
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("PEM")).expect("an authority");
+    roots
+        .add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("parse the PEM data"))
+        .expect("add the CA certificate");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let clients =
-        WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build().expect("a verifier");
-    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).expect("PEM")];
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("PEM");
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())
+        .build()
+        .expect("build the client verifier");
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).expect("parse the PEM data")];
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("parse the PEM data");
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.expect("versions").with_client_cert_verifier(clients).with_single_cert(chain, key);
-    let acceptor = TlsAcceptor::from(Arc::new(config.expect("a pair")));
+    let config =
+        config.expect("build the TLS configuration").with_client_cert_verifier(clients).with_single_cert(chain, key);
+    let acceptor = TlsAcceptor::from(Arc::new(config.expect("build the TLS configuration")));
     let (listener, at) = listen().await;
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
@@ -85,20 +90,21 @@ async fn guarded(authority: &Authority, behind: SocketAddr) -> SocketAddr {
     at
 }
 
-/// Starts an HTTP proxy for which `inner.invalid` is this machine. Returns the first line of each request too.
+/// Starts an HTTP proxy that resolves `inner.invalid` to loopback. Returns its address and the first line of each
+/// request.
 async fn proxy() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let (listener, at) = listen().await;
     let requested = Arc::<Mutex<Vec<String>>>::default();
-    let job_report = requested.clone();
+    let request_lines = requested.clone();
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
-            tokio::spawn(forward(socket, job_report.clone()));
+            tokio::spawn(forward(socket, request_lines.clone()));
         }
     });
     (at, requested)
 }
 
-async fn forward(mut socket: TcpStream, job_report: Arc<Mutex<Vec<String>>>) -> std::io::Result<()> {
+async fn forward(mut socket: TcpStream, request_lines: Arc<Mutex<Vec<String>>>) -> std::io::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(socket.read_u8().await?);
@@ -107,7 +113,7 @@ async fn forward(mut socket: TcpStream, job_report: Arc<Mutex<Vec<String>>>) -> 
     let goal = first.split(' ').nth(1).unwrap_or_default().trim_start_matches("http://").to_owned();
     let mut target = TcpStream::connect(goal.split('/').next().unwrap_or_default().replace(INNER, "127.0.0.1")).await?;
     let tunnel = first.starts_with("CONNECT ");
-    job_report.lock().expect("no panic").push(first);
+    request_lines.lock().expect("the lock should not be poisoned").push(first);
     match tunnel {
         true => socket.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?,
         false => target.write_all(&head).await?,
@@ -115,18 +121,19 @@ async fn forward(mut socket: TcpStream, job_report: Arc<Mutex<Vec<String>>>) -> 
     copy_bidirectional(&mut socket, &mut target).await.map(drop)
 }
 
-/// A family in Prometheus' protobuf form, as a target that declares `text/plain`.
+/// Returns a target that serves Prometheus' protobuf format but declares `text/plain`.
 fn wrong_format() -> Script {
     let family = b"\x0a\x07a_total\x18\x00\x22\x0b\x1a\x09\x09\x00\x00\x00\x00\x00\x00\xf0\x3f";
     let body = [&[family.len() as u8], &family[..]].concat();
-    Script::read("wrong_format", &format!("=== text base64\n{}\n", base64_encode(&body)), 0).expect("a script")
+    Script::read("wrong_format", &format!("=== text base64\n{}\n", base64_encode(&body)), 0).expect("parse the script")
 }
 
-/// Health and last error of every job's only target. `localhost` may have a second address, [::1], where nothing listens.
+/// Returns the health and last error of each job's only target. It ignores [::1], which `localhost` may also resolve
+/// to.
 fn health(setup: &Setup) -> BTreeMap<String, (String, String)> {
-    let answer = http::get(setup.http, "/api/v1/targets").expect("the port answers").json();
+    let response = http::get(setup.http, "/api/v1/targets").expect("send the HTTP request").json();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    let targets = answer["data"]["activeTargets"].as_array().cloned().unwrap_or_default();
+    let targets = response["data"]["activeTargets"].as_array().cloned().unwrap_or_default();
     let one = |t: &serde_json::Value| {
         let job = text(&t["scrapePool"]).trim_start_matches("static/").to_owned();
         (job, (text(&t["health"]), text(&t["lastError"])))
@@ -135,22 +142,25 @@ fn health(setup: &Setup) -> BTreeMap<String, (String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn targets_behind_names_proxies_and_certificates_answer_and_a_wrong_format_fails_alone() {
+async fn targets_behind_names_proxies_and_certificates_respond_and_a_wrong_format_fails_alone() {
     let _guard = shared().await;
     let options =
         targets::Options { count: 1, series: 20, scripts: vec![wrong_format()], ..targets::Options::default() };
-    let fixture = Targets::start(options).await.expect("a free port");
-    let (plain, wrong_format) = (fixture.generated().next().expect("one"), fixture.scripts().next().expect("one").1);
+    let fixture = Targets::start(options).await.expect("start the test server");
+    let (plain, wrong_format) = (
+        fixture.generated().next().expect("the fixture should have a target"),
+        fixture.scripts().next().expect("the fixture should have a target").1,
+    );
     let authority = authority();
-    let (secure, (proxy, requested)) = (guarded(&authority, plain).await, proxy().await);
+    let (secure, (proxy, requested)) = (tls_proxy(&authority, plain).await, proxy().await);
     let mut setup = Setup::default();
-    let folder = setup.scratch.path().to_owned();
-    let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).expect("a file");
+    let dir = setup.scratch.path().to_owned();
+    let write = |name: &str, text: &str| std::fs::write(dir.join(name), text).expect("write the file");
     let (certificate, key) = leaf(&authority);
     write("ca.pem", &authority.pem());
     write("our.crt", &certificate);
     write("our.key", &key);
-    let file = |name: &str| Path::new(&folder).join(name).display().to_string();
+    let file = |name: &str| Path::new(&dir).join(name).display().to_string();
     let known = format!("ca_file: '{}', server_name: localhost", file("ca.pem"));
     let shown = format!("{known}, cert_file: '{}', key_file: '{}'", file("our.crt"), file("our.key"));
     let (named, https) = (format!("dns+localhost:{}", secure.port()), "scheme: https");
@@ -182,7 +192,7 @@ async fn targets_behind_names_proxies_and_certificates_answer_and_a_wrong_format
         let (state, error) = &health[job];
         assert!(state == "down" && error.contains(why), "{job} is {state}: {error}");
     }
-    let requested = requested.lock().expect("no panic").clone();
+    let requested = requested.lock().expect("the lock should not be poisoned").clone();
     assert!(requested.iter().any(|line| line.starts_with(&format!("GET http://{plain}/metrics "))), "{requested:?}");
     assert!(requested.iter().any(|line| line.starts_with(&format!("CONNECT {secure} "))), "{requested:?}");
 }
@@ -193,17 +203,17 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
     let sink = e2e::load::sink().await;
     let authority = authority();
     let mut setup = Setup::default();
-    let folder = setup.scratch.path().to_owned();
+    let dir = setup.scratch.path().to_owned();
     let (certificate, key) = leaf(&authority);
     for (name, text) in [("ca.pem", &authority.pem()), ("our.crt", &certificate), ("our.key", &key)] {
-        std::fs::write(folder.join(name), text).expect("a file");
+        std::fs::write(dir.join(name), text).expect("write the file");
     }
-    let file = |name: &str| folder.join(name).display().to_string();
+    let file = |name: &str| dir.join(name).display().to_string();
     let tls =
         format!("ca_file: '{}', cert_file: '{}', key_file: '{}'", file("ca.pem"), file("our.crt"), file("our.key"));
     let mut entries = Vec::new();
     for (protocol, behind) in [("grpc", sink.otlp_grpc), ("http", sink.otlp_http)] {
-        let at = guarded(&authority, behind.expect("a listener")).await;
+        let at = tls_proxy(&authority, behind.expect("the sink should have this listener")).await;
         let to = format!("endpoint: 'https://localhost:{}', protocol: {protocol}", at.port());
         entries.push(format!("{protocol}: {{ {to}, signals: [ traces ], tls: {{ {tls} }} }}"));
     }
@@ -211,21 +221,21 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
     let gateway = setup.start();
     Load::new(&setup, Protocol::Grpc, Signal::Traces).records(500).send().await;
     for name in ["grpc", "http"] {
-        let ledger = wait_for("all is sent", TIMEOUT, || {
+        let ledger = wait_for("all records are sent", TIMEOUT, || {
             Some(gateway.destination("otlp", name)).filter(|ledger| ledger.waiting == 0 && ledger.sent > 0)
         });
         assert!(ledger.adds_up() && ledger.quarantined == 0, "{name}: {ledger:?}");
-        // An alert checks how long the certificate that we show there is good.
+        // An alert uses this metric to check the expiry of the client certificate.
         let used = format!("component=\"send.otlp.{name}.tls\"");
-        let end = wait_for("its last second", TIMEOUT, || {
+        let end = wait_for("the certificate expiry metric", TIMEOUT, || {
             setup.metric("bulkhead_certificate_expiry_timestamp_seconds", &used)
         });
-        assert_eq!(end, LAST_SECOND, "{name}");
+        assert_eq!(end, EXPIRY_S, "{name}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_it_is_there() {
+async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_dns_is_available() {
     let _guard = shared().await;
     let (mut setup, backend) = (Setup::default(), Setup { extra: "local_view: {}\n".into(), ..Setup::default() });
     let dns = match e2e::dns::Dns::open(setup.scratch.path()).await {
@@ -235,7 +245,7 @@ async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_it_is_there
     dns.addresses("late.example", &[backend.http.ip()]);
     let resolv_conf = setup.scratch.path().join("resolv.conf");
     let working = std::fs::read(&resolv_conf).unwrap();
-    // An address of the test server's range on which it does not listen.
+    // This address is in the test server's range, but the server does not listen on it.
     std::fs::write(&resolv_conf, "nameserver 127.53.255.1\noptions timeout:1 attempts:1\n").unwrap();
     let (target, grpc) = (backend.http.port(), backend.grpc.port());
     setup.extra = format!(
@@ -251,16 +261,16 @@ async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_it_is_there
     e2e::http::request(setup.otlp_http, "POST", "/v1/logs", &[("Content-Type", "application/json")], line).unwrap();
     let health =
         || e2e::http::get(setup.http, "/api/v1/targets").unwrap().json()["data"]["activeTargets"][0]["health"].take();
-    wait_for("both fail", limit, || {
+    wait_for("the scrape and the delivery fail", limit, || {
         (health() == "down" && !gateway.destination("otlp", "late").last_error.is_empty()).then_some(())
     });
     std::fs::write(&resolv_conf, working).unwrap();
-    wait_for("both recover", limit, || {
+    wait_for("the scrape and the delivery recover", limit, || {
         (health() == "up" && gateway.destination("otlp", "late").sent == 1).then_some(())
     });
 }
 
-/// Returns `command` with `HTTPS_PROXY` and `NO_PROXY` as the only variables about proxies.
+/// Returns `command` with `HTTPS_PROXY` and `NO_PROXY` as the only proxy variables.
 fn behind_proxy(proxy: &str, command: &[String]) -> Vec<String> {
     let variables =
         ["env", "HTTP_PROXY=", "ALL_PROXY=", "NO_PROXY=.svc", &format!("HTTPS_PROXY={proxy}")].map(str::to_owned);
@@ -271,31 +281,49 @@ fn behind_proxy(proxy: &str, command: &[String]) -> Vec<String> {
 async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_not() {
     let _guard = shared().await;
     let (sink, authority, (proxy, requested)) = (e2e::load::sink().await, authority(), proxy().await);
-    let api = loadgen::kube::Api::start(loadgen::kube::Options::default()).await.expect("a free port");
-    let api = (guarded(&authority, api.url().trim_start_matches("http://").parse().expect("an address")).await, api);
-    let (grpc, mut setup) = (sink.otlp_grpc.expect("a listener").port(), Setup::default());
+    let api = loadgen::kube::Api::start(loadgen::kube::Options::default()).await.expect("start the test server");
+    let api =
+        (tls_proxy(&authority, api.url().trim_start_matches("http://").parse().expect("parse the address")).await, api);
+    let (grpc, mut setup) = (sink.otlp_grpc.expect("the sink should have this listener").port(), Setup::default());
     let (certificate, key) = leaf(&authority);
     let encoded = |pem: &str| base64_encode(pem.as_bytes());
     let issued =
         json!({ "kind": "ExecCredential", "status": { "clientCertificateData": certificate, "clientKeyData": key } });
-    let plugin = json!({ "command": "printenv", "args": ["ISSUED"], "env": [{ "name": "ISSUED", "value": issued.to_string() }] });
+    let plugin = json!({
+        "command": "printenv", "args": ["ISSUED"],
+        "env": [{ "name": "ISSUED", "value": issued.to_string() }],
+    });
     let inline = json!({ "client-certificate-data": encoded(&certificate), "client-key-data": encoded(&key) });
     let server = format!("https://{INNER}:{}", api.0.port());
-    let verified = json!({ "server": server, "certificate-authority-data": encoded(&authority.pem()), "tls-server-name": "localhost" });
-    // The proxy of the cluster applies even to this machine, which that of the environment does not.
-    let own_proxy = json!({ "server": format!("https://{}", api.0), "insecure-skip-tls-verify": true, "proxy-url": format!("http://{proxy}") });
+    let verified = json!({
+        "server": server, "certificate-authority-data": encoded(&authority.pem()),
+        "tls-server-name": "localhost",
+    });
+    // The kubeconfig's proxy applies even to loopback, unlike the proxy from the environment.
+    let own_proxy = json!({
+        "server": format!("https://{}", api.0), "insecure-skip-tls-verify": true,
+        "proxy-url": format!("http://{proxy}"),
+    });
     let kubeconfig = setup.scratch.path().join("kubeconfig");
     setup.send = format!("otlp: {{ a: {{ endpoint: '{INNER}:{grpc}', tls: off, signals: [ traces ] }} }}");
     // Nothing listens on this port. The address leads to this machine, but is not exempt from the proxy as loopback is.
-    let scrape = json!({ "static": { "a": { "targets": [format!("0.0.0.0:{}", e2e::free_port())], "scheme": "https", "interval": "1s" } }, "annotated_pods": {} });
+    let scrape = json!({
+        "static": {
+            "a": { "targets": [format!("0.0.0.0:{}", e2e::free_port())], "scheme": "https", "interval": "1s" },
+        },
+        "annotated_pods": {},
+    });
     setup.extra = format!("local_view: {{}}\nkubernetes: {}\nscrape: {scrape}\n", json!({ "kubeconfig": kubeconfig }));
     for (cluster, user) in [(verified, json!({ "exec": plugin })), (own_proxy, inline)] {
-        let tunnel = format!("CONNECT {} ", cluster["server"].as_str().expect("a URL").trim_start_matches("https://"));
+        let tunnel = format!(
+            "CONNECT {} ",
+            cluster["server"].as_str().expect("the value should be a string").trim_start_matches("https://")
+        );
         let file = json!({
             "current-context": "c", "contexts": [{ "name": "c", "context": { "cluster": "c", "user": "u" } }],
             "clusters": [{ "name": "c", "cluster": cluster }], "users": [{ "name": "u", "user": user }],
         });
-        std::fs::write(&kubeconfig, file.to_string()).expect("a file");
+        std::fs::write(&kubeconfig, file.to_string()).expect("write the file");
         let mut gateway = setup.spawn(&behind_proxy(&format!("http://{proxy}"), &setup.command()));
         gateway.wait_ready(TIMEOUT);
         Load::new(&setup, Protocol::Grpc, Signal::Traces).records(10).send().await;
@@ -304,7 +332,7 @@ async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_n
             let is_tried = health(&setup).get("a").is_some_and(|(state, _)| state == "down");
             (gateway.destination("otlp", "a").sent > 0 && is_listed && is_tried).then_some(())
         });
-        let requested = requested.lock().expect("no panic").join("\n");
+        let requested = requested.lock().expect("the lock should not be poisoned").join("\n");
         assert!(requested.contains(&tunnel) && requested.contains(&format!("CONNECT {INNER}:{grpc} ")), "{requested}");
         assert!(health(&setup)["a"].1.starts_with("no connection to"), "{:?}", health(&setup));
     }
@@ -318,7 +346,7 @@ async fn check_and_a_run_report_the_same_errors_without_the_password_of_the_prox
         Ok(dns) => dns,
         Err(why) => return e2e::skip("errors of check", &why),
     };
-    let secure = guarded(&authority(), sink.otlp_grpc.expect("a listener")).await.port();
+    let secure = tls_proxy(&authority(), sink.otlp_grpc.expect("the sink should have this listener")).await.port();
     let through = format!("through the proxy http://{proxy}: ");
     let cases = [
         (
@@ -347,18 +375,22 @@ async fn check_and_a_run_report_the_same_errors_without_the_password_of_the_prox
     let check = run.iter().take_while(|word| *word != "run").skip(1);
     let check = std::process::Command::new(&run[0]).args(check).args(["check", "-c"]).arg(setup.write()).output();
     let check = check.map(|output| String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned());
-    let check = check.expect("it runs");
+    let check = check.expect("run `gateway check`");
     assert!(check.contains("tls.insecure` accepts any certificate") && !check.contains("hunter2"), "{check}");
     let mut gateway = setup.spawn(&run);
     gateway.wait_ready(TIMEOUT);
     Load::new(&setup, Protocol::Grpc, Signal::Traces).records(10).send().await;
     for (name, _, expected) in &cases {
-        let error = wait_for("an error", TIMEOUT, || {
+        let error = wait_for("the destination reports an error", TIMEOUT, || {
             Some(gateway.destination("otlp", name).last_error).filter(|e| !e.is_empty())
         });
         assert!(error.contains(expected) && check.contains(&error), "{error}\n{check}");
     }
-    let config = http::get(setup.http, "/api/v1/config").expect("a response").text();
-    let shown = [config, gateway.status().to_string(), std::fs::read_to_string(setup.stderr_path()).expect("a log")];
+    let config = http::get(setup.http, "/api/v1/config").expect("send the HTTP request").text();
+    let shown = [
+        config,
+        gateway.status().to_string(),
+        std::fs::read_to_string(setup.stderr_path()).expect("read the process log"),
+    ];
     assert!(shown.iter().all(|text| text.contains(&proxy.to_string()) && !text.contains("hunter2")), "{shown:?}");
 }

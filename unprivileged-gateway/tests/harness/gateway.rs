@@ -1,6 +1,7 @@
 //! Runs the gateway as an operator does: a configuration file, a process, and its admin port.
 //!
-//! [`Setup`] writes `gateway.yaml` and can be changed between starts; [`Gateway`] is one run of the process. Dropping it kills it.
+//! [`Setup`] writes `gateway.yaml` and can be changed between starts. [`Gateway`] is one run of the process, and kills
+//! it when dropped.
 
 use crate::{Scratch, binary, free_port, http};
 use nix::sys::signal::{Signal, kill};
@@ -13,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// Ready within 2 s of a start. Debug builds on shared machines get more where startup time is not what is tested.
+/// The readiness timeout of tests that do not measure startup time. It allows for debug builds on shared machines.
 pub const READY_MAX: Duration = Duration::from_secs(20);
 
-/// What is in `gateway.yaml`.
+/// The contents of `gateway.yaml`.
 pub struct Setup {
-    /// `node.name`.
+    /// The value of `node.name`.
     pub name: String,
     pub scratch: Scratch,
     pub storage: PathBuf,
@@ -29,12 +30,12 @@ pub struct Setup {
     pub otlp_http: SocketAddr,
     pub loki: Vec<(String, SocketAddr, String)>,
     pub otlp: Vec<(String, SocketAddr, String)>,
-    /// Further keys of `receive.otlp`, in flow form.
+    /// Additional keys of `receive.otlp`, in YAML flow style.
     pub otlp_more: String,
-    /// Further entries below `receive` and `send`, in flow form: `edge: { ... }`.
+    /// Additional entries below `receive` and `send`, in YAML flow style, such as `edge: { ... }`.
     pub receive: String,
     pub send: String,
-    /// Lines put at the end as they are.
+    /// Lines that are appended to the file unchanged.
     pub extra: String,
 }
 
@@ -65,15 +66,15 @@ impl Default for Setup {
 }
 
 impl Setup {
-    /// A Loki destination; `more` is further keys in flow form, such as `was: old` or nothing.
+    /// Adds a Loki destination. `more` holds additional keys in YAML flow style, such as `was: old`.
     pub fn loki(mut self, name: &str, at: Option<SocketAddr>, more: &str) -> Setup {
-        self.loki.push((name.into(), at.expect("a listener"), more.into()));
+        self.loki.push((name.into(), at.expect("the sink should have this listener"), more.into()));
         self
     }
 
-    /// An OTLP destination; `more` names at least `signals` and `protocol`.
+    /// Adds an OTLP destination. `more` holds additional keys, such as `signals` and `protocol`.
     pub fn otlp(mut self, name: &str, at: Option<SocketAddr>, more: &str) -> Setup {
-        self.otlp.push((name.into(), at.expect("a listener"), more.into()));
+        self.otlp.push((name.into(), at.expect("the sink should have this listener"), more.into()));
         self
     }
 
@@ -114,11 +115,11 @@ impl Setup {
 
     pub fn write(&self) -> PathBuf {
         let path = self.scratch.path().join("gateway.yaml");
-        fs::write(&path, self.yaml()).expect("gateway.yaml");
+        fs::write(&path, self.yaml()).expect("write the file");
         path
     }
 
-    /// The command line, so that a scenario can put something before it.
+    /// Writes the configuration and returns the command line, which a test can wrap in another command.
     pub fn command(&self) -> Vec<String> {
         let gateway = binary("gateway").display().to_string();
         vec![gateway, "run".into(), "-c".into(), self.write().display().to_string()]
@@ -129,21 +130,22 @@ impl Setup {
     }
 
     pub fn spawn(&self, command: &[String]) -> Gateway {
-        let log = File::options().create(true).append(true).open(self.stderr_path()).expect("gateway.log");
-        let out = log.try_clone().expect("a second handle");
+        let log = File::options().create(true).append(true).open(self.stderr_path()).expect("open the file");
+        let out = log.try_clone().expect("duplicate the descriptor");
         let child = Command::new(&command[0]).args(&command[1..]).stdin(Stdio::null()).stdout(out).stderr(log).spawn();
         let child = child.unwrap_or_else(|e| panic!("{command:?}: {e}"));
         Gateway { pid: child.id(), child, http: self.http, log: self.stderr_path(), begun: Instant::now() }
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the gateway and waits until it is ready.
     pub fn start(&self) -> Gateway {
         let mut gateway = self.spawn(&self.command());
         gateway.wait_ready(READY_MAX);
         gateway
     }
 
-    /// The sum of a metric's samples whose labels hold this text. None: there is no such sample, or no answer.
+    /// Returns the sum of a metric's samples whose labels contain this text, or `None` if there are none or the request
+    /// fails.
     pub fn metric(&self, name: &str, labels: &str) -> Option<f64> {
         let text = http::get(self.http, "/metrics").ok()?.text();
         let is_it = |line: &&str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' ']));
@@ -151,7 +153,7 @@ impl Setup {
         found.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).reduce(|sum: f64, value: f64| sum + value)
     }
 
-    /// Runs it where it is expected to refuse; gives exit code and stderr.
+    /// Starts a gateway that is expected to fail, and returns its exit code and standard error.
     pub fn start_expecting_failure(&self) -> (Option<i32>, String) {
         let _ = fs::remove_file(self.stderr_path());
         let mut gateway = self.spawn(&self.command());
@@ -160,10 +162,10 @@ impl Setup {
     }
 }
 
-/// One process.
+/// A running gateway process.
 pub struct Gateway {
     child: Child,
-    /// Of the gateway; under a tracer the scenario sets it to the traced process.
+    /// The gateway's PID. Under a tracer, the test sets it to the traced process.
     pub pid: u32,
     http: SocketAddr,
     log: PathBuf,
@@ -171,18 +173,18 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// How long it took from the start to the first 200 of `/-/ready`.
+    /// Waits until `/-/ready` returns 200, and returns the time since the start.
     pub fn wait_ready(&mut self, limit: Duration) -> Duration {
         loop {
-            if let Ok(answer) = http::get(self.http, "/-/ready")
-                && answer.status == 200
+            if let Ok(response) = http::get(self.http, "/-/ready")
+                && response.status == 200
             {
                 return self.begun.elapsed();
             }
-            if let Some(status) = self.child.try_wait().expect("a child of ours") {
-                panic!("the gateway ended with {status} before it was ready:\n{}", tail(&self.log));
+            if let Some(status) = self.child.try_wait().expect("poll the child process") {
+                panic!("the gateway exited with {status} before it was ready:\n{}", tail(&self.log));
             }
-            assert!(self.begun.elapsed() < limit, "not ready within {limit:?}:\n{}", tail(&self.log));
+            assert!(self.begun.elapsed() < limit, "the gateway was not ready within {limit:?}:\n{}", tail(&self.log));
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -196,16 +198,16 @@ impl Gateway {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.pid as i32), signal).expect("a process of ours");
+        kill(Pid::from_raw(self.pid as i32), signal).expect("send the signal");
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(mut self) {
         self.signal(Signal::SIGKILL);
         let _ = self.child.wait();
     }
 
-    /// SIGTERM; gives the status and how long it took.
+    /// Sends SIGTERM, and returns the exit status and the time until the exit.
     pub fn terminate(mut self) -> (ExitStatus, Duration) {
         let begun = Instant::now();
         self.signal(Signal::SIGTERM);
@@ -216,22 +218,22 @@ impl Gateway {
     pub fn wait_exit(&mut self, limit: Duration) -> ExitStatus {
         let begun = Instant::now();
         loop {
-            if let Some(status) = self.child.try_wait().expect("a child of ours") {
+            if let Some(status) = self.child.try_wait().expect("poll the child process") {
                 return status;
             }
-            assert!(begun.elapsed() < limit, "still running after {limit:?}:\n{}", tail(&self.log));
+            assert!(begun.elapsed() < limit, "the gateway is still running after {limit:?}:\n{}", tail(&self.log));
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// `/api/v1/status`.
+    /// Returns the response of `/api/v1/status`.
     pub fn status(&self) -> Value {
-        let answer = http::get(self.http, "/api/v1/status").expect("the admin port answers");
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.json()
+        let response = http::get(self.http, "/api/v1/status").expect("send the HTTP request");
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()
     }
 
-    /// One destination of the status.
+    /// Returns the ledger of one destination.
     pub fn destination(&self, kind: &str, name: &str) -> Destination {
         let status = self.status();
         let all = status["destinations"].as_array().cloned().unwrap_or_default();
@@ -239,19 +241,20 @@ impl Gateway {
         Destination::read(found.unwrap_or_else(|| panic!("no {kind}/{name} in {status:#}")))
     }
 
-    /// Resident set and its peak, bytes.
+    /// Returns the current and peak resident memory in bytes.
     pub fn memory(&self) -> (u64, u64) {
         self.memory_fields(["VmRSS:", "VmHWM:"]).into()
     }
 
-    /// The same without the program's mapped code, whose size depends on the build profile and on the page cache.
+    /// Returns the current and peak resident memory without mapped code, whose size depends on the build profile and
+    /// the page cache.
     pub fn data_memory(&self) -> (u64, u64) {
         let [resident, peak, code] = self.memory_fields(["VmRSS:", "VmHWM:", "RssFile:"]);
         (resident - code, peak - code)
     }
 
     fn memory_fields<const N: usize>(&self, names: [&str; N]) -> [u64; N] {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("its /proc entry");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("read /proc/PID/status");
         names.map(|name| {
             let line = status.lines().find(|l| l.starts_with(name)).unwrap_or("");
             line.split_whitespace().nth(1).and_then(|v| v.parse::<u64>().ok()).unwrap_or(0) << 10
@@ -302,7 +305,7 @@ impl Destination {
         }
     }
 
-    /// accepted = sent + waiting + quarantined + dropped + damaged.
+    /// Returns whether every accepted record is accounted for.
     pub fn adds_up(&self) -> bool {
         self.accepted == self.sent + self.waiting + self.quarantined + self.dropped + self.damaged
     }

@@ -1,18 +1,19 @@
-//! One HTTP/1.1 request on one connection, as bytes: what a scenario needs to look at answers that no client library would show.
+//! A minimal HTTP/1.1 client with one request per connection. It exposes details of responses that client libraries
+//! hide.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
-    /// Names in lower case.
+    /// The headers, with names in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
@@ -26,15 +27,21 @@ impl Answer {
     }
 }
 
-pub fn get(at: SocketAddr, path: &str) -> io::Result<Answer> {
+pub fn get(at: SocketAddr, path: &str) -> io::Result<Response> {
     request(at, "GET", path, &[], &[])
 }
 
-pub fn request(at: SocketAddr, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<Answer> {
+pub fn request(
+    at: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> io::Result<Response> {
     request_within(Duration::from_secs(10), at, method, path, headers, body)
 }
 
-/// Sends a request whose response may take until `timeout`.
+/// Sends a request with a custom read timeout.
 pub fn request_within(
     timeout: Duration,
     at: SocketAddr,
@@ -42,7 +49,7 @@ pub fn request_within(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     let mut socket = TcpStream::connect_timeout(&at, Duration::from_secs(2))?;
     socket.set_read_timeout(Some(timeout))?;
     let mut head = format!("{method} {path} HTTP/1.1\r\nhost: {at}\r\nconnection: close\r\n");
@@ -54,10 +61,10 @@ pub fn request_within(
     socket.write_all(body)?;
     let mut raw = Vec::new();
     socket.read_to_end(&mut raw)?;
-    parse(&raw).ok_or_else(|| io::Error::other(format!("no HTTP answer: {:?}", String::from_utf8_lossy(&raw))))
+    parse(&raw).ok_or_else(|| io::Error::other(format!("invalid HTTP response: {:?}", String::from_utf8_lossy(&raw))))
 }
 
-fn parse(raw: &[u8]) -> Option<Answer> {
+fn parse(raw: &[u8]) -> Option<Response> {
     let end = raw.windows(4).position(|w| w == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&raw[..end]).ok()?;
     let mut lines = head.split("\r\n");
@@ -67,7 +74,7 @@ fn parse(raw: &[u8]) -> Option<Answer> {
     let body = &raw[end + 4..];
     let chunked = headers.iter().any(|(n, v)| n == "transfer-encoding" && v == "chunked");
     let body = if chunked { dechunk(body)? } else { body.to_vec() };
-    Some(Answer { status, headers, body })
+    Some(Response { status, headers, body })
 }
 
 fn dechunk(mut raw: &[u8]) -> Option<Vec<u8>> {

@@ -1,8 +1,8 @@
 #![forbid(unsafe_code)]
-//! The harness of the end-to-end tests: a gateway process, recording sinks, loads, and verdicts.
+//! The harness of the end-to-end tests. It starts gateways, recording sinks and loads, and verifies the results.
 //!
-//! Each test has its own folder, ports and configuration. Limitation: the binary is taken as found; build it first (`cargo build -p
-//! gateway`), or name its folder in `BULKHEAD_BIN_DIR`.
+//! Each test has its own directory, ports and configuration. The harness does not build the binary, so run `cargo build
+//! -p gateway` first or set `BULKHEAD_BIN_DIR`.
 
 pub mod dns;
 pub mod gateway;
@@ -25,42 +25,42 @@ pub fn skip(name: &str, reason: &str) {
     print_line(&format!("SKIP {name}: {reason}"));
 }
 
-/// Prints a line past libtest's capture, so that it can be seen without --nocapture.
+/// Prints a line that bypasses libtest's capture, so it is visible without --nocapture.
 pub fn print_line(line: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout().lock(), "\n{line}");
 }
 
-/// A number of rounds from the environment.
+/// Reads a number of rounds from an environment variable.
 pub fn rounds(variable: &str, default: u32) -> u32 {
     std::env::var(variable).ok().and_then(|v| v.parse().ok()).unwrap_or(default)
 }
 
-/// The folder with `gateway`: `BULKHEAD_BIN_DIR`, else where this test was built.
+/// Returns the path of a binary in `BULKHEAD_BIN_DIR`, or else in this test's build directory.
 pub fn binary(name: &str) -> PathBuf {
-    let folder = match std::env::var_os("BULKHEAD_BIN_DIR") {
-        Some(folder) => PathBuf::from(folder),
+    let dir = match std::env::var_os("BULKHEAD_BIN_DIR") {
+        Some(dir) => PathBuf::from(dir),
         None => {
-            let this = std::env::current_exe().expect("the path of this test");
-            this.ancestors().nth(2).expect("target/PROFILE/deps/TEST").to_owned()
+            let this = std::env::current_exe().expect("find the test binary");
+            this.ancestors().nth(2).expect("the test binary should be in target/PROFILE/deps").to_owned()
         }
     };
-    let path = folder.join(name);
-    assert!(path.exists(), "{} is not built: cargo build -p {name}, or set BULKHEAD_BIN_DIR", path.display());
+    let path = dir.join(name);
+    assert!(path.exists(), "{} does not exist; run `cargo build -p {name}`, or set BULKHEAD_BIN_DIR", path.display());
     path
 }
 
-/// `target/tools` of this workspace, where senders of other languages are unpacked.
+/// Returns the workspace's `target/tools`, where senders in other languages are installed.
 pub fn tools() -> PathBuf {
     workspace().join("target/tools")
 }
 
 pub fn workspace() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    here.ancestors().nth(2).expect("unprivileged-gateway/tests lies two below the root").to_owned()
+    here.ancestors().nth(2).expect("the crate should be two levels below the workspace root").to_owned()
 }
 
-/// A port that nothing listens on, below the range from which the kernel picks outgoing ports.
+/// Returns a free port below the kernel's ephemeral range.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let base = 20_000 + (std::process::id() % 500) as u16 * 24;
@@ -73,7 +73,7 @@ pub fn free_port() -> u16 {
     panic!("no free port near {base}");
 }
 
-/// Polls until `found` gives something. Panics with `what` when the time is over.
+/// Polls until `found` returns a value. On timeout, panics with the condition `what`.
 pub fn wait_for<T>(what: &str, limit: Duration, mut found: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
@@ -85,30 +85,30 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut found: impl FnMut() -> Optio
     }
 }
 
-/// A folder on a real disk that goes away with the scenario; kept and named when the scenario fails.
+/// A temporary directory on a real disk. If the test fails, it is kept and its path is printed.
 pub struct Scratch(Option<tempfile::TempDir>);
 
 impl Default for Scratch {
     fn default() -> Self {
-        // Beside the build: /tmp may be a tmpfs, which the gateway refuses.
+        // Use the build directory, because /tmp may be a tmpfs, which the gateway rejects.
         let parent = workspace().join("target/e2e");
-        std::fs::create_dir_all(&parent).expect("target/e2e");
+        std::fs::create_dir_all(&parent).expect("create the directory");
         Scratch(Some(
-            tempfile::Builder::new().prefix("scenario-").tempdir_in(parent).expect("a folder for the scenario"),
+            tempfile::Builder::new().prefix("scenario-").tempdir_in(parent).expect("create a temporary directory"),
         ))
     }
 }
 
 impl Scratch {
     pub fn path(&self) -> &Path {
-        self.0.as_ref().map(tempfile::TempDir::path).expect("held until drop")
+        self.0.as_ref().map(tempfile::TempDir::path).expect("the directory should exist until it is dropped")
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if let (true, Some(folder)) = (std::thread::panicking(), self.0.take()) {
-            eprintln!("the scenario's folder is kept: {}", folder.keep().display());
+        if let (true, Some(dir)) = (std::thread::panicking(), self.0.take()) {
+            eprintln!("keeping the test directory: {}", dir.keep().display());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Loads, sinks and verdicts in one line each.
+//! Helpers that start loads and sinks and verify what arrived.
 
 use crate::gateway::Setup;
 use loadgen::run::{Options, Summary, run};
@@ -13,15 +13,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A sink that received nothing new for this long has received all it will.
+/// A sink that receives nothing new for this long is assumed to be complete.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All listeners open on free ports, the last 20,000 records kept.
+/// Starts a sink with all listeners on free ports. It keeps the last 20,000 records.
 pub async fn sink() -> Sink {
     sink_at(None).await
 }
 
-/// The same with Loki's listener on a chosen port: a backend that comes late.
+/// Starts a sink with Loki's listener on a given address, to simulate a backend that starts late.
 pub async fn sink_at(loki: Option<SocketAddr>) -> Sink {
     let any = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
     let options = sink::Options {
@@ -35,10 +35,10 @@ pub async fn sink_at(loki: Option<SocketAddr>) -> Sink {
         keep: 20_000,
         ..sink::Options::default()
     };
-    Sink::start(options).await.expect("free loopback ports")
+    Sink::start(options).await.expect("start the test server")
 }
 
-/// A load towards a gateway, with sender numbers that no other load of this process has.
+/// A load for a gateway, with sender numbers that are unique in this process.
 pub struct Load {
     pub options: Options,
     out: PathBuf,
@@ -68,11 +68,11 @@ impl Load {
         self.with(|o| (o.rate, o.duration) = (Some(rate), Duration::from_secs_f64(seconds)))
     }
 
-    /// To the end.
+    /// Sends the whole load and waits until it is done.
     pub async fn send(self) -> Sent {
         let (_stop, stopping) = watch::channel(false);
-        let summary = run(self.options, stopping).await.expect("a whole ledger");
-        Sent { summary, ledger: SendLog::read(&self.out).expect("our own ledger") }
+        let summary = run(self.options, stopping).await.expect("run the load");
+        Sent { summary, ledger: SendLog::read(&self.out).expect("read the send log") }
     }
 
     /// Sends in the background.
@@ -96,8 +96,8 @@ impl Sending {
     }
 
     pub async fn end(self) -> Sent {
-        let summary = self.task.await.expect("no panic").expect("a whole ledger");
-        Sent { summary, ledger: SendLog::read(&self.out).expect("our own ledger") }
+        let summary = self.task.await.expect("the load task should not panic").expect("run the load");
+        Sent { summary, ledger: SendLog::read(&self.out).expect("read the send log") }
     }
 }
 
@@ -107,13 +107,13 @@ pub struct Sent {
 }
 
 impl Sent {
-    /// Waits until nothing is missing at the sink, or nothing new comes any more.
+    /// Waits until the sink has all records or receives no more, and returns the comparison.
     pub fn verdict(&self, sink: &Sink) -> Verification {
         let checked = || verify_until_idle(&self.ledger, TIMEOUT, || Ok(sink.report(true)));
-        tokio::task::block_in_place(checked).expect("a report that can be judged")
+        tokio::task::block_in_place(checked).expect("verify the sink's report")
     }
 
-    /// All that was acknowledged is there, once, and nothing else of ours.
+    /// Asserts that every acknowledged record arrived exactly once, and that no refused record arrived.
     pub fn assert_complete_and_once(&self, sink: &Sink) -> Verification {
         let v = self.verdict(sink);
         assert_eq!((v.lost, v.duplicated, v.stored_though_refused), (0, 0, 0), "{v:?}");

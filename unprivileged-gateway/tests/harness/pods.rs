@@ -1,8 +1,9 @@
-//! A kubelet and its container runtime, as far as a log reader can see: numbered CRI lines in `<root>/<ns>_<pod>_<uid>/<name>/N.log`.
+//! Simulates a kubelet and its container runtime by writing numbered CRI lines to
+//! `<root>/<ns>_<pod>_<uid>/<name>/N.log`.
 //!
-//! A state machine a container, driven by one thread: write a few lines (some cut into partials), now and then rename `N.log` to
-//! `N.log.<stamp>` and continue in a new file (sometimes twice in quick succession), now and then restart as `N+1.log`. Nothing is deleted, so
-//! whatever is missing at the end is the reader's fault. Compression is in [`crate::rotation`].
+//! One thread drives all containers. Each writes a few lines at a time, some split into partial records. Periodically
+//! it renames `N.log` to `N.log.<stamp>` (sometimes twice in quick succession) or restarts as `N+1.log`. No file is
+//! deleted, so a missing line is the reader's fault. [`crate::rotation`] covers compression.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -13,16 +14,16 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Time between two rounds of writing.
-const BEAT: Duration = Duration::from_millis(10);
-/// Lines between two renames, of a container.
+/// The interval between two rounds of writing.
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
+/// The number of lines between two rotations of a container's log.
 const ROTATE_EVERY: u64 = 700;
-/// Lines between two restarts, of a container.
+/// The number of lines between two restarts of a container.
 const RESTART_EVERY: u64 = 2_600;
 
-/// One container: where it writes, and how far it is.
+/// The state of one simulated container.
 struct Container {
-    folder: PathBuf,
+    dir: PathBuf,
     sender: u32,
     seq: u64,
     restarts: u32,
@@ -32,10 +33,10 @@ struct Container {
 
 impl Container {
     fn new(root: &Path, sender: u32) -> Container {
-        let folder = root.join(format!("shop_cart-{sender}_6f2c7d1e-0000-4000-8000-{sender:012x}/web"));
-        fs::create_dir_all(&folder).expect("a container's folder");
-        let file = File::create(folder.join("0.log")).expect("0.log");
-        Container { folder, sender, seq: 0, restarts: 0, rotations: 0, file }
+        let dir = root.join(format!("shop_cart-{sender}_6f2c7d1e-0000-4000-8000-{sender:012x}/web"));
+        fs::create_dir_all(&dir).expect("create the directory");
+        let file = File::create(dir.join("0.log")).expect("create the file");
+        Container { dir, sender, seq: 0, restarts: 0, rotations: 0, file }
     }
 
     fn write(&mut self, lines: u64) {
@@ -52,12 +53,12 @@ impl Container {
             }
             self.seq += 1;
         }
-        self.file.write_all(text.as_bytes()).expect("a disk with space");
+        self.file.write_all(text.as_bytes()).expect("write the data");
         if self.seq % RESTART_EVERY < lines {
             self.restarts += 1;
-            self.file = File::create(self.current()).expect("the next container's file");
+            self.file = File::create(self.current()).expect("create the file");
         } else if self.seq % ROTATE_EVERY < lines {
-            // Every third time twice, faster than any reader polls.
+            // Every third time, rotate twice, faster than any reader polls.
             for _ in 0..if self.rotations.is_multiple_of(3) { 2 } else { 1 } {
                 self.rotate();
             }
@@ -65,26 +66,26 @@ impl Container {
     }
 
     fn current(&self) -> PathBuf {
-        self.folder.join(format!("{}.log", self.restarts))
+        self.dir.join(format!("{}.log", self.restarts))
     }
 
     fn rotate(&mut self) {
         self.rotations += 1;
-        let old = self.folder.join(format!("{}.log.20261125-{:06}", self.restarts, self.rotations));
-        fs::rename(self.current(), old).expect("a rename within a folder");
-        self.file = File::create(self.current()).expect("a new file under the old name");
+        let old = self.dir.join(format!("{}.log.20261125-{:06}", self.restarts, self.rotations));
+        fs::rename(self.current(), old).expect("rename the file");
+        self.file = File::create(self.current()).expect("create the file");
         let id = self.seq;
         let line = format!("{} stdout F bh:{:08x}:{id:012x} first of the next file\n", stamp(), self.sender);
-        self.file.write_all(line.as_bytes()).expect("a disk with space");
+        self.file.write_all(line.as_bytes()).expect("write the data");
         self.seq += 1;
     }
 }
 
-/// RFC 3339 with nanoseconds, UTC.
+/// Returns the current UTC time in RFC 3339 with nanoseconds.
 pub(crate) fn stamp() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let (days, rest) = (now.as_secs() / 86_400, now.as_secs() % 86_400);
-    // Civil date from days since 1970-01-01: the usual arithmetic with eras of 400 years that begin on 1 March.
+    // Convert days since 1970-01-01 to a civil date, using eras of 400 years that begin on 1 March.
     let z = days + 719_468;
     let (era, day) = (z / 146_097, z % 146_097);
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
@@ -103,17 +104,17 @@ pub struct Pods {
 }
 
 impl Pods {
-    /// `senders`: one container each; together about `rate` lines a second.
+    /// Starts one container per sender. Together they write about `rate` lines per second.
     pub fn start(root: &Path, senders: std::ops::Range<u32>, rate: u64) -> Pods {
         let stop = Arc::new(AtomicBool::new(false));
         let mut containers: Vec<Container> = senders.map(|s| Container::new(root, s)).collect();
-        let a_beat = (rate * BEAT.as_millis() as u64 / 1_000 / containers.len() as u64).max(1);
+        let lines_per_round = (rate * WRITE_INTERVAL.as_millis() as u64 / 1_000 / containers.len() as u64).max(1);
         let thread = std::thread::spawn({
             let stop = stop.clone();
             move || {
                 while !stop.load(Relaxed) {
-                    containers.iter_mut().for_each(|c| c.write(a_beat));
-                    std::thread::sleep(BEAT);
+                    containers.iter_mut().for_each(|c| c.write(lines_per_round));
+                    std::thread::sleep(WRITE_INTERVAL);
                 }
                 containers.iter().map(|c| (c.sender, c.seq)).collect()
             }
@@ -121,10 +122,10 @@ impl Pods {
         Pods { stop, thread: Some(thread) }
     }
 
-    /// Ends the writing; gives sender and number of lines of each container.
+    /// Stops writing, and returns the sender and line count of each container.
     pub fn stop(mut self) -> Vec<(u32, u64)> {
         self.stop.store(true, Relaxed);
-        self.thread.take().expect("stopped once").join().expect("the containers wrote")
+        self.thread.take().expect("the thread should be joined only once").join().expect("the thread should not panic")
     }
 }
 

@@ -1,6 +1,7 @@
-//! The probe as an operator has it: its own uid, exactly three capabilities, a socket, a state folder.
+//! Runs the probe as an operator does, with its own uid, exactly three capabilities, a socket and a state directory.
 //!
-//! [`ProbeSetup`] can be started again and again; [`Probe`] is one run of the process. Dropping it kills it, and its sandbox with it.
+//! [`ProbeSetup`] can be started repeatedly. [`Probe`] is one run of the process, and kills it and its sandbox when
+//! dropped.
 
 use crate::{binary, wait_for};
 use nix::sys::signal::{Signal, kill};
@@ -11,16 +12,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// An identity that nothing else on the machine has.
+/// A uid that nothing else on the machine uses.
 pub const UID: u32 = 62_474;
 
-/// Why a scenario with a probe cannot run here. `None`: it can.
+/// Returns the reason why tests with a probe cannot run on this machine, if there is one.
 pub fn missing() -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
-        return Some("not root: the probe needs an identity and capabilities of its own; sudo make test".into());
+        return Some("root is required to give the probe its own user and capabilities; run `sudo make test`".into());
     }
     if !Path::new("/sys/kernel/btf/vmlinux").exists() {
-        return Some("the kernel has no BTF (CONFIG_DEBUG_INFO_BTF): no stacks can be sampled".into());
+        return Some("the kernel has no BTF (CONFIG_DEBUG_INFO_BTF), so stacks cannot be sampled".into());
     }
     let paranoid = fs::read_to_string("/proc/sys/kernel/perf_event_paranoid").unwrap_or_default();
     match paranoid.trim().parse::<i32>() {
@@ -29,57 +30,61 @@ pub fn missing() -> Option<String> {
     }
 }
 
-/// Where it works, between starts.
+/// The probe's directories and arguments, which persist between starts.
 pub struct ProbeSetup {
-    /// Goes away with the scenario.
+    /// Deletes the directory when the test ends.
     _held: tempfile::TempDir,
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     pub log_root: PathBuf,
-    /// Further arguments, such as `--files NAME=GLOB`.
+    /// Additional arguments, such as `--files NAME=GLOB`.
     pub arguments: Vec<String>,
     /// The user that may connect.
     pub peer_uid: u32,
-    /// The probe's capabilities, as `setpriv` takes them.
+    /// The probe's capabilities in `setpriv` syntax.
     pub capabilities: &'static str,
 }
 
 impl Default for ProbeSetup {
-    /// Folders of its own under /var/tmp: a clone may be where only root may enter.
+    /// Creates the directories under /var/tmp, because the checkout may be accessible only to root.
     fn default() -> ProbeSetup {
-        let held = tempfile::Builder::new().prefix("bulkhead-probe-").tempdir_in("/var/tmp").expect("a folder");
-        let folder = held.path().to_owned();
-        let log_root = folder.join("pods");
-        for path in [&folder, &log_root, &folder.join("run"), &folder.join("state")] {
-            fs::create_dir_all(path).expect("a folder for the probe");
-            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("our own folder");
+        let held = tempfile::Builder::new()
+            .prefix("bulkhead-probe-")
+            .tempdir_in("/var/tmp")
+            .expect("create a temporary directory");
+        let dir = held.path().to_owned();
+        let log_root = dir.join("pods");
+        for path in [&dir, &log_root, &dir.join("run"), &dir.join("state")] {
+            fs::create_dir_all(path).expect("create the directory");
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("set the permissions");
         }
-        for path in [folder.join("run"), folder.join("state")] {
-            chown(&path, Some(UID), Some(UID)).expect("root gives folders away");
+        for path in [dir.join("run"), dir.join("state")] {
+            chown(&path, Some(UID), Some(UID)).expect("change the directory's owner");
         }
         let peer_uid = nix::unistd::geteuid().as_raw();
         let capabilities = "-all,+bpf,+perfmon,+sys_ptrace";
-        ProbeSetup { _held: held, folder, log_root, arguments: Vec::new(), peer_uid, capabilities }
+        ProbeSetup { _held: held, dir, log_root, arguments: Vec::new(), peer_uid, capabilities }
     }
 }
 
 impl ProbeSetup {
     pub fn socket(&self) -> PathBuf {
-        self.folder.join("run/probe.sock")
+        self.dir.join("run/probe.sock")
     }
 
-    /// The binary where its own uid can read it.
+    /// Returns a copy of the binary that the probe's uid can read.
     fn program(&self) -> PathBuf {
-        let copy = self.folder.join("probe");
+        let copy = self.dir.join("probe");
         if !copy.exists() {
-            // Another process writes it: a child that another test is starting would inherit our descriptor, and a file that is open
-            // for writing cannot be executed.
-            assert!(Command::new("cp").arg(binary("probe")).arg(&copy).status().expect("cp runs").success());
-            fs::set_permissions(&copy, fs::Permissions::from_mode(0o755)).expect("our own file");
+            // `cp` writes the copy, because a child that another test is starting could inherit our descriptor, and a
+            // file that is open for writing cannot be executed.
+            assert!(Command::new("cp").arg(binary("probe")).arg(&copy).status().expect("run cp").success());
+            fs::set_permissions(&copy, fs::Permissions::from_mode(0o755)).expect("set the permissions");
         }
         copy
     }
 
-    /// As systemd starts it: own uid, group 0 for log files, three ambient capabilities, nothing beyond them to be had.
+    /// Starts the probe as systemd does, with its own uid, group 0 for log files, and only the configured ambient
+    /// capabilities.
     pub fn spawn(&self) -> Probe {
         let caps = self.capabilities;
         let mut command = Command::new("setpriv");
@@ -90,28 +95,28 @@ impl ProbeSetup {
             .arg("--socket")
             .arg(self.socket())
             .arg("--state")
-            .arg(self.folder.join("state"))
+            .arg(self.dir.join("state"))
             .arg("--log-root")
             .arg(&self.log_root)
             .args(["--peer-uid", &self.peer_uid.to_string()])
             .args(&self.arguments);
-        let log = File::options().create(true).append(true).open(self.log()).expect("probe.log");
-        let out = log.try_clone().expect("a second handle");
-        let child = command.stdin(Stdio::null()).stdout(out).stderr(log).spawn().expect("setpriv of util-linux");
+        let log = File::options().create(true).append(true).open(self.log()).expect("open the file");
+        let out = log.try_clone().expect("duplicate the descriptor");
+        let child = command.stdin(Stdio::null()).stdout(out).stderr(log).spawn().expect("start the process");
         Probe { child, log: self.log() }
     }
 
     pub fn log(&self) -> PathBuf {
-        self.folder.join("probe.log")
+        self.dir.join("probe.log")
     }
 
-    /// Starts it and waits for its socket.
+    /// Starts the probe and waits for its socket.
     pub fn start(&self) -> Probe {
         let _ = fs::remove_file(self.socket());
         let mut probe = self.spawn();
         wait_for("the probe's socket", Duration::from_secs(30), || {
             if let Some(status) = probe.ended() {
-                panic!("the probe ended with {status}:\n{}", probe.reported());
+                panic!("the probe exited with {status}:\n{}", probe.reported());
             }
             self.socket().exists().then_some(())
         });
@@ -119,7 +124,7 @@ impl ProbeSetup {
     }
 }
 
-/// One process. `setpriv` becomes the probe, so the child's pid is the probe's.
+/// A running probe process. `setpriv` executes the probe, so the child's PID is the probe's.
 pub struct Probe {
     child: Child,
     log: PathBuf,
@@ -137,16 +142,16 @@ impl Probe {
     }
 
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("a child of ours")
+        self.child.try_wait().expect("poll the child process")
     }
 
-    /// Its child: the process that forks parsers.
+    /// Returns the PID of the parser sandbox.
     pub fn sandbox(&self) -> Option<u32> {
         children(self.pid()).into_iter().next()
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.pid() as i32), signal).expect("a process of ours");
+        kill(Pid::from_raw(self.pid() as i32), signal).expect("send the signal");
     }
 
     pub fn kill(mut self) {
@@ -154,19 +159,19 @@ impl Probe {
         let _ = self.child.wait();
     }
 
-    /// Waits for its end.
+    /// Waits for the probe to exit.
     pub fn wait(mut self, limit: Duration) -> ExitStatus {
         let begun = Instant::now();
         loop {
             if let Some(status) = self.ended() {
                 return status;
             }
-            assert!(begun.elapsed() < limit, "still running after {limit:?}:\n{}", self.reported());
+            assert!(begun.elapsed() < limit, "the probe is still running after {limit:?}:\n{}", self.reported());
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// `/proc/PID/FILE`.
+    /// Reads a file of the probe's `/proc/PID` directory.
     pub fn proc(&self, file: &str) -> String {
         fs::read_to_string(format!("/proc/{}/{file}", self.pid())).unwrap_or_default()
     }
@@ -184,7 +189,7 @@ impl Drop for Probe {
     }
 }
 
-/// Direct children of a process.
+/// Returns the direct children of a process.
 pub fn children(pid: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|e| e.file_name().to_str().and_then(|n| n.parse::<u32>().ok()));

@@ -1,7 +1,7 @@
-//! A real Prometheus, as the reference scraper and as a receiver.
+//! Runs a real Prometheus as the reference scraper or as a receiver.
 //!
-//! Plain samples are read over remote read, which gives every bit and every staleness marker; native histograms over the query API,
-//! because 2.42 leaves them out of remote read. Limitation: a staleness marker of a native histogram is therefore not seen.
+//! Float samples are read by remote read, which preserves every bit and every stale marker. Native histograms are read
+//! from the query API, because 2.42 omits them from remote read, so their stale markers are not visible.
 
 use crate::{http, wait_for};
 use loadgen::sink::decode::decompress;
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// What Prometheus writes for "this series has ended".
+/// The bits of Prometheus' stale marker.
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
 /// A label set, `__name__` included.
@@ -23,22 +23,22 @@ pub type Labels = BTreeMap<String, String>;
 /// One sample of a series.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Sample {
-    /// The bits of the value: NaN is not NaN otherwise.
+    /// The bits of a float value. Comparing bits makes NaN equal to itself.
     Plain(u64),
-    /// As the query API prints it.
+    /// A native histogram as the query API returns it.
     Histogram(Json),
 }
 
 /// Every sample of every series, by Unix milliseconds.
 pub type Stored = BTreeMap<Labels, BTreeMap<i64, Sample>>;
 
-/// The binary to compare with: `BULKHEAD_PROMETHEUS_BIN`, or Debian's in `BULKHEAD_PROMETHEUS`.
+/// Returns the path in `BULKHEAD_PROMETHEUS_BIN`, or else that of Debian's binary in `BULKHEAD_PROMETHEUS`.
 pub fn binary() -> Result<PathBuf, String> {
     let named = ["BULKHEAD_PROMETHEUS_BIN", "BULKHEAD_PROMETHEUS"].into_iter().find_map(std::env::var_os);
     named.map(PathBuf::from).ok_or_else(|| "BULKHEAD_PROMETHEUS is not set; `make test` unpacks Debian's".to_owned())
 }
 
-/// Major and minor version of a binary.
+/// Returns the major and minor version of a binary.
 pub fn version(binary: &Path) -> Result<(u32, u32), String> {
     let reported = Command::new(binary).arg("--version").output().map_err(|e| format!("{}: {e}", binary.display()))?;
     let reported = String::from_utf8_lossy(&reported.stdout).into_owned() + &String::from_utf8_lossy(&reported.stderr);
@@ -47,7 +47,7 @@ pub fn version(binary: &Path) -> Result<(u32, u32), String> {
     parts.next().zip(parts.next()).ok_or_else(|| format!("{} prints no version: {reported}", binary.display()))
 }
 
-/// One process, killed when dropped.
+/// A Prometheus process that is killed when dropped.
 pub struct Prometheus {
     child: Child,
     pub at: SocketAddr,
@@ -55,66 +55,67 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it with a configuration and its database under `folder`, and waits until it answers.
-    pub fn start(binary: &Path, folder: &Path, config: &str, at: SocketAddr) -> Prometheus {
-        let storage = format!("--storage.tsdb.path={}", folder.join("data").display());
+    /// Starts Prometheus with its configuration and database under `dir`, and waits until it is ready.
+    pub fn start(binary: &Path, dir: &Path, config: &str, at: SocketAddr) -> Prometheus {
+        let storage = format!("--storage.tsdb.path={}", dir.join("data").display());
         let features = "--enable-feature=native-histograms,exemplar-storage";
-        Prometheus::run(binary, folder, config, at, &[&storage, "--web.enable-remote-write-receiver", features])
+        Prometheus::run(binary, dir, config, at, &[&storage, "--web.enable-remote-write-receiver", features])
     }
 
     /// Starts Prometheus 3 in agent mode. It begins to scrape at once, and not after the usual five seconds.
-    pub fn start_agent(binary: &Path, folder: &Path, config: &str, at: SocketAddr) -> Prometheus {
-        let storage = format!("--storage.agent.path={}", folder.join("data").display());
-        Prometheus::run(binary, folder, config, at, &["--agent", &storage, "--scrape.discovery-reload-interval=100ms"])
+    pub fn start_agent(binary: &Path, dir: &Path, config: &str, at: SocketAddr) -> Prometheus {
+        let storage = format!("--storage.agent.path={}", dir.join("data").display());
+        Prometheus::run(binary, dir, config, at, &["--agent", &storage, "--scrape.discovery-reload-interval=100ms"])
     }
 
     /// Starts Prometheus 3 with its OTLP receiver. It begins to scrape at once.
-    pub fn start_otlp(binary: &Path, folder: &Path, config: &str, at: SocketAddr) -> Prometheus {
-        let storage = format!("--storage.tsdb.path={}", folder.join("data").display());
+    pub fn start_otlp(binary: &Path, dir: &Path, config: &str, at: SocketAddr) -> Prometheus {
+        let storage = format!("--storage.tsdb.path={}", dir.join("data").display());
         let (features, soon) = ("--enable-feature=exemplar-storage", "--scrape.discovery-reload-interval=100ms");
-        Prometheus::run(binary, folder, config, at, &[&storage, "--web.enable-otlp-receiver", features, soon])
+        Prometheus::run(binary, dir, config, at, &[&storage, "--web.enable-otlp-receiver", features, soon])
     }
 
-    fn run(binary: &Path, folder: &Path, config: &str, at: SocketAddr, flags: &[&str]) -> Prometheus {
-        fs::create_dir_all(folder).expect("Prometheus' folder");
-        let (file, log) = (folder.join("prometheus.yaml"), folder.join("log"));
-        fs::write(&file, config).expect("Prometheus' configuration");
-        let out = File::create(&log).expect("Prometheus' log");
+    fn run(binary: &Path, dir: &Path, config: &str, at: SocketAddr, flags: &[&str]) -> Prometheus {
+        fs::create_dir_all(dir).expect("create the directory");
+        let (file, log) = (dir.join("prometheus.yaml"), dir.join("log"));
+        fs::write(&file, config).expect("write the file");
+        let out = File::create(&log).expect("create the file");
         let mut command = Command::new(binary);
         command.arg(format!("--config.file={}", file.display()));
         command.arg(format!("--web.listen-address={at}"));
         command.args(flags);
-        let child = command.stdin(Stdio::null()).stdout(out.try_clone().expect("a second handle")).stderr(out).spawn();
-        let prometheus = Prometheus { child: child.expect("Prometheus starts"), at, log };
+        let child =
+            command.stdin(Stdio::null()).stdout(out.try_clone().expect("duplicate the descriptor")).stderr(out).spawn();
+        let prometheus = Prometheus { child: child.expect("start the process"), at, log };
         wait_for("Prometheus is ready", Duration::from_secs(30), || {
-            http::get(at, "/-/ready").ok().filter(|answer| answer.status == 200)
+            http::get(at, "/-/ready").ok().filter(|response| response.status == 200)
         });
         prometheus
     }
 
-    /// The data of an instant query. Errors: Prometheus' message.
+    /// Returns the result of an instant query, or Prometheus' error message.
     pub fn query(&self, expression: &str) -> Result<Vec<Json>, String> {
         self.send_request(&format!("/api/v1/query?query={}", encoded(expression)))
             .map(|data| data["result"].as_array().cloned().unwrap_or_default())
     }
 
-    /// Field `data` of an answer of the HTTP API.
+    /// Sends a request to the HTTP API, and returns the `data` field of the response.
     pub fn send_request(&self, path: &str) -> Result<Json, String> {
-        let answer = http::get(self.at, path).map_err(|e| e.to_string())?.json();
-        match answer["status"].as_str() {
-            Some("success") => Ok(answer["data"].clone()),
-            _ => Err(answer["error"].as_str().unwrap_or("no error text").to_owned()),
+        let response = http::get(self.at, path).map_err(|e| e.to_string())?.json();
+        match response["status"].as_str() {
+            Some("success") => Ok(response["data"].clone()),
+            _ => Err(response["error"].as_str().unwrap_or("no error text").to_owned()),
         }
     }
 
-    /// All that is stored of the series with this label, of the last quarter of an hour and up to an hour ahead.
+    /// Returns all samples of the series with this label, from 15 minutes ago to one hour ahead.
     pub fn stored(&self, label: &str, value: &str) -> Stored {
         let mut stored = self.plain(label, value);
-        let histograms = self.query(&format!("{{{label}=\"{value}\"}}[15m]")).expect("a range of raw samples");
+        let histograms = self.query(&format!("{{{label}=\"{value}\"}}[15m]")).expect("query Prometheus");
         for series in &histograms {
             let labels = labels_of(&series["metric"]);
             for pair in series["histograms"].as_array().into_iter().flatten() {
-                let at_ms = (pair[0].as_f64().expect("a time") * 1e3).round() as i64;
+                let at_ms = (pair[0].as_f64().expect("the timestamp should be a number") * 1e3).round() as i64;
                 stored.entry(labels.clone()).or_default().insert(at_ms, Sample::Histogram(pair[1].clone()));
             }
         }
@@ -122,10 +123,12 @@ impl Prometheus {
         stored
     }
 
-    /// Remote read (`prometheus.ReadRequest`, snappy).
+    /// Reads the float samples by remote read (`prometheus.ReadRequest`, snappy).
     fn plain(&self, label: &str, value: &str) -> Stored {
-        let now_ms =
-            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_millis();
+        let now_ms = std::time::SystemTime::now()
+            .duration_since(std::time::UNIX_EPOCH)
+            .expect("the clock should be after 1970")
+            .as_millis();
         let (mut matcher, mut query, mut request) = (Vec::new(), Vec::new(), Vec::new());
         put_bytes(&mut matcher, 2, label.as_bytes());
         put_bytes(&mut matcher, 3, value.as_bytes());
@@ -135,9 +138,9 @@ impl Prometheus {
         put_bytes(&mut request, 1, &query);
         let body = snappy(&request);
         let headers = [("content-encoding", "snappy"), ("x-prometheus-remote-read-version", "0.1.0")];
-        let answer = http::request(self.at, "POST", "/api/v1/read", &headers, &body).expect("remote read answers");
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        let raw = decompress("snappy", &answer.body).expect("snappy");
+        let response = http::request(self.at, "POST", "/api/v1/read", &headers, &body).expect("send the HTTP request");
+        assert_eq!(response.status, 200, "{}", response.text());
+        let raw = decompress("snappy", &response.body).expect("decompress the response");
         let mut stored = Stored::new();
         for result in messages(&raw, 1).flatten() {
             for series in messages(result, 1).flatten() {
@@ -163,13 +166,13 @@ impl Prometheus {
         stored
     }
 
-    /// Exemplars of the series with this label: the series, and what the exemplar contains. Times are left out.
+    /// Returns the exemplars of the series with this label, each with its series and without its timestamp.
     pub fn exemplars(&self, label: &str, value: &str) -> Vec<(Labels, String)> {
         let path = format!(
             "/api/v1/query_exemplars?start=0&end=99999999999&query={}",
             encoded(&format!("{{{label}=\"{value}\"}}"))
         );
-        let data = self.send_request(&path).expect("exemplars");
+        let data = self.send_request(&path).expect("query Prometheus");
         let mut all = Vec::new();
         for series in data.as_array().into_iter().flatten() {
             let labels = labels_of(&series["seriesLabels"]);
@@ -202,7 +205,7 @@ fn labels_of(object: &Json) -> Labels {
     pairs.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
 }
 
-/// For a URL's query.
+/// Percent-encodes text for a URL's query.
 pub fn encoded(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {
@@ -212,7 +215,7 @@ pub fn encoded(text: &str) -> String {
         .collect()
 }
 
-/// Snappy's block form with nothing compressed: the length, then literals of at most 256 bytes.
+/// Encodes bytes in Snappy's block format without compression: the length, then literals of at most 256 bytes.
 fn snappy(raw: &[u8]) -> Vec<u8> {
     assert!(raw.len() < 16_384, "a longer request needs a real compressor");
     let mut out = vec![(raw.len() & 127) as u8 | 128, (raw.len() >> 7) as u8];

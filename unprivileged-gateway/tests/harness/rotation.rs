@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 pub const LINE_BYTES: usize = 400;
 const FILE_BYTES: u64 = 10_000_000;
-const LINES_A_WRITE: u64 = 250;
+const LINES_PER_WRITE: u64 = 250;
 
-/// What a container has written.
+/// The totals that a container has written.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Written {
     pub lines: u64,
@@ -23,31 +23,31 @@ pub struct Written {
     pub rotations: u64,
 }
 
-/// Writes until it is stopped or dropped.
+/// A container that writes until it is stopped or dropped.
 pub struct BusyContainer {
     stop: Sender<()>,
     thread: JoinHandle<Written>,
 }
 
 impl BusyContainer {
-    pub fn start(root: &Path, sender: u32, bytes_a_second: u64) -> BusyContainer {
-        let folder = root.join(format!("shop_busy-{sender}_6f2c7d1e-0000-4000-8000-{sender:012x}/web"));
-        fs::create_dir_all(&folder).expect("a container's folder");
+    pub fn start(root: &Path, sender: u32, bytes_per_second: u64) -> BusyContainer {
+        let dir = root.join(format!("shop_busy-{sender}_6f2c7d1e-0000-4000-8000-{sender:012x}/web"));
+        fs::create_dir_all(&dir).expect("create the directory");
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
             let (begun, mut written) = (Instant::now(), Written::default());
-            let mut file = File::create(folder.join("0.log")).expect("0.log");
+            let mut file = File::create(dir.join("0.log")).expect("create the file");
             let due =
-                |bytes: u64| Duration::from_millis(bytes * 1_000 / bytes_a_second).saturating_sub(begun.elapsed());
+                |bytes: u64| Duration::from_millis(bytes * 1_000 / bytes_per_second).saturating_sub(begun.elapsed());
             while stopped.recv_timeout(due(written.bytes)) == Err(RecvTimeoutError::Timeout) {
                 let time = stamp();
                 let text: String =
-                    (written.lines..written.lines + LINES_A_WRITE).map(|n| records(&time, sender, n)).collect();
-                file.write_all(text.as_bytes()).expect("a disk with space");
-                written.lines += LINES_A_WRITE;
+                    (written.lines..written.lines + LINES_PER_WRITE).map(|n| records(&time, sender, n)).collect();
+                file.write_all(text.as_bytes()).expect("write the data");
+                written.lines += LINES_PER_WRITE;
                 written.bytes += text.len() as u64;
                 if written.bytes / FILE_BYTES > written.rotations {
-                    file = rotate(&folder, written.rotations);
+                    file = rotate(&dir, written.rotations);
                     written.rotations += 1;
                 }
             }
@@ -58,11 +58,11 @@ impl BusyContainer {
 
     pub fn stop(self) -> Written {
         drop(self.stop);
-        self.thread.join().expect("the container wrote")
+        self.thread.join().expect("the thread should not panic")
     }
 }
 
-/// One line; now and then as two records.
+/// Returns the CRI records of one line. Every thirteenth line is split into two records.
 fn records(time: &str, sender: u32, number: u64) -> String {
     let mut line = format!("bh:{sender:08x}:{number:012x} ");
     line.push_str(&"x".repeat(LINE_BYTES - line.len()));
@@ -73,14 +73,22 @@ fn records(time: &str, sender: u32, number: u64) -> String {
 }
 
 /// Compresses the file that was rotated last, then renames the live one. Returns the new live file.
-fn rotate(folder: &Path, number: u64) -> File {
-    let name = |number: u64, suffix: &str| folder.join(format!("0.log.20261125-{number:06}{suffix}"));
+fn rotate(dir: &Path, number: u64) -> File {
+    let name = |number: u64, suffix: &str| dir.join(format!("0.log.20261125-{number:06}{suffix}"));
     if let Some(last) = number.checked_sub(1) {
-        let archive = File::create(name(last, ".tmp")).expect("an archive");
-        assert!(Command::new("gzip").arg("-1c").arg(name(last, "")).stdout(archive).status().expect("gzip").success());
-        fs::rename(name(last, ".tmp"), name(last, ".gz")).expect("renamed");
-        fs::remove_file(name(last, "")).expect("removed");
+        let archive = File::create(name(last, ".tmp")).expect("create the file");
+        assert!(
+            Command::new("gzip")
+                .arg("-1c")
+                .arg(name(last, ""))
+                .stdout(archive)
+                .status()
+                .expect("run the command")
+                .success()
+        );
+        fs::rename(name(last, ".tmp"), name(last, ".gz")).expect("rename the file");
+        fs::remove_file(name(last, "")).expect("remove the file");
     }
-    fs::rename(folder.join("0.log"), name(number, "")).expect("renamed");
-    File::create(folder.join("0.log")).expect("0.log")
+    fs::rename(dir.join("0.log"), name(number, "")).expect("rename the file");
+    File::create(dir.join("0.log")).expect("create the file")
 }

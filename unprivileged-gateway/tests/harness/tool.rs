@@ -1,7 +1,7 @@
-//! Senders of other languages, unpacked under `target/tools` when first needed.
+//! Runs senders and targets written in other languages, and installs them under `target/tools` on first use.
 //!
-//! Each is installed once per list of versions: a stamp file holds the list that was installed. Limitation: needs the registries the first time;
-//! without them the scenario is skipped and reports it.
+//! A stamp file records the installed versions, so each list is installed only once. The first use needs the package
+//! registries; without them the test prints SKIP.
 
 use crate::{free_port, http, tools, wait_for, workspace};
 use std::fs;
@@ -18,7 +18,7 @@ fn senders() -> PathBuf {
     workspace().join("unprivileged-gateway/tests/senders")
 }
 
-/// Runs to its end. Errors: a message with the end of stderr.
+/// Runs a command to completion. The error contains the last line of its standard error.
 fn call(command: &mut Command) -> Result<Output, String> {
     let shown = format!("{command:?}");
     let output = command.output().map_err(|e| format!("{shown}: {e}"))?;
@@ -29,21 +29,21 @@ fn call(command: &mut Command) -> Result<Output, String> {
     Err(format!("{shown}: {}: {}", output.status, reported.trim().lines().last().unwrap_or("")))
 }
 
-/// True when `list` is what is installed in `folder`.
-fn installed(folder: &Path, list: &str) -> bool {
-    fs::read_to_string(folder.join("installed")).is_ok_and(|l| l == list)
+/// Returns whether `list` is the list of versions installed in `dir`.
+fn installed(dir: &Path, list: &str) -> bool {
+    fs::read_to_string(dir.join("installed")).is_ok_and(|l| l == list)
 }
 
-fn stamp(folder: &Path, list: &str) -> Result<(), String> {
-    fs::write(folder.join("installed"), list).map_err(|e| e.to_string())
+fn stamp(dir: &Path, list: &str) -> Result<(), String> {
+    fs::write(dir.join("installed"), list).map_err(|e| e.to_string())
 }
 
-/// The interpreter of an environment with everything in `requirements.txt`.
+/// Returns the interpreter of a virtual environment that has everything in `requirements.txt`.
 fn interpreter() -> Result<PathBuf, String> {
     let venv = tools().join("venv");
     let requirements = senders().join("python/requirements.txt");
     let list = fs::read_to_string(&requirements).map_err(|e| e.to_string())?;
-    // Scenarios run side by side, and only one may install.
+    // Tests run concurrently, and only one may install at a time.
     let _one = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     if !installed(&venv, &list) {
         call(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
@@ -54,21 +54,22 @@ fn interpreter() -> Result<PathBuf, String> {
     Ok(venv.join("bin/python"))
 }
 
-/// The Python SDK: what it reports it sent.
+/// Sends records with the Python SDK, and returns the sender's report of them.
 pub fn python(protocol: &str, endpoint: &str, count: usize) -> Result<serde_json::Value, String> {
     let args = [protocol.to_owned(), endpoint.to_owned(), count.to_string()];
     let mut command = Command::new(interpreter()?);
     sent(call(command.arg(senders().join("python/send.py")).args(args)).unwrap_or_else(|e| panic!("{e}")))
 }
 
-/// The same SDK's metrics, as `delta` or `cumulative`: queries of Prometheus, and what they must give.
+/// Sends `delta` or `cumulative` metrics with the Python SDK, and returns Prometheus queries with their expected
+/// values.
 pub fn python_metrics(form: &str, endpoint: &str, steps: usize) -> Result<serde_json::Value, String> {
     let mut command = Command::new(interpreter()?);
     let script = senders().join("python/metrics.py");
     sent(call(command.arg(script).args([form, endpoint, &steps.to_string()])).unwrap_or_else(|e| panic!("{e}")))
 }
 
-/// A process that serves `/metrics` and has printed its port; killed when dropped.
+/// A process that serves `/metrics`. It is killed when dropped.
 pub struct Served {
     child: Child,
     pub at: SocketAddr,
@@ -83,7 +84,9 @@ impl Served {
         if let Some(reported) = served.child.stdout.take() {
             BufReader::new(reported).read_line(&mut line).map_err(|e| format!("{shown}: {e}"))?;
         }
-        served.at.set_port(line.trim().parse().map_err(|_| format!("{shown} printed no port but `{}`", line.trim()))?);
+        served
+            .at
+            .set_port(line.trim().parse().map_err(|_| format!("{shown} printed `{}` instead of a port", line.trim()))?);
         Ok(served)
     }
 }
@@ -95,33 +98,33 @@ impl Drop for Served {
     }
 }
 
-/// A target made with Prometheus' Python client.
+/// Starts a target that uses Prometheus' Python client.
 pub fn python_target() -> Result<Served, String> {
     Served::start(Command::new(interpreter()?).arg(senders().join("python/target.py")))
 }
 
-/// Debian's node-exporter, named by `BULKHEAD_NODE_EXPORTER`.
+/// Starts Debian's node-exporter from the path in `BULKHEAD_NODE_EXPORTER`.
 pub fn node_exporter() -> Result<Served, String> {
     let binary = std::env::var_os("BULKHEAD_NODE_EXPORTER").ok_or("BULKHEAD_NODE_EXPORTER is not set")?;
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let mut command = Command::new(binary);
     let child = command.arg(format!("--web.listen-address={at}")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let served = Served { child: child.map_err(|e| e.to_string())?, at };
-    wait_for("node-exporter answers", Duration::from_secs(10), || http::get(at, "/metrics").ok());
+    wait_for("node-exporter responds", Duration::from_secs(10), || http::get(at, "/metrics").ok());
     Ok(served)
 }
 
-/// A target made with client_golang, native histograms over protobuf among what it serves.
+/// Starts a target that uses client_golang and also serves native histograms over protobuf.
 pub fn go_target() -> Result<Served, String> {
     let binary = tools().join("go/target");
     let _one = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-    // Go looks itself whether anything has changed.
+    // No stamp file is needed, because Go detects changes itself.
     let build = ["build", "-buildvcs=false", "-o"];
     call(Command::new("go").current_dir(senders().join("go")).args(build).arg(&binary).arg("."))?;
     Served::start(&mut Command::new(binary))
 }
 
-/// The JavaScript SDK: what it reports it sent.
+/// Sends records with the JavaScript SDK, and returns the sender's report of them.
 pub fn javascript(form: &str, endpoint: &str, count: usize) -> Result<serde_json::Value, String> {
     let (node, here) = (tools().join("node"), senders().join("js"));
     let list = fs::read_to_string(here.join("package-lock.json")).map_err(|e| e.to_string())?;
@@ -138,5 +141,5 @@ pub fn javascript(form: &str, endpoint: &str, count: usize) -> Result<serde_json
 }
 
 fn sent(output: Output) -> Result<serde_json::Value, String> {
-    serde_json::from_slice(&output.stdout).map_err(|e| format!("what the sender printed is not JSON: {e}"))
+    serde_json::from_slice(&output.stdout).map_err(|e| format!("the sender's output is not JSON: {e}"))
 }

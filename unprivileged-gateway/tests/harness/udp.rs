@@ -1,7 +1,7 @@
-//! A UDP relay that a test can cut.
+//! A UDP relay that a test can block.
 //!
-//! Each client gets its own outgoing socket; [`UdpProxy::change_source_ports`] replaces them, as a restarted NAT router does. Under overload it drops
-//! datagrams.
+//! Each client gets its own outgoing socket; [`UdpProxy::change_source_ports`] replaces them, as a restarted NAT router
+//! does. Under overload it drops datagrams.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,34 +10,34 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::net::UdpSocket;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Longest datagram. Unit: bytes.
-const DATAGRAM: usize = 1 << 16;
+/// The maximum size of a datagram in bytes.
+const DATAGRAM_BYTES_MAX: usize = 1 << 16;
 
 pub struct UdpProxy {
     pub at: SocketAddr,
-    raised: Arc<AtomicBool>,
-    forgotten: Arc<AtomicU64>,
+    blocked: Arc<AtomicBool>,
+    generation: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
 
 impl UdpProxy {
-    /// Carries everything that comes to `at` on to `to`, and the answers back.
+    /// Starts a relay that forwards datagrams from `at` to `to`, and the replies back.
     pub async fn open(to: SocketAddr) -> UdpProxy {
-        let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a free port"));
-        let at = near.local_addr().expect("it is bound");
-        let (raised, forgotten) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let task = tokio::spawn(carry(near, to, raised.clone(), forgotten.clone()));
-        UdpProxy { at, raised, forgotten, task }
+        let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("bind the socket"));
+        let at = near.local_addr().expect("get the listener's address");
+        let (blocked, generation) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let task = tokio::spawn(relay(near, to, blocked.clone(), generation.clone()));
+        UdpProxy { at, blocked, generation, task }
     }
 
     /// Blocks or unblocks all datagrams.
-    pub fn set_blocked(&self, raised: bool) {
-        self.raised.store(raised, Relaxed);
+    pub fn set_blocked(&self, blocked: bool) {
+        self.blocked.store(blocked, Relaxed);
     }
 
     /// From now on, every client's datagrams leave from a new port.
     pub fn change_source_ports(&self) {
-        self.forgotten.fetch_add(1, Relaxed);
+        self.generation.fetch_add(1, Relaxed);
     }
 }
 
@@ -47,18 +47,18 @@ impl Drop for UdpProxy {
     }
 }
 
-async fn carry(near: Arc<UdpSocket>, to: SocketAddr, raised: Arc<AtomicBool>, forgotten: Arc<AtomicU64>) {
-    let mut buffer = vec![0; DATAGRAM];
+async fn relay(near: Arc<UdpSocket>, to: SocketAddr, blocked: Arc<AtomicBool>, generation: Arc<AtomicU64>) {
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     let mut clients: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let (mut back, mut seen) = (JoinSet::new(), 0);
     loop {
         let Ok((len, client)) = near.recv_from(&mut buffer).await else { continue };
-        if seen != forgotten.load(Relaxed) {
-            seen = forgotten.load(Relaxed);
+        if seen != generation.load(Relaxed) {
+            seen = generation.load(Relaxed);
             clients.clear();
             back.abort_all();
         }
-        if raised.load(Relaxed) {
+        if blocked.load(Relaxed) {
             continue;
         }
         let far = match clients.get(&client) {
@@ -67,7 +67,7 @@ async fn carry(near: Arc<UdpSocket>, to: SocketAddr, raised: Arc<AtomicBool>, fo
                 let Ok(far) = UdpSocket::bind("127.0.0.1:0").await else { continue };
                 let far = Arc::new(far);
                 clients.insert(client, far.clone());
-                back.spawn(answer(far.clone(), near.clone(), client, raised.clone()));
+                back.spawn(relay_replies(far.clone(), near.clone(), client, blocked.clone()));
                 far
             }
         };
@@ -75,12 +75,12 @@ async fn carry(near: Arc<UdpSocket>, to: SocketAddr, raised: Arc<AtomicBool>, fo
     }
 }
 
-async fn answer(far: Arc<UdpSocket>, near: Arc<UdpSocket>, client: SocketAddr, raised: Arc<AtomicBool>) {
-    let mut buffer = vec![0; DATAGRAM];
+async fn relay_replies(far: Arc<UdpSocket>, near: Arc<UdpSocket>, client: SocketAddr, blocked: Arc<AtomicBool>) {
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
-        // A port that nothing listens on is reported here, and is no reason to stop.
+        // A closed port is reported here as an error, which must not stop the relay.
         let Ok((len, _)) = far.recv_from(&mut buffer).await else { continue };
-        if !raised.load(Relaxed) {
+        if !blocked.load(Relaxed) {
             let _ = near.send_to(&buffer[..len], client).await;
         }
     }

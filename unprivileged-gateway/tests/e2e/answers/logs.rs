@@ -1,4 +1,4 @@
-//! Loki's limits, and what it does not report.
+//! Tests delivery to a Loki that enforces its limits, including drops that it does not report.
 
 use super::*;
 use crate::shared;
@@ -11,7 +11,7 @@ use std::process::Command;
 const BAD: u32 = 0xbad;
 const GOOD: u32 = 0x600d;
 
-/// A gateway before a Loki with these limits.
+/// Starts a gateway that sends to a Loki with these limits.
 async fn scenario(limits: Loki) -> (Setup, Gateway, Sink) {
     let sink = sink().await;
     sink.set(Settings { loki: limits, ..Settings::default() });
@@ -20,7 +20,7 @@ async fn scenario(limits: Loki) -> (Setup, Gateway, Sink) {
     (setup, gateway, sink)
 }
 
-/// Limits of a tenant that no scenario reaches.
+/// Returns tenant limits that no test reaches.
 fn unlimited() -> Loki {
     Loki { ingestion_rate_mb: 64.0, ingestion_burst_size_mb: 64.0, ..Loki::default() }
 }
@@ -32,7 +32,7 @@ fn all_arrive_once(setup: &Setup, sink: &Sink, sender: u32, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_attribute_name_that_loki_cannot_write_holds_up_nothing() {
+async fn an_attribute_name_that_loki_rejects_blocks_no_other_record() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let names = ["é", "日本", "ключ", "_", "__", "-", ""];
@@ -41,7 +41,7 @@ async fn an_attribute_name_that_loki_cannot_write_holds_up_nothing() {
         accepted(&setup, "logs", &request("odd", &[line(GOOD, seq as u64, 0, &[]), bad]));
     }
     // Either the name is rewritten, or the record is quarantined with Loki's message.
-    let held = meanwhile_lines("every record has its place", &setup, &sink, || {
+    let held = meanwhile_lines("every record is delivered, rejected or quarantined", &setup, &sink, || {
         let held = quarantine(&setup);
         (arrived(&sink, RecordKind::Loki, BAD).0 + held.len() as u64 == 7).then_some(held)
     });
@@ -51,7 +51,7 @@ async fn an_attribute_name_that_loki_cannot_write_holds_up_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_that_makes_loki_fail_is_found_and_kept_alone() {
+async fn a_record_that_makes_loki_fail_is_isolated_and_quarantined() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let (text, stream) = ("no reason that a sender could know", "service_name=\"cursed\"".to_owned());
@@ -59,7 +59,7 @@ async fn a_record_that_makes_loki_fail_is_found_and_kept_alone() {
     sink.fault(fault);
     let requests = [request("fine", &lines(GOOD, 20, 0)), request("cursed", &lines(BAD, 1, 0))];
     accepted(&setup, "logs", &requests.concat());
-    let held = meanwhile_lines("it is in quarantine", &setup, &sink, || {
+    let held = meanwhile_lines("the record is quarantined", &setup, &sink, || {
         Some(quarantine(&setup)).filter(|held| !held.is_empty())
     });
     assert_eq!(assert_alone(&held, &[text]), 1);
@@ -68,7 +68,7 @@ async fn a_record_that_makes_loki_fail_is_found_and_kept_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_larger_than_a_message_inside_loki_arrives_in_parts() {
+async fn a_request_larger_than_lokis_internal_message_limit_is_split() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(unlimited()).await;
     accepted(&setup, "logs", &request("large", &lines(GOOD, 9_000, 1_000)));
@@ -77,7 +77,8 @@ async fn a_request_larger_than_a_message_inside_loki_arrives_in_parts() {
     assert_eq!(sink.report(false).unreported, 0);
 }
 
-/// A busy stream over its rate and quiet ones, in the same requests. Loki's response reports only the last stream of a push.
+/// Sends a stream that exceeds its rate limit together with quiet streams. Loki's response reports only the last stream
+/// of a push.
 async fn busy_and_quiet(shard_streams: bool) {
     let _guard = shared().await;
     let limits =
@@ -87,20 +88,20 @@ async fn busy_and_quiet(shard_streams: bool) {
     for n in 0..20 {
         let busy = request("busy", &busy[n * 200..(n + 1) * 200]);
         let (before, after) = quiet[n * 4..n * 4 + 4].split_at(2);
-        // Before and after it: the position in a request must not matter.
+        // Put quiet streams before and after the busy one, because the position in a request must not matter.
         accepted(&setup, "logs", &[request("a quiet one", before), busy, request("quiet", after)].concat());
     }
     all_arrive_once(&setup, &sink, GOOD, 80);
-    meanwhile_lines("no busy line waits", &setup, &sink, || {
-        // One may be the line that was sent meanwhile.
+    meanwhile_lines("the busy stream has no backlog", &setup, &sink, || {
+        // One waiting record may be the line that `meanwhile_lines` just sent.
         (gateway.destination("loki", "logs").waiting <= 1).then_some(())
     });
     idle(&gateway, "loki", "logs");
     let ((unique, repeats), report) = (arrived(&sink, RecordKind::Loki, BAD), sink.report(false));
     let (discarded, unreported) = (report.discarded, report.unreported);
-    assert_eq!(unique, 4_000, "dropped by Loki: {discarded:?}, {unreported} of them without a word");
-    // Entry by entry Loki keeps a part of what it refuses and does not report which.
-    assert!(repeats == 0 || !shard_streams, "{repeats} lines twice");
+    assert_eq!(unique, 4_000, "dropped by Loki: {discarded:?}, {unreported} of them unreported");
+    // When Loki limits entry by entry, it stores part of a refused push and does not report which part.
+    assert!(repeats == 0 || !shard_streams, "{repeats} duplicate lines");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,18 +125,18 @@ async fn a_request_above_the_burst_of_the_tenant_arrives_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_loki_that_takes_no_metadata_gets_lines_without_it_or_the_failure_is_reported() {
+async fn a_loki_that_accepts_no_metadata_gets_lines_without_it_or_the_failure_is_reported() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { allow_structured_metadata: false, ..Loki::default() }).await;
     let records: Vec<_> = (0..40).map(|seq| line(GOOD, seq, 0, &[(6, &attribute("a", "b"))])).collect();
     accepted(&setup, "logs", &request("shop", &records));
-    let row = wait_for("the lines, or a clear word", SETTLED, || {
+    let row = wait_for("the lines arrive or the error is reported", SETTLED, || {
         let row = gateway.destination("loki", "logs");
         let is_reported = row.last_error.contains("allow_structured_metadata");
         (arrived(&sink, RecordKind::Loki, GOOD).0 == 40 || row.quarantined > 0 || is_reported && row.waiting == 40)
             .then_some(row)
     });
-    assert_eq!(row.quarantined, 0, "it is a setting and not wrong data: {row:?}");
+    assert_eq!(row.quarantined, 0, "a Loki setting must not cause quarantine: {row:?}");
     assert_eq!(arrived(&sink, RecordKind::Loki, GOOD).1, 0);
 }
 
@@ -145,7 +146,7 @@ async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
     let (setup, gateway, sink) = scenario(Loki { block_ingestion_until_s: 1 << 32, ..Loki::default() }).await;
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 7, 0)));
     wait_for("a push to Loki", SETTLED, || sink.report(false).discarded.get("blocked_ingestion").copied());
-    let row = wait_for("what became of it is shown", PROMPT, || {
+    let row = wait_for("the result of the push is reported", PROMPT, || {
         let row = gateway.destination("loki", "logs");
         (row.sent > 0 || row.last_error.contains("ingestion blocked")).then_some(row)
     });
@@ -153,7 +154,7 @@ async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_a_push_with_one_line_over_a_limit_only_that_line_is_kept_and_sent_again() {
+async fn only_the_line_that_exceeds_a_limit_is_quarantined_and_can_be_replayed() {
     let _guard = shared().await;
     const HOUR: i64 = 3_600_000_000_000;
     let (setup, gateway, sink) = scenario(Loki { max_line_size: 1_024, ..Loki::default() }).await;
@@ -168,7 +169,7 @@ async fn of_a_push_with_one_line_over_a_limit_only_that_line_is_kept_and_sent_ag
         let records = [&good[n * 10..n * 10 + 5], &[bad], &good[n * 10 + 5..(n + 1) * 10]].concat();
         accepted(&setup, "logs", &request("shop", &records));
         let settled = (n as u64 + 1) * 11;
-        wait_for("it is settled", SETTLED, || {
+        wait_for("all records are sent or quarantined", SETTLED, || {
             let row = gateway.destination("loki", "logs");
             (row.waiting == 0 && row.sent + row.quarantined == settled).then_some(())
         });
@@ -182,29 +183,29 @@ async fn of_a_push_with_one_line_over_a_limit_only_that_line_is_kept_and_sent_ag
     sink.set(Settings::default());
     let mut replay = Command::new(binary("gateway"));
     replay.args(["wal", "quarantine", "replay", "loki/logs", "-c"]).arg(setup.write());
-    replay.output().expect("the verb runs");
+    replay.output().expect("run the command");
     assert_eq!(
         (arrived(&sink, RecordKind::Loki, GOOD), arrived(&sink, RecordKind::Loki, BAD)),
         ((30, 0), (1, 0)),
-        "the long line now"
+        "the replay should deliver only the long line"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_line_too_far_behind_its_stream_goes_into_one_of_its_own() {
+async fn a_line_too_far_behind_its_stream_goes_into_a_separate_stream() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let old = line_at(unix_ns() - 3 * 3_600_000_000_000, BAD, 0, 0, &[]);
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 5, 0)));
-    wait_for("newer lines first", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (5, 0)).then_some(()));
+    wait_for("the newer lines arrive", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (5, 0)).then_some(()));
     accepted(&setup, "logs", &request("shop", &[&[old][..], &lines(GOOD, 10, 0)[5..]].concat()));
-    wait_for("all of them", PROMPT, || (arrived(&sink, RecordKind::Loki, BAD) == (1, 0)).then_some(()));
-    assert_eq!(arrived(&sink, RecordKind::Loki, GOOD), (10, 0), "the others are not sent twice");
+    wait_for("all records arrive", PROMPT, || (arrived(&sink, RecordKind::Loki, BAD) == (1, 0)).then_some(()));
+    assert_eq!(arrived(&sink, RecordKind::Loki, GOOD), (10, 0), "the other lines should not be sent twice");
     let row = gateway.destination("loki", "logs");
     assert_eq!(row.quarantined, 0, "{row:?}");
 }
 
-/// Each refused record must not wait for a sync of its own: counted in commits, which depend on no clock.
+/// Quarantining must not sync once per record. The test counts commits, so it does not depend on timing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_good_line_behind_3000_refused_ones_waits_for_few_commits() {
     let _guard = shared().await;
@@ -214,21 +215,21 @@ async fn a_good_line_behind_3000_refused_ones_waits_for_few_commits() {
     accepted(&setup, "logs", &request("a-service-with-a-name-over-the-limit", &lines(BAD, 3_000, 0)));
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 1, 0)));
     wait_for("the good line", SETTLED, || (arrived(&sink, RecordKind::Loki, GOOD) == (1, 0)).then_some(()));
-    let commits = setup.metric("bulkhead_wal_commit_seconds_count", "\"quarantine\"").expect("commits of quarantine");
+    let commits = setup.metric("bulkhead_wal_commit_seconds_count", "\"quarantine\"").expect("the metric should exist");
     assert!(commits < 300.0, "{commits} commits for 3000 records");
-    wait_for("all are in quarantine", SETTLED, || {
+    wait_for("all records are quarantined", SETTLED, || {
         (gateway.destination("loki", "logs").quarantined == 3_000).then_some(())
     });
     idle(&gateway, "loki", "logs");
 }
 
-/// As programs in Go do it: a destination on this machine is reached without the proxy.
+/// Go programs also bypass the proxy for destinations on the same machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_destination_on_loopback_is_reached_past_a_proxy_from_the_environment() {
+async fn a_destination_on_loopback_bypasses_the_proxy_from_the_environment() {
     let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
-    // Nothing listens there.
+    // Nothing listens on this port.
     let proxy = format!("http://127.0.0.1:{}", free_port());
     let named = ["HTTP_PROXY", "http_proxy", "ALL_PROXY"].map(|name| format!("{name}={proxy}"));
     let without = ["-u", "NO_PROXY", "-u", "no_proxy"].map(str::to_owned);

@@ -1,7 +1,9 @@
-//! Destinations that answer as real servers do: each scenario sends what a real one refused, limited or dropped.
+//! Tests destinations that respond as real servers do. Each test sends data that a real server has refused, limited or
+//! dropped.
 //!
-//! Guarantee: good records arrive once, a bad one is quarantined alone with the server's message, and nothing else waits for it. Records carry a
-//! sender and a number that the recording servers count; each sender represents a program.
+//! Valid records must arrive exactly once. An invalid one must be quarantined alone with the server's message, and must
+//! not delay other records. Each record carries a sender, which represents a program, and a sequence number that the
+//! recording servers count.
 
 mod logs;
 mod operator;
@@ -10,7 +12,7 @@ mod refusals;
 mod traces;
 
 use e2e::gateway::{Gateway, Setup};
-use e2e::http::{self, Answer};
+use e2e::http::{self, Response};
 use e2e::wait_for;
 use loadgen::sink::Sink;
 use loadgen::sink::record::RecordKind;
@@ -18,15 +20,15 @@ use loadgen::wire::{put_bytes, put_fixed, put_int};
 use serde_json::Value;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// For what takes several tries with pauses between them.
+/// The timeout for outcomes that need several retries with backoff.
 const SETTLED: Duration = Duration::from_secs(90);
-/// For a good record behind a bad one.
+/// The timeout for a valid record that follows an invalid one.
 const PROMPT: Duration = Duration::from_secs(15);
 /// The sender that keeps sending valid records.
 const STEADY: u32 = 0xfeed;
 
 fn unix_ns() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_nanos() as i64
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_nanos() as i64
 }
 
 fn message(fields: &[(u32, &[u8])]) -> Vec<u8> {
@@ -45,14 +47,14 @@ fn number(sender: u32, seq: u64) -> String {
     format!("bh:{sender:08x}:{seq:012x}")
 }
 
-/// Records of one program as an OTLP request for logs or traces.
+/// Encodes the records of one service as an OTLP request for logs or traces.
 fn request(service: &str, records: &[Vec<u8>]) -> Vec<u8> {
     let records: Vec<(u32, &[u8])> = records.iter().map(|record| (2, &record[..])).collect();
     let resource = message(&[(1, &attribute("service.name", service))]);
     message(&[(1, &message(&[(1, &resource), (2, &message(&records))]))])
 }
 
-/// A log record of now; `more`: further fields.
+/// Encodes a log record with the current time and the additional fields in `more`.
 fn line(sender: u32, seq: u64, length: usize, more: &[(u32, &[u8])]) -> Vec<u8> {
     line_at(unix_ns(), sender, seq, length, more)
 }
@@ -68,33 +70,33 @@ fn lines(sender: u32, count: u64, length: usize) -> Vec<Vec<u8>> {
     (0..count).map(|seq| line(sender, seq, length, &[])).collect()
 }
 
-fn post(setup: &Setup, signal: &str, request: &[u8]) -> Answer {
+fn post(setup: &Setup, signal: &str, request: &[u8]) -> Response {
     let path = format!("/v1/{signal}");
     http::request(setup.otlp_http, "POST", &path, &[("content-type", "application/x-protobuf")], request)
-        .expect("the gateway answers")
+        .expect("send the HTTP request")
 }
 
 fn accepted(setup: &Setup, signal: &str, request: &[u8]) {
-    let answer = post(setup, signal, request);
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = post(setup, signal, request);
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
-/// Records of a program at the sink: distinct ones, and repeats.
+/// Returns the numbers of unique and duplicate records of a sender at the sink.
 fn arrived(sink: &Sink, lane: RecordKind, sender: u32) -> (u64, u64) {
     let senders = sink.report(false).senders;
     let found = senders.iter().find(|row| row.lane == lane && row.sender == sender);
     found.map_or((0, 0), |row| (row.unique, row.duplicates))
 }
 
-/// Pieces in quarantine, oldest first.
+/// Returns the quarantined items, oldest first.
 fn quarantine(setup: &Setup) -> Vec<Value> {
-    let answer = http::get(setup.http, "/api/v1/wal/quarantine").expect("the gateway answers").json();
-    let mut pieces = answer["items"].as_array().cloned().unwrap_or_default();
+    let response = http::get(setup.http, "/api/v1/wal/quarantine").expect("send the HTTP request").json();
+    let mut pieces = response["items"].as_array().cloned().unwrap_or_default();
     pieces.reverse();
     pieces
 }
 
-/// Asserts that quarantine holds single records only, each with one of these texts. Gives their number.
+/// Asserts that each quarantined item is a single record with one of these error texts. Returns the number of items.
 fn assert_alone(pieces: &[Value], texts: &[&str]) -> u64 {
     for piece in pieces {
         let text = piece["text"].as_str().unwrap_or_default();
@@ -103,7 +105,7 @@ fn assert_alone(pieces: &[Value], texts: &[&str]) -> u64 {
     pieces.len() as u64
 }
 
-/// Waits for something while [`STEADY`] continues: its records must keep arriving, each once.
+/// Waits for a condition while [`STEADY`] keeps sending. Each of its records must arrive exactly once.
 fn meanwhile<T>(
     what: &str,
     (setup, sink, signal, lane): (&Setup, &Sink, &str, RecordKind),
@@ -117,19 +119,21 @@ fn meanwhile<T>(
         }
         assert!(begun.elapsed() < SETTLED, "timed out after {SETTLED:?} waiting for: {what}");
         accepted(setup, signal, &request("steady", &[record(seq)]));
-        wait_for("a good record behind it", PROMPT, || (arrived(sink, lane, STEADY) == (seq + 1, 0)).then_some(()));
+        wait_for("the following valid record arrives", PROMPT, || {
+            (arrived(sink, lane, STEADY) == (seq + 1, 0)).then_some(())
+        });
     }
-    unreachable!("numbers do not end")
+    unreachable!("the loop is infinite")
 }
 
-/// The same for lines to a Loki.
+/// Calls [`meanwhile`] with log lines that go to Loki.
 fn meanwhile_lines<T>(what: &str, setup: &Setup, sink: &Sink, found: impl FnMut() -> Option<T>) -> T {
     meanwhile(what, (setup, sink, "logs", RecordKind::Loki), |seq| line(STEADY, seq, 0, &[]), found)
 }
 
-/// Waits until nothing waits for a destination any more, and checks that its counters and its state report it.
+/// Waits until a destination is idle and has no backlog, and checks that its ledger adds up.
 fn idle(gateway: &Gateway, kind: &str, name: &str) {
-    let row = wait_for("nothing waits", SETTLED, || {
+    let row = wait_for("the backlog is empty", SETTLED, || {
         let status = gateway.status();
         let rows = status["destinations"].as_array().cloned().unwrap_or_default();
         let row = rows.into_iter().find(|row| row["kind"] == kind && row["name"] == name)?;

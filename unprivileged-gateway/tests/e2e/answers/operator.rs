@@ -1,4 +1,4 @@
-//! What an operator can do about a destination that fails: set its records aside, and limit what may wait for it.
+//! Tests an operator's remedies for a failing destination: setting records aside and limiting the backlog.
 
 use super::*;
 use crate::shared;
@@ -7,10 +7,10 @@ use e2e::load::sink;
 use loadgen::sink::fault::Fault;
 use std::process::Command;
 
-/// Runs a verb against the gateway of `setup`; its output if it succeeds.
-fn verb(setup: &Setup, words: &[&str]) -> Option<String> {
+/// Runs a command against the gateway of `setup`, and returns its output if it succeeds.
+fn run_command(setup: &Setup, words: &[&str]) -> Option<String> {
     let output = Command::new(binary("gateway")).args(words).arg("-c").arg(setup.write()).output();
-    let output = output.expect("the verb runs");
+    let output = output.expect("run the command");
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -19,16 +19,18 @@ async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
     let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
-    // A request is under way nearly all the time, also when the command comes.
+    // With this timeout a request is almost always in flight when the command arrives.
     let setup = Setup::default().loki("logs", sink.loki, "timeout: 3s");
     let gateway = setup.start();
     accepted(&setup, "logs", &request("cart", &lines(1, 1, 0)));
-    let reported = wait_for("the record is named", SETTLED, || verb(&setup, &["wal", "set-aside", "loki/logs"]));
+    let reported = wait_for("`wal set-aside` reports the record", SETTLED, || {
+        run_command(&setup, &["wal", "set-aside", "loki/logs"])
+    });
     assert!(reported.contains("cart"), "{reported}");
     idle(&gateway, "loki", "logs");
     assert_eq!(assert_alone(&quarantine(&setup), &["set aside"]), 1);
     sink.fault(Fault::default());
-    verb(&setup, &["wal", "quarantine", "replay", "loki/logs"]).expect("it is sent again");
+    run_command(&setup, &["wal", "quarantine", "replay", "loki/logs"]).expect("replay the quarantine");
     assert_eq!(arrived(&sink, RecordKind::Loki, 1).0, 1);
 }
 
@@ -45,13 +47,14 @@ async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_health
         accepted(&setup, "logs", &request("shop", &lines(sender, LINES, 1_000)));
     }
     let all = u64::from(REQUESTS) * LINES;
-    wait_for("no more than the limit waits", SETTLED, || {
+    wait_for("the backlog shrinks to its limit", SETTLED, || {
         (gateway.destination("loki", "archive").waiting <= all * 2 / 3).then_some(())
     });
     archive.fault(Fault::default());
     idle(&gateway, "loki", "archive");
     idle(&gateway, "loki", "main");
-    let dropped = setup.metric("bulkhead_destination_dropped_records_total", "at_most").expect("they are counted");
+    let dropped =
+        setup.metric("bulkhead_destination_dropped_records_total", "at_most").expect("the metric should exist");
     assert_eq!((main.report(false).unique, archive.report(false).unique + dropped as u64), (all, all));
     assert_eq!([1, REQUESTS].map(|sender| arrived(&archive, RecordKind::Loki, sender)), [(0, 0), (LINES, 0)]);
 }

@@ -1,4 +1,5 @@
-//! Pyroscope: it stores the good part of a push that it refuses, and has one status for everything that SDKs send wrongly.
+//! Tests delivery to Pyroscope, which stores the valid part of a refused push and uses one status for all invalid SDK
+//! data.
 
 use super::*;
 use crate::profiles::{FakeProbe, setup};
@@ -6,7 +7,7 @@ use crate::shared;
 use e2e::load::sink;
 use loadgen::sink::fault::Fault;
 
-/// A pprof of processor time that ended `age_s` ago, not compressed.
+/// Returns an uncompressed pprof CPU profile that is `age_s` seconds old.
 fn pprof(age_s: i64, padding: usize) -> Vec<u8> {
     let (mut kind, mut sample) = (Vec::new(), Vec::new());
     put_int(&mut kind, 1, 1);
@@ -17,34 +18,34 @@ fn pprof(age_s: i64, padding: usize) -> Vec<u8> {
     profile
 }
 
-/// Pushed as SDKs do it.
+/// Pushes a profile as the SDKs do.
 fn push(setup: &Setup, service: &str, profile: &[u8]) {
     let head = b"--b\r\ncontent-disposition: form-data; name=\"profile\"; filename=\"profile.pprof\"\r\n\r\n";
     let form = [&head[..], profile, b"\r\n--b--\r\n"].concat();
     let path = format!("/ingest?name={service}&spyName=gospy&sampleRate=100");
     let headers = [("content-type", "multipart/form-data; boundary=b")];
-    let answer = http::request(setup.otlp_http, "POST", &path, &headers, &form).expect("the gateway answers");
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = http::request(setup.otlp_http, "POST", &path, &headers, &form).expect("send the HTTP request");
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
-/// Times that the profiles of a service are at the sink.
+/// Returns the number of profiles of a service at the sink.
 fn times(sink: &Sink, service: &str) -> usize {
     let is_it = |query: &str| query.split('&').any(|pair| pair.starts_with(&format!("name={service}")));
     sink.profiles().ingested.iter().filter(|profile| is_it(&profile.query)).count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_profile_that_pyroscope_refuses_holds_up_no_other() {
+async fn a_profile_that_pyroscope_refuses_blocks_no_other() {
     let _guard = shared().await;
     let sink = sink().await;
-    let setup = setup(sink.pyroscope.expect("an open port"));
+    let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let gateway = setup.start();
     let bad = [pprof(7_200, 0), b"no profile".to_vec(), pprof(0, 5_000_000)];
     for (n, bad) in bad.iter().enumerate() {
         push(&setup, "bad", bad);
         let good = format!("good{n}");
         push(&setup, &good, &pprof(0, 0));
-        wait_for("the good one behind it", PROMPT, || (times(&sink, &good) == 1).then_some(()));
+        wait_for("the following valid profile arrives", PROMPT, || (times(&sink, &good) == 1).then_some(()));
     }
     idle(&gateway, "pyroscope", "p");
     let held = quarantine(&setup);
@@ -53,18 +54,18 @@ async fn a_profile_that_pyroscope_refuses_holds_up_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_profile_above_the_burst_holds_up_no_other() {
+async fn a_profile_above_the_burst_blocks_no_other() {
     let _guard = shared().await;
     let sink = sink().await;
-    let setup = setup(sink.pyroscope.expect("an open port"));
+    let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let gateway = setup.start();
     push(&setup, "large", &pprof(0, 3_000_000));
     for n in 0..5 {
         let good = format!("good{n}");
         push(&setup, &good, &pprof(0, 0));
-        wait_for("the good one behind it", PROMPT, || (times(&sink, &good) == 1).then_some(()));
+        wait_for("the following valid profile arrives", PROMPT, || (times(&sink, &good) == 1).then_some(()));
     }
-    let row = wait_for("the good ones are counted", PROMPT, || {
+    let row = wait_for("the valid profiles are counted as sent", PROMPT, || {
         Some(gateway.destination("pyroscope", "p")).filter(|row| row.sent == 5)
     });
     assert!(row.adds_up() && row.waiting + row.quarantined == 1, "{row:?}");
@@ -74,11 +75,11 @@ async fn a_profile_above_the_burst_holds_up_no_other() {
 async fn good_profiles_of_a_refused_push_count_once() {
     let _guard = shared().await;
     let sink = sink().await;
-    let setup = setup(sink.pyroscope.expect("an open port"));
+    let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let probe = FakeProbe::listen(&setup);
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let gateway = setup.start();
-    // One program's clock is two hours late.
+    // Simulate a program whose clock is two hours behind.
     probe.greet().windows_of_age(1..=9, |seq| if seq == 5 { 7_200 } else { 15 * (9 - seq) });
     sink.fault(Fault::default());
     idle(&gateway, "pyroscope", "p");

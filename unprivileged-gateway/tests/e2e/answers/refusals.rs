@@ -1,4 +1,4 @@
-//! Responses that say nothing about the records, failing programs, and a full quarantine.
+//! Tests responses that do not identify a record, programs whose records all fail, and a full quarantine.
 
 use super::*;
 use crate::shared;
@@ -57,7 +57,7 @@ fn all_arrived(gateway: &Gateway, sink: &Sink, records: u64) {
         assert_eq!((row.sent, row.quarantined, row.dropped), (records, 0, 0), "{kind}/{name}");
     }
     assert_eq!(RecordKind::ALL.map(|kind| arrived(sink, kind, GOOD)), [(records, 0); 3]);
-    // Each request also gives a sample of `target_info`.
+    // Each request also produces a sample of `target_info`.
     assert_eq!(sink.series(|series| series.counts.samples), records + records / 10);
 }
 
@@ -127,7 +127,9 @@ async fn a_backend_that_fails_every_second_request_gets_everything() {
     let gateway = setup.start();
     for round in 0..20 {
         send_round(&setup, round);
-        wait_for("the round", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD).0 == 10 * (round + 1)).then_some(()));
+        wait_for("the records of the round arrive", PROMPT, || {
+            (arrived(&sink, RecordKind::Loki, GOOD).0 == 10 * (round + 1)).then_some(())
+        });
     }
     all_arrived(&gateway, &sink, 200);
 }
@@ -175,7 +177,10 @@ async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
     idle(&gateway, "remote_write", "r");
     let row = gateway.destination("remote_write", "r");
     assert_eq!((row.sent, row.quarantined, row.dropped), (0, 4_000, 0));
-    assert!(sink.report(false).listeners["remote_write"].requests < 500, "each sample was tried alone");
+    assert!(
+        sink.report(false).listeners["remote_write"].requests < 500,
+        "too many requests; samples were retried one by one"
+    );
     // This receiver has a window for old samples.
     let any = Some("127.0.0.1:0".parse().unwrap());
     let options = loadgen::sink::Options {
@@ -188,10 +193,14 @@ async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
     let setup = Setup { send: remote_write(&tolerant), ..setup };
     let _gateway = setup.start();
     assert_eq!(command(&setup, &["wal", "quarantine", "replay"]).0, Some(0));
-    assert_eq!(tolerant.series(|series| series.counts.samples), 4_020, "with `target_info`");
+    assert_eq!(
+        tolerant.series(|series| series.counts.samples),
+        4_020,
+        "expected all samples and those of `target_info`"
+    );
 }
 
-/// Sends lines that Loki rejects by name until the quarantine is full. Returns the number of acknowledged lines.
+/// Sends lines that Loki rejects explicitly until the quarantine is full. Returns the number of acknowledged lines.
 fn flood(setup: &Setup, is_full: impl Fn() -> bool) -> u64 {
     let noise = |seq: u64| {
         (0..100).map(|i| format!("{:016x}", (seq * 100 + i).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect::<String>()
@@ -269,5 +278,5 @@ async fn a_connection_that_only_fails_is_replaced() {
     let setup = Setup::default().loki("l", Some(stale_balancer(sink.loki.unwrap())), "");
     let _gateway = setup.start();
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 1, 0)));
-    wait_for("the line", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (1, 0)).then_some(()));
+    wait_for("the line arrives", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (1, 0)).then_some(()));
 }

@@ -1,4 +1,4 @@
-//! Tempo, and log records to Loki's own OTLP endpoint: compressed answers, and ids that a receiver cannot read.
+//! Tests delivery to Tempo and to Loki's OTLP endpoint, with compressed responses and invalid IDs.
 
 use super::*;
 use crate::shared;
@@ -20,11 +20,11 @@ pub(super) fn good(sender: u32, seq: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn spans_arrive_once_at_a_server_that_compresses_its_answers() {
+async fn spans_arrive_once_at_a_server_that_compresses_its_responses() {
     let _guard = shared().await;
-    for packed in ["", ", compression: gzip", ", compression: zstd", ", compression: none"] {
+    for compression in ["", ", compression: gzip", ", compression: zstd", ", compression: none"] {
         let sink = sink().await;
-        let setup = Setup::default().otlp("tempo", sink.otlp_grpc, &format!("signals: [ traces ]{packed}"));
+        let setup = Setup::default().otlp("tempo", sink.otlp_grpc, &format!("signals: [ traces ]{compression}"));
         let gateway = setup.start();
         for n in 0..50 {
             accepted(&setup, "traces", &request("shop", &[good(GOOD, 2 * n), good(GOOD, 2 * n + 1)]));
@@ -38,15 +38,15 @@ async fn spans_arrive_once_at_a_server_that_compresses_its_answers() {
     }
 }
 
-/// Records that the answer to a sender reports as rejected.
-fn rejected(answer: &Answer) -> u64 {
+/// Returns the number of records that a response reports as rejected.
+fn rejected(response: &Response) -> u64 {
     use loadgen::wire::{Fields, Value, messages};
-    let mut partial = messages(&answer.body, 1).filter_map(Result::ok).flat_map(Fields).filter_map(Result::ok);
+    let mut partial = messages(&response.body, 1).filter_map(Result::ok).flat_map(Fields).filter_map(Result::ok);
     partial.find_map(|field| if let (1, Value::Int(count)) = field { Some(count) } else { None }).unwrap_or(0)
 }
 
-/// One bad record among three good ones, then more. The bad one may be refused at the listener, alone or with its request, where its sender learns of
-/// it; or be repaired; or be quarantined with the server's message.
+/// Sends each invalid record among three valid ones, and checks that it affects no other record. The listener may
+/// refuse it, alone or with its request, or it may be repaired or quarantined with the server's message.
 fn one_among_good_ones(
     (setup, gateway, sink): (&Setup, &Gateway, &Sink),
     (signal, lane): (&str, RecordKind),
@@ -57,16 +57,16 @@ fn one_among_good_ones(
     let (mut taken, mut reported_rejected) = (0, 0);
     for bad in bad {
         let records = [good(GOOD, 3 * taken), good(GOOD, 3 * taken + 1), bad.clone(), good(GOOD, 3 * taken + 2)];
-        let answer = post(setup, signal, &request("shop", &records));
-        assert!([200, 400].contains(&answer.status), "{}", answer.text());
-        if answer.status == 200 {
+        let response = post(setup, signal, &request("shop", &records));
+        assert!([200, 400].contains(&response.status), "{}", response.text());
+        if response.status == 200 {
             taken += 1;
-            reported_rejected += rejected(&answer);
+            reported_rejected += rejected(&response);
         }
     }
     let place = (setup, sink, signal, lane);
     let steady = |seq| good(STEADY, seq);
-    let held = meanwhile("every record has its place", place, steady, || {
+    let held = meanwhile("every record is delivered, rejected or quarantined", place, steady, || {
         let held = quarantine(setup);
         let kept: u64 = held.iter().filter_map(|piece| piece["records"].as_u64()).sum();
         let placed = arrived(sink, lane, GOOD).0 + arrived(sink, lane, BAD).0 + reported_rejected + kept;
@@ -81,7 +81,7 @@ const TEXTS: [&str; 3] =
     ["invalid TraceID length", "invalid SpanID length", "trace ids must be 128 bit, received 0 bits"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn spans_with_wrong_ids_take_no_others_with_them() {
+async fn spans_with_wrong_ids_affect_no_others() {
     let _guard = shared().await;
     let bad: Vec<_> = [(8, 8), (20, 8), (16, 4), (16, 16), (0, 8)]
         .into_iter()
@@ -100,10 +100,10 @@ async fn spans_with_wrong_ids_take_no_others_with_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn log_records_that_lokis_otlp_endpoint_refuses_take_no_others_with_them() {
+async fn log_records_that_lokis_otlp_endpoint_refuses_affect_no_others() {
     let _guard = shared().await;
     let sink = sink().await;
-    let at = sink.loki.expect("an open port");
+    let at = sink.loki.expect("the sink should have this listener");
     let send = format!("otlp: {{ backend: {{ endpoint: \"http://{at}/otlp\", protocol: http, signals: [ logs ] }} }}");
     let setup = Setup { send, ..Setup::default() };
     let gateway = setup.start();

@@ -1,17 +1,18 @@
 //! Compares two databases, and lists the intended differences.
 //!
-//! Scrapers do not come at the same moment, so times are translated first: the n-th scrape of a target is scrape n for both, and only times that the
-//! target gave itself stay what they are. Then every series must be in both with the same samples, or one entry of [`INTENDED`] must explain it; an
-//! entry explains by recomputing, never by name alone. Limitation: what the scripts do not cover is not compared.
+//! The scrapers do not run at the same moment, so timestamps are first replaced by the scrape's number. Timestamps that
+//! the target exposes are kept. Every series must then have the same samples in both databases, or an entry of
+//! [`INTENDED`] must explain it by recomputing the value, never by the name alone. Behaviour that the scripts do not
+//! cover is not compared.
 
 use e2e::prometheus::{Labels, STALE, Sample, Stored};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// When a sample is from.
+/// The normalised timestamp of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum When {
-    /// Unix milliseconds that the target gave.
+    /// A timestamp that the target exposed, in Unix milliseconds.
     Given(i64),
     /// The n-th scrape.
     Scrape(usize),
@@ -19,7 +20,7 @@ pub(super) enum When {
 
 type Samples = BTreeMap<When, Sample>;
 
-/// What one scraper made of one job, in a form that can be compared.
+/// The series that one scraper stored for one job, normalised for comparison.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JobSeries(pub(super) BTreeMap<Labels, Samples>);
 
@@ -36,15 +37,15 @@ fn without_duration(labels: &Labels, sample: Sample) -> Sample {
 }
 
 impl JobSeries {
-    /// The first `scrapes` scrapes of one target. `None`: there have not been as many yet.
+    /// Returns the first `scrapes` scrapes of one target, or `None` if there have not been that many yet.
     pub(super) fn new(stored: Stored, scrapes: usize) -> Option<JobSeries> {
-        // Written once a scrape, whatever became of it, and no script claims the name.
+        // This series is written for every scrape, even a failed one, and no script exposes its name.
         let clock = stored.iter().find(|(labels, _)| name(labels) == "scrape_samples_scraped")?;
         let times: Vec<i64> = clock.1.keys().copied().collect();
         if times.len() < scrapes {
             return None;
         }
-        let mut picture = JobSeries::default();
+        let mut job_series = JobSeries::default();
         for (labels, samples) in stored {
             let translated = samples.into_iter().filter_map(|(at_ms, sample)| match times.binary_search(&at_ms) {
                 Ok(scrape) => (scrape < scrapes).then_some((When::Scrape(scrape), without_duration(&labels, sample))),
@@ -52,15 +53,15 @@ impl JobSeries {
             });
             let translated: Samples = translated.collect();
             if !translated.is_empty() {
-                picture.0.insert(labels, translated);
+                job_series.0.insert(labels, translated);
             }
         }
-        Some(picture)
+        Some(job_series)
     }
 
-    /// How the series of a target that has left ended: what each reported in the end, without repetitions. `None`: they have not.
+    /// Returns the deduplicated samples of a removed target, or `None` until every series ends with a stale marker.
     pub(super) fn ended(stored: Stored) -> Option<JobSeries> {
-        let mut picture = JobSeries::default();
+        let mut job_series = JobSeries::default();
         for (labels, samples) in stored {
             let mut reported: Vec<Sample> =
                 samples.into_values().map(|sample| without_duration(&labels, sample)).collect();
@@ -68,15 +69,15 @@ impl JobSeries {
                 return None;
             }
             reported.dedup();
-            picture.0.insert(
+            job_series.0.insert(
                 labels,
                 reported.into_iter().enumerate().map(|(n, sample)| (When::Scrape(n), sample)).collect(),
             );
         }
-        (!picture.0.is_empty()).then_some(picture)
+        (!job_series.0.is_empty()).then_some(job_series)
     }
 
-    /// Only which series there were.
+    /// Removes the samples, so that only the set of series is compared.
     pub(super) fn names_and_labels(mut self) -> JobSeries {
         self.0.values_mut().for_each(BTreeMap::clear);
         self
@@ -92,19 +93,19 @@ struct Views<'a> {
 /// An intended difference.
 pub(super) struct KnownDifference {
     pub(super) name: &'static str,
-    /// Prometheus from this version on does as we do.
+    /// The first Prometheus version that behaves like Bulkhead.
     below: (u32, u32),
     pub(super) why: &'static str,
     explains: fn(&Views, &Labels, Option<&Samples>, Option<&Samples>) -> bool,
 }
 
-/// The committed list. Outside of it there are none.
+/// All intended differences. Any other difference fails the test.
 pub(super) const INTENDED: [KnownDifference; 6] = [
     KnownDifference {
         name: "bounds as floats",
         below: (3, 0),
-        why: "`le` and `quantile` of typed families are written as floats (`1` becomes `1.0`) in every format, as Prometheus 3 and Alloy \
-              do; 2.42 does so for protobuf only",
+        why: "`le` and `quantile` of typed families are written as floats (`1` becomes `1.0`) in every format, as \
+            Prometheus 3 and Alloy do; 2.42 does so for protobuf only",
         explains: |views, labels, theirs, ours| match (theirs, ours) {
             (Some(samples), None) => views.ours.0.get(&bounds_as_floats(labels)) == Some(samples),
             (None, Some(samples)) => {
@@ -116,13 +117,14 @@ pub(super) const INTENDED: [KnownDifference; 6] = [
     KnownDifference {
         name: "classic beside native",
         below: (3, 0),
-        why: "a histogram with native and classic buckets keeps both, because dashboards ask for `_bucket`; 2.42 cannot",
+        why: "a histogram with native and classic buckets keeps both, because dashboards query `_bucket`; 2.42 keeps \
+            only the native ones",
         explains: |views, labels, theirs, _| theirs.is_none() && native(views, labels).is_some(),
     },
     KnownDifference {
         name: "classic beside native, counted",
         below: (3, 0),
-        why: "what is kept in addition is in the numbers that a scrape reports about itself",
+        why: "the additional classic series are counted in the `scrape_*` series",
         explains: |views, labels, theirs, ours| {
             let (Some(theirs), Some(ours)) = (theirs, ours) else { return false };
             let counted = ["scrape_samples_scraped", "scrape_samples_post_metric_relabeling", "scrape_series_added"];
@@ -141,8 +143,8 @@ pub(super) const INTENDED: [KnownDifference; 6] = [
     KnownDifference {
         name: "half-read bodies",
         below: ALWAYS,
-        why: "of a body that breaks off or turns out to be none, nothing is stored and every series that was there ends; Prometheus \
-              remembers what it had read by then, so that some markers are missing at that scrape and others come a scrape later",
+        why: "if a body is truncated or invalid, nothing is stored and all previous series become stale; Prometheus \
+              remembers the series that it read before the error, so some markers are missing or come one scrape later",
         explains: |views, labels, theirs, ours| {
             let none = Samples::new();
             let (theirs, ours) = (theirs.unwrap_or(&none), ours.unwrap_or(&none));
@@ -160,8 +162,8 @@ pub(super) const INTENDED: [KnownDifference; 6] = [
     KnownDifference {
         name: "series added, exactly",
         below: ALWAYS,
-        why: "`scrape_series_added` is the number of series that the last good scrape did not have; Prometheus counts spellings of \
-              series, and calls its number approximate",
+        why: "`scrape_series_added` is the number of series that the last successful scrape did not have; Prometheus \
+            counts spellings of series, and calls its number approximate",
         explains: |views, labels, theirs, ours| {
             let (Some(theirs), Some(ours)) = (theirs, ours) else { return false };
             name(labels) == "scrape_series_added"
@@ -172,21 +174,22 @@ pub(super) const INTENDED: [KnownDifference; 6] = [
         },
     },
     KnownDifference {
-        name: "the scraper's own words",
+        name: "`up` exposed by the target",
         below: ALWAYS,
-        why: "a target that exposes `up` with its own labels cannot hide whether it answered; Prometheus stores the target's value",
+        why: "a target that exposes `up` with its own labels cannot hide whether it responded; Prometheus stores the \
+            target's value",
         explains: |views, labels, theirs, ours| {
-            let notified = |when: &When| matches!(when, When::Scrape(n) if views.answered(*n));
+            let notified = |when: &When| matches!(when, When::Scrape(n) if views.has_responded(*n));
             let truth = |(when, sample): (&When, &Sample)| number(sample) == f64::from(u8::from(notified(when)));
             name(labels) == "up" && theirs.is_some() && ours.is_some_and(|ours| ours.iter().all(truth))
         },
     },
 ];
 
-/// No version of Prometheus is known to do as we do.
+/// The value of `below` for a difference from every Prometheus version.
 const ALWAYS: (u32, u32) = (u32::MAX, 0);
 
-/// What a scrape reports about itself.
+/// The series that a scraper adds to every scrape.
 const REPORT: [&str; 5] = [
     "up",
     "scrape_duration_seconds",
@@ -195,7 +198,7 @@ const REPORT: [&str; 5] = [
     "scrape_series_added",
 ];
 
-/// The value of a plain sample; a histogram has none.
+/// Returns the value of a float sample, or NaN for a histogram.
 fn number(sample: &Sample) -> f64 {
     match sample {
         Sample::Plain(bits) => f64::from_bits(*bits),
@@ -204,7 +207,7 @@ fn number(sample: &Sample) -> f64 {
 }
 
 impl Views<'_> {
-    /// What our scraper reported about a scrape.
+    /// Returns the value of a report series that Bulkhead wrote for scrape `n`.
     fn reported(&self, n: usize, series: &str) -> f64 {
         let found = self
             .ours
@@ -218,16 +221,17 @@ impl Views<'_> {
         self.reported(n, "up") == 1.0
     }
 
-    /// There was a body with series.
-    fn answered(&self, n: usize) -> bool {
+    /// Returns whether scrape `n` received a body with series.
+    fn has_responded(&self, n: usize) -> bool {
         self.reported(n, "scrape_samples_scraped") > 0.0
     }
 
     fn half_read(&self, n: usize) -> bool {
-        self.answered(n) && !self.up(n)
+        self.has_responded(n) && !self.up(n)
     }
 
-    /// Series of a scrape that the last good one before it did not have. `report`: labels of a series that the scraper writes itself.
+    /// Counts the series of scrape `n` that the previous successful scrape did not have. `report` holds the labels of a
+    /// series that the scraper writes itself.
     fn added(&self, n: usize, report: &Labels) -> f64 {
         let last = (0..n).rev().find(|n| self.up(*n));
         let own = |labels: &Labels| {
@@ -240,7 +244,7 @@ impl Views<'_> {
     }
 }
 
-/// The native histogram that a classic series belongs to.
+/// Returns the native histogram that a classic series belongs to.
 fn native<'a>(views: &'a Views, labels: &Labels) -> Option<&'a Samples> {
     let family = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name(labels).strip_suffix(suffix))?;
     let mut whole = labels.clone();
@@ -250,7 +254,7 @@ fn native<'a>(views: &'a Views, labels: &Labels) -> Option<&'a Samples> {
     samples.values().any(|sample| matches!(sample, Sample::Histogram(_))).then_some(samples)
 }
 
-/// The same label set with `le` and `quantile` as OpenMetrics writes floats.
+/// Returns the labels with `le` and `quantile` formatted as OpenMetrics floats.
 fn bounds_as_floats(labels: &Labels) -> Labels {
     let mut labels = labels.clone();
     for bound in ["le", "quantile"] {
@@ -264,12 +268,12 @@ fn bounds_as_floats(labels: &Labels) -> Labels {
     labels
 }
 
-/// What a comparison found.
+/// The result of a comparison.
 #[derive(Default)]
 pub(super) struct Verdict {
     pub(super) series: usize,
     pub(super) samples: usize,
-    /// Series explained by each entry of the list.
+    /// The number of series explained by each intended difference.
     pub(super) intended: BTreeMap<&'static str, usize>,
     pub(super) unexplained: Vec<String>,
 }
@@ -289,18 +293,18 @@ impl Verdict {
         self.unexplained.extend(other.unexplained);
     }
 
-    /// Each exemplar of either must be with the other, on the same series but for how its bound is written.
+    /// Requires both sides to have the same exemplars on the same series, regardless of how bounds are formatted.
     pub(super) fn add_exemplars(&mut self, job: &str, theirs: &[(Labels, String)], ours: &[(Labels, String)]) {
         let floats = |all: &[(Labels, String)]| -> BTreeSet<(Labels, String)> {
             all.iter().map(|(labels, reported)| (bounds_as_floats(labels), reported.clone())).collect()
         };
         let (theirs, ours) = (floats(theirs), floats(ours));
         self.unexplained
-            .extend(theirs.symmetric_difference(&ours).map(|e| format!("{job}: only one has the exemplar {e:?}")));
+            .extend(theirs.symmetric_difference(&ours).map(|e| format!("{job}: only one side has the exemplar {e:?}")));
     }
 }
 
-/// Compares every series of either side. `version`: of the Prometheus that made `theirs`.
+/// Compares every series of both sides. `version` is the version of the Prometheus that scraped `theirs`.
 pub(super) fn compare(job: &str, version: (u32, u32), theirs: &JobSeries, ours: &JobSeries) -> Verdict {
     let views = Views { theirs, ours };
     let mut verdict = Verdict::default();
@@ -329,8 +333,8 @@ impl fmt::Display for Difference<'_> {
         let pairs: Vec<_> =
             labels.iter().filter(|(n, _)| *n != "__name__").map(|(n, v)| format!("{n}={v:?}")).collect();
         write!(f, "{}{{{}}}", name(labels), pairs.join(","))?;
-        for (who, samples) in [("Prometheus", theirs), ("Bulkhead", ours)] {
-            write!(f, "\n    {who}:")?;
+        for (scraper, samples) in [("Prometheus", theirs), ("Bulkhead", ours)] {
+            write!(f, "\n    {scraper}:")?;
             let Some(samples) = samples else {
                 write!(f, " no such series")?;
                 continue;

@@ -1,7 +1,8 @@
-//! What Alloy's dashboards and alerts query from a Prometheus that scrapes the gateway.
+//! Runs the queries of Alloy's dashboards and alerts against a Prometheus that scrapes the gateway.
 //!
-//! Each dashboard begins with drop-down lists, each filled from one metric and narrowed by those before it; an empty one leaves the whole
-//! board empty. Alerts are worse: a metric that does not exist never fires. So lists must have entries, and alerts their metrics and no answer.
+//! Each dashboard begins with drop-down lists, each filled from one metric and filtered by the lists before it. One
+//! empty list leaves the whole dashboard empty, and an alert on a missing metric never fires. So every list must have
+//! entries, and every alert must find its metrics and not fire.
 
 use super::{TIMEOUT, local};
 use crate::shared;
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 
 const RUNNING: &str = "alloy_component_controller_running_components";
 
-/// (list, the metric that fills it, the label it shows, what narrows it): the variables of all boards with the tag `alloy-mixin`.
+/// The variables of all dashboards with the tag `alloy-mixin`, each as name, metric, label, and the variables that
+/// filter it.
 const LISTS: [(&str, &str, &str, &[&str]); 7] = [
     ("cluster", RUNNING, "cluster", &[]),
     ("namespace", RUNNING, "namespace", &["cluster"]),
@@ -35,11 +37,11 @@ const LISTS: [(&str, &str, &str, &[&str]); 7] = [
     ("loki", "loki_write_sent_bytes_total", "host", &["cluster", "namespace", "job", "instance"]),
 ];
 
-/// A panel that subtracts two metrics and is empty where their labels disagree.
-const DELAY: &str = "sum by (instance, component_id) (prometheus_remote_storage_highest_timestamp_in_seconds \
-                     - ignoring(url, remote_name) group_right(instance) prometheus_remote_storage_queue_highest_sent_timestamp_seconds)";
+/// The query of a panel that subtracts two metrics, and is empty if their labels differ.
+const DELAY: &str = "sum by (instance, component_id) (prometheus_remote_storage_highest_timestamp_in_seconds - \
+    ignoring(url, remote_name) group_right(instance) prometheus_remote_storage_queue_highest_sent_timestamp_seconds)";
 
-/// The alerts' conditions and the metrics that they depend on. Those of clustering wait for a cluster, and must be silent until then.
+/// Returns each alert's name, condition and required metrics. The cluster alerts must not fire without a cluster.
 fn alerts() -> Vec<(String, String, Vec<String>)> {
     let peers = "sum without (state) (cluster_node_peers)";
     let group = "cluster, namespace, job, cluster_name";
@@ -73,7 +75,7 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
             let (good, bad) = (format!("otelcol_{good}_{items}_total"), format!("otelcol_{bad}_{items}_total"));
             let rate = |metric: &str| format!("sum by (job) (rate({metric}[1m]))");
             let share = format!("{0} / ({0} + {1}) < 0.95", rate(&good), rate(&bad));
-            // The one exporter of this scenario takes traces; without an exporter for a signal there is nothing to fail.
+            // The test's only OTLP exporter receives spans, so only its span metrics are required.
             let there = side == "ReceiverRefused" || items == "spans";
             alerts.push((format!("Otelcol{side}{name}"), share, if there { vec![good, bad] } else { Vec::new() }));
         }
@@ -82,24 +84,25 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_rest() {
+async fn alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire() {
     let _guard = shared().await;
     let binary = match binary() {
         Ok(binary) => binary,
-        Err(why) => return skip("alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_rest", &why),
+        Err(why) => return skip("alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire", &why),
     };
     let sink = sink().await;
     let (at, gateway) = (local(free_port()), local(free_port()));
     let mut setup =
         Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces, metrics ]");
     setup.http = gateway;
-    // Its own numbers go out, too, so that remote write has something to report.
+    // Send the gateway's own metrics too, so that the remote write metrics have data.
     setup.extra = format!(
-        "  remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }}\nscrape: {{ self: {{ interval: 1s }} }}\n"
+        "  remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }}\n\
+         scrape: {{ self: {{ interval: 1s }} }}\n"
     );
     let config = format!(
-        "scrape_configs: [ {{ job_name: monitoring/bulkhead, scrape_interval: 1s, scrape_timeout: 1s, static_configs: [ {{ targets: \
-         [ \"{gateway}\" ], labels: {{ cluster: c1, namespace: monitoring, pod: bulkhead-0 }} }} ] }} ]"
+        "scrape_configs: [ {{ job_name: monitoring/bulkhead, scrape_interval: 1s, scrape_timeout: 1s, static_configs: \
+         [ {{ targets: [ \"{gateway}\" ], labels: {{ cluster: c1, namespace: monitoring, pod: bulkhead-0 }} }} ] }} ]"
     );
     let prometheus = Prometheus::start(&binary, &setup.scratch.path().join("prometheus"), &config, at);
     let _gateway = setup.start();
@@ -108,14 +111,14 @@ async fn alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_
     }
     let mut chosen: BTreeMap<&str, String> = BTreeMap::new();
     for (list, metric, label, narrowed) in LISTS {
-        // `component` narrows by the label `component_id`; the others by their own names.
+        // The variable `component` filters by the label `component_id`. The others use their own names.
         let filter =
             |name: &&str| format!("{}=\"{}\"", if *name == "component" { "component_id" } else { name }, chosen[name]);
         let filters: Vec<String> = narrowed.iter().map(filter).collect();
         let path =
             format!("/api/v1/label/{label}/values?match[]={}", encoded(&format!("{metric}{{{}}}", filters.join(","))));
         let first = wait_for(&format!("an entry in the list `{list}`: {metric} by {label}"), TIMEOUT, || {
-            let entries = prometheus.send_request(&path).expect("a list of values");
+            let entries = prometheus.send_request(&path).expect("query Prometheus");
             entries
                 .as_array()?
                 .iter()
@@ -128,13 +131,15 @@ async fn alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_
     assert!(chosen["component"].starts_with("prometheus.remote_write."), "{chosen:?}");
     wait_for("the panel `WAL delay`", TIMEOUT, || prometheus.query(DELAY).expect(DELAY).pop());
     // Rates need two scrapes after the load.
-    wait_for("rates", TIMEOUT, || prometheus.query("rate(otelcol_receiver_accepted_spans_total[1m])").ok()?.pop());
+    wait_for("the rate query has a result", TIMEOUT, || {
+        prometheus.query("rate(otelcol_receiver_accepted_spans_total[1m])").ok()?.pop()
+    });
     for (alert, expression, needs) in alerts() {
         for metric in needs {
             let series = prometheus.query(&metric).unwrap_or_else(|e| panic!("{metric}: {e}"));
-            assert!(!series.is_empty(), "{alert} can never fire: there is no {metric}");
+            assert!(!series.is_empty(), "{alert} can never fire: {metric} is missing");
         }
         let firing = prometheus.query(&expression).unwrap_or_else(|e| panic!("{alert}: {expression}: {e}"));
-        assert!(firing.is_empty(), "{alert} fires at rest: {firing:?}");
+        assert!(firing.is_empty(), "{alert} fires although the gateway is healthy: {firing:?}");
     }
 }

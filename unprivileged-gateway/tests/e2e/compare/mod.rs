@@ -1,8 +1,8 @@
-//! Prometheus as the reference: the same targets scraped by both, our remote write taken in by a second Prometheus, and every series
-//! of the two databases compared.
+//! Compares the gateway with Prometheus. Both scrape the same targets, the gateway writes to a second Prometheus, and
+//! every series of the two databases is compared.
 //!
-//! The scripts under `tests/scrapes` are misbehaving exporters; the live targets are Prometheus' Go and Python clients and Debian's
-//! node-exporter. `BULKHEAD_PROMETHEUS_BIN` names a newer Prometheus to compare with.
+//! The scripts under `tests/scrapes` are misbehaving exporters. The live targets are Prometheus' Go and Python clients
+//! and Debian's node-exporter. Set `BULKHEAD_PROMETHEUS_BIN` to compare with a newer Prometheus.
 
 mod differences;
 mod mixin;
@@ -22,28 +22,30 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Scrapes of live targets that are compared.
+/// The number of scrapes of a live target that are compared.
 const LIVE: usize = 4;
 
 fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// One target, a job of its own for both scrapers.
+/// One target, which is a separate job in both scrapers.
 #[derive(Clone)]
 struct Job {
     name: String,
     at: SocketAddr,
-    /// Scrapes to compare.
+    /// The number of scrapes to compare.
     scrapes: usize,
-    /// The values change over time: compare only names and labels.
+    /// Whether the values change over time, in which case only names and labels are compared.
     moving: bool,
-    /// Compare exemplars, too. A live target has had more scrapes by then, and 2.42 keeps but one exemplar of a native histogram.
+    /// Whether exemplars are compared too. Those of live targets are not, because scrape counts differ and 2.42 keeps
+    /// only one exemplar of a native histogram.
     scripted: bool,
 }
 
 impl Job {
-    /// The key `static_configs` of Prometheus and the keys of ours, in flow form. No script claims the label `script`.
+    /// Returns the job's configuration for Prometheus and for the gateway, in YAML flow style. No script exposes the
+    /// label `script`.
     fn yaml(&self) -> (String, String) {
         let Job { name, at, .. } = self;
         let honor = name == "honored";
@@ -57,20 +59,21 @@ impl Job {
     }
 }
 
-/// Scripts as targets. `honored` is a second copy of `clash`, because a script counts its requests.
+/// Serves scripts as targets. `honored` is a second copy of `clash`, because a script counts its requests.
 async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
-    let start_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
-    let folder = workspace().join("unprivileged-gateway/tests/scrapes");
+    let start_ms =
+        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as i64;
+    let dir = workspace().join("unprivileged-gateway/tests/scrapes");
     let read = |name: &&str| {
-        let file = folder.join(if *name == "honored" { "clash" } else { *name }).with_extension("txt");
+        let file = dir.join(if *name == "honored" { "clash" } else { *name }).with_extension("txt");
         let text = fs::read_to_string(&file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         Script::read(name, &text, start_ms).unwrap_or_else(|e| panic!("{e}"))
     };
     let scripts: Vec<Script> = names.iter().map(read).collect();
-    // The last step again: it must change nothing.
+    // Repeat the last step once, which must change nothing.
     let lengths: Vec<usize> = scripts.iter().map(|script| script.count() + 1).collect();
     let options = targets::Options { scripts, ..targets::Options::default() };
-    let targets = Targets::start(options).await.expect("a free port");
+    let targets = Targets::start(options).await.expect("start the test server");
     let job = |((name, at), scrapes): ((&str, SocketAddr), usize)| Job {
         name: name.into(),
         at,
@@ -82,7 +85,7 @@ async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
     (targets, jobs)
 }
 
-/// A reference, a receiver, and the gateway between the targets and the receiver.
+/// The reference Prometheus, and the gateway with the Prometheus that it writes to.
 struct ComparisonSetup {
     reference: Prometheus,
     receiver: Prometheus,
@@ -93,11 +96,13 @@ struct ComparisonSetup {
 }
 
 impl ComparisonSetup {
-    /// `None`: there is no Prometheus here, and that was reported. `list`: a `file_sd` list that both read as job `leaving`.
+    /// Returns `None` and prints SKIP if Prometheus is missing. `list` is a `file_sd` file that both scrapers read as
+    /// job `leaving`.
     fn start(scenario: &str, jobs: &[Job], list: Option<&Path>) -> Option<ComparisonSetup> {
         let binary = binary().map_err(|why| skip(scenario, &why)).ok()?;
         let version = version(&binary).unwrap_or_else(|e| panic!("{e}"));
-        // Later versions need flags for what 2.42 does by default, and may keep classic buckets as we do.
+        // Later versions need settings for the default behaviour of 2.42, and can keep classic buckets as the gateway
+        // does.
         let more = match version {
             (0..3, _) => "",
             (3, 0..8) => ", fallback_scrape_protocol: PrometheusText0.0.4, always_scrape_classic_histograms: true",
@@ -122,20 +127,20 @@ impl ComparisonSetup {
             writeln!(ours, "send: {{ remote_write: {{ prometheus: {{ url: \"http://{receiver}/api/v1/write\" }} }} }}");
         ours += "local_view: {}\n";
         let setup = Setup { extra: ours, ..Setup::default() };
-        let folder = |name| setup.scratch.path().join(name);
+        let dir = |name| setup.scratch.path().join(name);
         let begun = Instant::now();
-        let receiver = Prometheus::start(&binary, &folder("receiver"), "{}", receiver);
-        let reference = Prometheus::start(&binary, &folder("reference"), &theirs, at);
+        let receiver = Prometheus::start(&binary, &dir("receiver"), "{}", receiver);
+        let reference = Prometheus::start(&binary, &dir("reference"), &theirs, at);
         let gateway = setup.start();
         Some(ComparisonSetup { reference, receiver, version, begun, _gateway: gateway, setup })
     }
 
-    /// A job as both databases have it, once `form` finds enough there.
+    /// Waits until `form` finds enough data in both databases, and compares the job.
     fn compare(&self, job: &str, form: impl Fn(Stored) -> Option<JobSeries>) -> Verdict {
-        let look = |prometheus: &Prometheus, who: &str| {
-            wait_for(&format!("what {who} has of {job}"), TIMEOUT, || form(prometheus.stored("script", job)))
+        let read_series = |prometheus: &Prometheus, scraper: &str| {
+            wait_for(&format!("the series of {job} from {scraper}"), TIMEOUT, || form(prometheus.stored("script", job)))
         };
-        let (theirs, ours) = (look(&self.reference, "Prometheus"), look(&self.receiver, "the gateway"));
+        let (theirs, ours) = (read_series(&self.reference, "Prometheus"), read_series(&self.receiver, "the gateway"));
         compare(job, self.version, &theirs, &ours)
     }
 
@@ -143,8 +148,8 @@ impl ComparisonSetup {
         let mut verdict = Verdict::default();
         for job in jobs {
             let form = |stored| {
-                let picture = JobSeries::new(stored, job.scrapes)?;
-                Some(if job.moving { picture.names_and_labels() } else { picture })
+                let series = JobSeries::new(stored, job.scrapes)?;
+                Some(if job.moving { series.names_and_labels() } else { series })
             };
             verdict.add(self.compare(&job.name, form));
             if job.scripted {
@@ -155,13 +160,13 @@ impl ComparisonSetup {
         verdict
     }
 
-    /// Type and help of every family, as Prometheus has them of its targets and as our web UI shows them: 2.42 keeps none that are sent
-    /// to it. Gives how many there were.
+    /// Compares the type and help of every family between the reference and the local view, because 2.42 does not store
+    /// metadata from remote write. Returns the number of families.
     fn compare_descriptions(&self, verdict: &mut Verdict) -> usize {
-        let theirs = self.reference.send_request("/api/v1/metadata").expect("descriptions");
-        let ours = http::get(self.setup.http, "/api/v1/series?limit=2000").expect("the port answers").json();
+        let theirs = self.reference.send_request("/api/v1/metadata").expect("query Prometheus");
+        let ours = http::get(self.setup.http, "/api/v1/series?limit=2000").expect("send the HTTP request").json();
         let mut known = 0;
-        for row in ours["names"].as_array().expect("a list of names") {
+        for row in ours["names"].as_array().expect("the value should be an array") {
             let name = row["name"].as_str().unwrap_or_default();
             let family = ["", "_bucket", "_sum", "_count"].iter().find_map(|ending| {
                 let family = name.strip_suffix(ending)?;
@@ -172,13 +177,13 @@ impl ComparisonSetup {
             if row["help"] != family["help"] || whole && row["type"] != "" && row["type"] != family["type"] {
                 verdict
                     .unexplained
-                    .push(format!("{name}: Prometheus says {family}, we say {} {}", row["type"], row["help"]));
+                    .push(format!("{name}: Prometheus has {family}, the gateway has {} {}", row["type"], row["help"]));
             }
         }
         known
     }
 
-    /// Prints the figures, and fails if a difference is not on the list.
+    /// Prints the statistics, and fails if a difference is not intended.
     fn evaluate(&self, scenario: &str, verdict: &Verdict) {
         let (major, minor) = self.version;
         print_line(&format!(
@@ -188,14 +193,14 @@ impl ComparisonSetup {
         let known = INTENDED.iter().filter(|known| verdict.intended.contains_key(known.name));
         let known: Vec<String> = known.map(|known| format!("{}: {}", known.name, known.why)).collect();
         let found = verdict.unexplained.join("\n");
-        assert!(found.is_empty(), "not on the list of intended differences:\n{found}\non it:\n{}", known.join("\n"));
+        assert!(found.is_empty(), "unexpected differences:\n{found}\nintended differences:\n{}", known.join("\n"));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nasty_targets_end_up_as_prometheus_stores_them() {
+async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
     let _guard = shared().await;
-    let scenario = "nasty_targets_end_up_as_prometheus_stores_them";
+    let scenario = "misbehaving_targets_end_up_as_prometheus_stores_them";
     let scripts = [
         "vanishing",
         "clash",
@@ -213,15 +218,15 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
     let (_quoted, quoted) = scripted(&["utf8"]).await;
     let scratch = Scratch::default();
     let list = scratch.path().join("targets.json");
-    // Renamed into place: no scraper may read half a list.
+    // Rename the file into place, so that no scraper reads a partial list.
     let write = |targets: String| {
         let new = list.with_extension("new");
-        fs::write(&new, targets).and_then(|()| fs::rename(&new, &list)).expect("a list of targets");
+        fs::write(&new, targets).and_then(|()| fs::rename(&new, &list)).expect("write the target list");
     };
     write(leaving.file_sd().to_string());
     let all: Vec<Job> = jobs.iter().chain(&quoted).cloned().collect();
     let Some(comparison) = ComparisonSetup::start(scenario, &all, Some(&list)) else { return };
-    wait_for("both have seen who will leave", TIMEOUT, || {
+    wait_for("both scrapers have scraped the target that will be removed", TIMEOUT, || {
         let came = leaving.report(Duration::ZERO);
         (came.len() == 2 && came.values().all(|scraper| scraper.requests >= 2)).then_some(())
     });
@@ -229,10 +234,10 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
     let mut verdict = comparison.compare_all(&jobs);
     verdict.add(comparison.compare(&left[0].name, JobSeries::ended));
     comparison.evaluate(scenario, &verdict);
-    assert!(verdict.series > 150, "only {verdict}");
-    // 2.42 reads no quoted names, and stores what we make of them: frames that it knows, as Alloy does.
+    assert!(verdict.series > 150, "too few series were compared: {verdict}");
+    // 2.42 cannot parse quoted names, but it stores the escaped names that the gateway sends, as with Alloy.
     let names = ["plain", "http_requests", "plain_quoted"];
-    wait_for("quoted names", TIMEOUT, || {
+    wait_for("the series with quoted names arrive", TIMEOUT, || {
         let stored = comparison.receiver.stored("script", "utf8");
         let named = |name: &&str| stored.keys().any(|labels| labels.get("__name__").is_some_and(|known| known == name));
         let code = stored.keys().any(|labels| labels.get("status_code").is_some_and(|code| code == "200"));
