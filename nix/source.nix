@@ -37,6 +37,10 @@ lib.fileset.toSource {
     ../unprivileged-gateway/ui/dist
     # Unit tests compare these with the program.
     ../docs/config.schema.json
+    ../docs/configuration-cluster.md
+    ../docs/configuration-destinations.md
+    ../docs/configuration-process.md
+    ../docs/configuration-sources.md
     ../docs/configuration.md
     ../docs/examples
     ../docs/metrics.md
