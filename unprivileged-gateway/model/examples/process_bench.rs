@@ -1,9 +1,9 @@
-//! The cost of a `process` stage per log request, compared with what the listener does anyway: validation and the copy into the WAL.
+//! Measures the cost of a `process` stage per log request, relative to validation and the copy into the WAL.
 //!
 //!     cargo run --release -p model --example process_bench [ROUNDS]
 //!
-//! Lanes take turns in every round; look at the ratios, which are taken round by round. The line is the same in all of them, so a rule that
-//! matches nothing reads everything.
+//! The variants alternate in every round, and the ratios are computed per round. All variants use the same lines; a
+//! rule that matches nothing scans every line in full.
 
 use model::attributes::{ResourceAttributes, put};
 use model::otlp::{RequestKind, check};
@@ -15,9 +15,9 @@ use std::time::Instant;
 const RECORDS: usize = 1_000;
 const MAX: usize = 64 << 20;
 
-/// A thousand lines of one service, every tenth of them a health check.
+/// Builds a request with 1,000 lines of one service. Every tenth line is a health check.
 fn request() -> Vec<u8> {
-    let (mut scope, mut resource, mut request, mut about) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut scope, mut resource, mut request, mut attributes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for at in 0..RECORDS {
         let path = if at % 10 == 0 { "/healthz" } else { "/cart/checkout" };
         let line = format!(
@@ -28,59 +28,62 @@ fn request() -> Vec<u8> {
         put_bytes(&mut body, 1, line.as_bytes());
         put(&mut method, "http.method", "GET");
         put_bytes(&mut record, 5, &body);
-        // `put` writes it as field 1; in a record attributes are field 6.
+        // `put` writes field 1, but a log record has its attributes in field 6.
         method[0] = 6 << 3 | 2;
         record.extend(method);
         put_bytes(&mut scope, 2, &record);
     }
-    put(&mut about, "service.name", "shop");
-    put_bytes(&mut resource, 1, &about);
+    put(&mut attributes, "service.name", "shop");
+    put_bytes(&mut resource, 1, &attributes);
     put_bytes(&mut resource, 2, &scope);
     put_bytes(&mut request, 1, &resource);
     request
 }
 
-fn chain(action: Action) -> StagePipeline {
+fn pipeline(action: Action) -> StagePipeline {
     let stage = Stage { name: "bench".to_owned(), signal: StageSignal::Logs, selector: Vec::new(), action };
-    StagePipeline::new(&[stage]).expect("a sound stage")
+    StagePipeline::new(&[stage]).expect("the stage is valid")
 }
 
 fn main() {
     let rounds = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(2_000_usize);
     let line = |regex: &str| vec![("line".to_owned(), regex.to_owned())];
-    let lanes = [
-        ("drop, matches nothing", Some(chain(Action::Drop(line("GET /metrics"))))),
-        ("drop, matches a tenth", Some(chain(Action::Drop(line("GET /healthz"))))),
+    let variants = [
+        ("drop, matches nothing", Some(pipeline(Action::Drop(line("GET /metrics"))))),
+        ("drop, matches a tenth", Some(pipeline(Action::Drop(line("GET /healthz"))))),
         (
             "redact, matches nothing",
-            Some(chain(Action::Redact(line(r"\b\d{16}\b"), Replacement::Text("***".to_owned())))),
+            Some(pipeline(Action::Redact(line(r"\b\d{16}\b"), Replacement::Text("***".to_owned())))),
         ),
-        ("no section", None),
+        ("no stages", None),
     ];
     let request = request();
-    let mut log = Vec::with_capacity(request.len());
-    let mut times = vec![Vec::with_capacity(rounds); lanes.len()];
+    let mut wal = Vec::with_capacity(request.len());
+    let mut times = vec![Vec::with_capacity(rounds); variants.len()];
     for _ in 0..rounds {
-        for ((_, chain), times) in lanes.iter().zip(&mut times) {
-            let begun = Instant::now();
-            black_box(check(RequestKind::Logs, &request)).expect("a sound request");
-            let passed = chain
+        for ((_, pipeline), times) in variants.iter().zip(&mut times) {
+            let start = Instant::now();
+            black_box(check(RequestKind::Logs, &request)).expect("the request is valid");
+            let processed = pipeline
                 .as_ref()
-                .map(|chain| chain.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), MAX));
-            let body = passed.and_then(|passed| passed.expect("it stays small").body);
-            log.clear();
-            log.extend_from_slice(body.as_deref().unwrap_or(&request));
-            black_box(&log);
-            times.push(begun.elapsed().as_nanos() as f64);
+                .map(|pipeline| pipeline.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), MAX));
+            let body = processed.and_then(|processed| processed.expect("the output is below the size limit").body);
+            wal.clear();
+            wal.extend_from_slice(body.as_deref().unwrap_or(&request));
+            black_box(&wal);
+            times.push(start.elapsed().as_nanos() as f64);
         }
     }
     let median = |mut all: Vec<f64>| {
         all.sort_by(f64::total_cmp);
         all[all.len() / 2]
     };
-    let plain = times.last().cloned().unwrap_or_default();
-    for ((name, _), times) in lanes.iter().zip(times) {
-        let ratio = median(times.iter().zip(&plain).map(|(with, without)| with / without).collect());
-        println!("{name}: {:.0} ns a record, {ratio:.2} of a request without stages", median(times) / RECORDS as f64);
+    let baseline = times.last().cloned().unwrap_or_default();
+    for ((name, _), times) in variants.iter().zip(times) {
+        let ratio = median(times.iter().zip(&baseline).map(|(with, without)| with / without).collect());
+        println!(
+            "{name}: {:.0} ns per record, {ratio:.2} times a request without stages",
+            median(times) / RECORDS as f64
+        );
     }
 }

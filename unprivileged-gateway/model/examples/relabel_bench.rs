@@ -1,10 +1,10 @@
-//! The cost of relabelling a series or a target, compared with a baseline that compiles every expression and owns every string.
+//! Measures the cost of relabelling a series or a target, relative to a baseline that owns every string.
 //!
 //!     cargo run --release -p model --example relabel_bench [ROUNDS]
 //!
-//! Two lists that are in wide use: the metric rules of a cluster's own components (drop by a list of names, by a prefix, by a bucket;
-//! remove a label), and the rules that a ServiceMonitor stands for. Lanes take turns in every round; look at the ratio, which is taken
-//! round by round.
+//! It uses two common rule lists: the metric rules for a cluster's own components (drop by a list of names, by prefix
+//! and by bucket; remove a label), and the rules that are generated from a ServiceMonitor. The variants alternate in
+//! every round, and the ratio is computed per round.
 
 use model::labels::{Labels, LabelsBuilder};
 use model::relabel::{Action, Rule, Rules};
@@ -83,8 +83,8 @@ fn targets() -> Vec<Labels> {
     (0..SETS).map(one).collect()
 }
 
-/// The baseline: a map of strings, one compiled expression per rule, `captures` for every match.
-fn twin(rules: &[(Rule, Regex)], labels: &Labels) -> Option<BTreeMap<String, String>> {
+/// The baseline uses a map of strings, one compiled expression per rule, and `captures` for every match.
+fn baseline(rules: &[(Rule, Regex)], labels: &Labels) -> Option<BTreeMap<String, String>> {
     let mut map: BTreeMap<String, String> =
         labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     for (rule, regex) in rules {
@@ -110,20 +110,20 @@ fn twin(rules: &[(Rule, Regex)], labels: &Labels) -> Option<BTreeMap<String, Str
 fn main() {
     let rounds = std::env::args().nth(1).and_then(|n| n.parse().ok()).unwrap_or(41);
     for (name, rules, sets) in [("series", metric_rules(), series()), ("target", target_rules(), targets())] {
-        let ours = Rules::new(&rules).expect("the rules are sound");
-        let compile = |rule: &Rule| Regex::new(&format!("^(?s:{})$", rule.regex)).expect("the rules are sound");
-        let theirs: Vec<_> = rules.iter().map(|rule| (rule.clone(), compile(rule))).collect();
+        let ours = Rules::new(&rules).expect("the rules are valid");
+        let compile = |rule: &Rule| Regex::new(&format!("^(?s:{})$", rule.regex)).expect("the rules are valid");
+        let baseline_rules: Vec<_> = rules.iter().map(|rule| (rule.clone(), compile(rule))).collect();
         let mut times = [Vec::new(), Vec::new()];
         for round in 0..rounds + 2 {
-            for (lane, times) in times.iter_mut().enumerate() {
+            for (variant, times) in times.iter_mut().enumerate() {
                 let start = Instant::now();
                 for labels in &sets {
-                    if lane == 0 {
+                    if variant == 0 {
                         let mut editor = black_box(labels).edit();
                         let kept = ours.apply(&mut editor);
                         black_box((kept, editor));
                     } else {
-                        black_box(twin(&theirs, black_box(labels)));
+                        black_box(baseline(&baseline_rules, black_box(labels)));
                     }
                 }
                 if round >= 2 {
@@ -131,18 +131,18 @@ fn main() {
                 }
             }
         }
-        let mut ratios: Vec<f64> = times[1].iter().zip(&times[0]).map(|(twin, ours)| twin / ours).collect();
+        let mut ratios: Vec<f64> = times[1].iter().zip(&times[0]).map(|(baseline, ours)| baseline / ours).collect();
         ratios.sort_by(f64::total_cmp);
         times.iter_mut().for_each(|times| times.sort_by(f64::total_cmp));
-        let [ours, twin] = times.map(|times| (times[0], times[times.len() / 2]));
+        let [ours, baseline] = times.map(|times| (times[0], times[times.len() / 2]));
         println!(
-            "{name}, {} rules: best {:.0} ns, median {:.0} ns; twin {:.0} ns, {:.0} ns",
+            "{name}, {} rules: best {:.0} ns, median {:.0} ns; baseline {:.0} ns, {:.0} ns",
             rules.len(),
             ours.0,
             ours.1,
-            twin.0,
-            twin.1
+            baseline.0,
+            baseline.1
         );
-        println!("twin / ours: median {:.1}", ratios[ratios.len() / 2]);
+        println!("baseline / relabel: median {:.1}", ratios[ratios.len() / 2]);
     }
 }

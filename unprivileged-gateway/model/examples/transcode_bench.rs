@@ -1,10 +1,10 @@
-//! The cost per record from OTLP bytes to a Loki push, compared with a baseline that decodes, owns and encodes.
+//! Measures the cost per record of converting OTLP to a Loki push, relative to decoding into owned types.
 //!
 //!     cargo run --release -p model --example transcode_bench [ROUNDS]
 //!
-//! Payload of the performance notes (section 3): 1,000 records, 4 resources, bodies of 95 bytes, two attributes. The lanes
-//! take turns in every round; each prints its best and its median round. CPU time is not read: on a busy machine look at the
-//! ratio, which is taken round by round, and at the best.
+//! The payload has 1,000 records, 4 resources, bodies of 95 bytes and two attributes per record. The variants alternate
+//! in every round, and the best and the median round of each are printed. Times are wall-clock times, so on a busy
+//! machine rely on the best round and on the ratio, which is computed per round.
 
 #[path = "../tests/common/push.rs"]
 #[allow(dead_code, unused_imports, reason = "shared with the tests")]
@@ -25,7 +25,7 @@ use std::time::Instant;
 
 const RECORDS: usize = 1_000;
 const RESOURCES: usize = 4;
-/// Requests per round; one push is made of all of them, as the gateway would.
+/// The number of requests per round. They are combined into one push, as in the gateway.
 const REQUESTS: usize = 8;
 
 fn main() {
@@ -33,42 +33,45 @@ fn main() {
     let payload = payload();
     let mut encoder = Encoder::new(Options::default());
     let mut bodies = [0; 2];
-    let lanes: [(&str, &mut dyn FnMut() -> usize); 3] = [
+    let variants: [(&str, &mut dyn FnMut() -> usize); 3] = [
         ("check (structural walk at intake)", &mut || validate(&payload)),
-        ("walk (bytes to push, snappy included)", &mut || transcode(&mut encoder, &payload)),
-        ("twin (decode, own, encode, snappy)", &mut || conventional(black_box(&payload))),
+        ("transcode (bytes to push, snappy included)", &mut || transcode(&mut encoder, &payload)),
+        ("baseline (decode, own, encode, snappy)", &mut || conventional(black_box(&payload))),
     ];
     let mut times: [Vec<f64>; 3] = Default::default();
-    let mut run: Vec<_> = lanes.into_iter().collect();
+    let mut run: Vec<_> = variants.into_iter().collect();
     for round in 0..rounds + 2 {
-        for (lane, (_, work)) in run.iter_mut().enumerate() {
+        for (variant, (_, work)) in run.iter_mut().enumerate() {
             let start = Instant::now();
             let bytes = black_box(work());
             let ns = start.elapsed().as_nanos() as f64 / (RECORDS * REQUESTS) as f64;
-            if lane > 0 {
-                bodies[lane - 1] = bytes;
+            if variant > 0 {
+                bodies[variant - 1] = bytes;
             }
             if round >= 2 {
-                times[lane].push(ns);
+                times[variant].push(ns);
             }
         }
     }
-    let mut ratios: Vec<f64> = times[2].iter().zip(&times[1]).map(|(twin, walk)| twin / walk).collect();
-    println!("{} bytes an OTLP record, {rounds} rounds of {REQUESTS} x {RECORDS} records", payload.len() / RECORDS);
+    let mut ratios: Vec<f64> =
+        times[2].iter().zip(&times[1]).map(|(baseline, transcode)| baseline / transcode).collect();
+    println!("{} bytes per OTLP record, {rounds} rounds of {REQUESTS} x {RECORDS} records", payload.len() / RECORDS);
     for ((name, _), times) in run.iter().zip(&mut times) {
         times.sort_by(f64::total_cmp);
-        println!("{name:40} best {:7.1} ns, median {:7.1} ns a record", times[0], times[times.len() / 2]);
+        println!("{name:40} best {:7.1} ns, median {:7.1} ns per record", times[0], times[times.len() / 2]);
     }
     ratios.sort_by(f64::total_cmp);
-    println!("twin / walk: median {:.1}", ratios[ratios.len() / 2]);
+    println!("baseline / transcode: median {:.1}", ratios[ratios.len() / 2]);
     let per_line = |bytes: usize| bytes / (RECORDS * REQUESTS);
-    println!("bytes a line before compression: walk {}, twin {}", per_line(bodies[0]), per_line(bodies[1]));
+    println!("bytes per line before compression: transcode {}, baseline {}", per_line(bodies[0]), per_line(bodies[1]));
 }
 
-/// Like [`transcode`] it is not inlined: `benches/instructions.py` counts within both by name.
+/// This function and [`transcode`] are not inlined, because `benches/instructions.py` finds them by name.
 #[inline(never)]
 fn validate(payload: &[u8]) -> usize {
-    (0..REQUESTS).map(|_| check(RequestKind::Logs, black_box(payload)).expect("legal").items as usize).sum()
+    (0..REQUESTS)
+        .map(|_| check(RequestKind::Logs, black_box(payload)).expect("the payload is valid").items as usize)
+        .sum()
 }
 
 #[inline(never)]
@@ -126,11 +129,11 @@ fn payload() -> Vec<u8> {
     ExportLogsServiceRequest { resource_logs: (0..RESOURCES).map(group).collect() }.encode_to_vec()
 }
 
-/// The best conventional shape: owned structs, labels once per resource, strings moved where possible.
+/// An efficient conventional implementation: it uses owned structs, builds labels once per resource and moves strings.
 fn conventional(payload: &[u8]) -> usize {
     let mut streams: HashMap<String, Vec<push::Entry>> = HashMap::new();
     for _ in 0..REQUESTS {
-        for group in ExportLogsServiceRequest::decode(payload).expect("legal").resource_logs {
+        for group in ExportLogsServiceRequest::decode(payload).expect("the payload is valid").resource_logs {
             let attributes = group.resource.map(|r| r.attributes).unwrap_or_default();
             let mut labels = vec![("exporter".to_owned(), "OTLP".to_owned())];
             let mut shared = Vec::new();
@@ -168,7 +171,7 @@ fn conventional(payload: &[u8]) -> usize {
     }
     let streams = streams.into_iter().map(|(labels, entries)| push::Stream { labels, entries }).collect();
     let raw = push::PushRequest { streams }.encode_to_vec();
-    black_box(snap::raw::Encoder::new().compress_vec(&raw).expect("small enough"));
+    black_box(snap::raw::Encoder::new().compress_vec(&raw).expect("the push is below snappy's size limit"));
     raw.len()
 }
 

@@ -1,9 +1,10 @@
-//! The cost per data point from OTLP bytes to remote-write bytes, compared with a baseline that decodes, owns and encodes.
+//! Measures the cost per data point of converting OTLP to remote write, relative to decoding into owned types.
 //!
 //!     cargo run --release -p model --example translate_bench [ROUNDS]
 //!
-//! Payload: what an instrumented web service sends: 40 counters and 20 histograms with 15 bounds, each with 25 points of three attributes.
-//! Our side also keeps the state to recognise repeats and to sum up deltas; the baseline does not. The lanes take turns in every round.
+//! The payload resembles an instrumented web service: 40 counters and 20 histograms with 15 bounds, each with 25 points
+//! of three attributes. The translator also keeps state to detect duplicates and accumulate deltas; the baseline does
+//! not. The variants alternate in every round.
 
 #[path = "../tests/translate/official.rs"]
 #[allow(dead_code, reason = "shared with the tests")]
@@ -31,29 +32,31 @@ const BOUNDS: [f64; 15] =
 fn main() {
     let rounds: usize = std::env::args().nth(1).and_then(|n| n.parse().ok()).unwrap_or(101);
     let mut translator = Translator::default();
-    let (mut ours, mut theirs, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut ours, mut baseline, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
     let (mut bytes, mut series) = ([0; 2], 0);
     for round in 0..rounds + 5 {
         let payload = payload(round as u64 + 1);
         let intake_meta =
             IntakeMetadata { received_at: (round as u64 + 1) * 1_000_000_000, ..IntakeMetadata::default() };
-        let begun = Instant::now();
+        let start = Instant::now();
         let (mut from, mut out) = (Some(ResumePoint::default()), Vec::new());
         series = 0;
-        while let Some(place) = from {
-            let sums = translator.request(black_box(&payload), &intake_meta, place, &mut out).expect("legal");
-            (from, series) = (sums.next, series + sums.items);
+        while let Some(resume_point) = from {
+            let summary = translator
+                .request(black_box(&payload), &intake_meta, resume_point, &mut out)
+                .expect("the payload is valid");
+            (from, series) = (summary.next, series + summary.items);
         }
-        let walk = begun.elapsed().as_nanos() as f64;
-        let begun = Instant::now();
+        let translator_ns = start.elapsed().as_nanos() as f64;
+        let start = Instant::now();
         let owned = conventional(black_box(&payload));
-        let twin = begun.elapsed().as_nanos() as f64;
+        let baseline_ns = start.elapsed().as_nanos() as f64;
         bytes = [out.len(), owned.len()];
         if round >= 5 {
             let points = (POINTS * (COUNTERS + HISTOGRAMS)) as f64;
-            ours.push(walk / points);
-            theirs.push(twin / points);
-            ratios.push(twin / walk);
+            ours.push(translator_ns / points);
+            baseline.push(baseline_ns / points);
+            ratios.push(baseline_ns / translator_ns);
         }
     }
     let median = |times: &mut Vec<f64>| {
@@ -61,16 +64,17 @@ fn main() {
         (times[0], times[times.len() / 2])
     };
     println!(
-        "{series} series of {} points; bytes written: walk {}, twin {}",
+        "{series} series of {} points; bytes written: translator {}, baseline {}",
         POINTS * (COUNTERS + HISTOGRAMS),
         bytes[0],
         bytes[1]
     );
-    for (name, times) in [("walk (bytes to bytes)", &mut ours), ("twin (decode, own, encode)", &mut theirs)] {
+    for (name, times) in [("translator (bytes to bytes)", &mut ours), ("baseline (decode, own, encode)", &mut baseline)]
+    {
         let (best, median) = median(times);
-        println!("{name:30} best {best:7.0} ns, median {median:7.0} ns a point");
+        println!("{name:30} best {best:7.0} ns, median {median:7.0} ns per point");
     }
-    println!("twin / walk: median {:.1}", median(&mut ratios).1);
+    println!("baseline / translator: median {:.1}", median(&mut ratios).1);
 }
 
 fn kv(key: &str, value: &str) -> KeyValue {
@@ -125,12 +129,12 @@ fn payload(second: u64) -> Vec<u8> {
     .encode_to_vec()
 }
 
-/// The best conventional shape: owned structs, names once a metric, labels of a point sorted once and cloned for its series.
+/// The baseline uses owned structs, and builds names once per metric and labels once per point.
 fn conventional(payload: &[u8]) -> Vec<u8> {
     use model::metric_names::{Shape, label, metric};
     let mut out = WriteRequest::default();
     let pair = |name: &str, value: String| Label { name: name.to_owned(), value };
-    for resource in ExportMetricsServiceRequest::decode(payload).expect("legal").resource_metrics {
+    for resource in ExportMetricsServiceRequest::decode(payload).expect("the payload is valid").resource_metrics {
         let attributes = resource.resource.map(|resource| resource.attributes).unwrap_or_default();
         let of =
             |key: &str| attributes.iter().find(|kv| kv.key == key).map(|kv| text(kv.value.clone())).unwrap_or_default();

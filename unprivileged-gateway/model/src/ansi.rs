@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 const ESCAPE: u8 = 0x1b;
 
-/// `text` without control sequences (`ESC [ 31 m`) and choices of a character set (`ESC ( B`). Valid UTF-8 stays valid.
+/// Removes control sequences (`ESC [ 31 m`) and character set selections (`ESC ( B`). Valid UTF-8 stays valid.
 pub fn strip(text: &[u8]) -> Cow<'_, [u8]> {
     let Some(first) = memchr::memchr(ESCAPE, text) else { return Cow::Borrowed(text) };
     let mut out = text[..first].to_vec();

@@ -1,17 +1,17 @@
 //! The pod attributes that the gateway adds to the resources of a request.
 //!
-//! They are encoded as `KeyValue`s at receipt and stored in a [`ResourceAttributes`] next to the request. On delivery [`splice`] inserts them,
-//! without parsing any record. The sender's own attributes are never overwritten.
+//! They are encoded as `KeyValue`s at receipt and stored in a [`ResourceAttributes`] next to the request. On delivery
+//! [`splice`] inserts them, without parsing any record. The sender's own attributes are never overwritten.
 
 use crate::wire::{Fields, Value, WireError, len_key, put_bytes, put_varint, varint_len};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// Size limit of a table: two thousand pods in one request. Further resources get no attributes. Unit: bytes.
+/// The maximum size of a table, enough for 2,000 pods in one request. Further resources get no attributes.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
-/// Appends an attribute with a text.
+/// Appends a string attribute.
 pub fn put(out: &mut Vec<u8>, name: &str, value: &str) {
     let any = field_len(value.len());
     out.push(len_key(1));
@@ -22,7 +22,7 @@ pub fn put(out: &mut Vec<u8>, name: &str, value: &str) {
     put_bytes(out, 1, value.as_bytes());
 }
 
-/// Name and text of each attribute that [`put`] wrote.
+/// Returns the name and value of each attribute that [`put`] wrote.
 pub fn pairs(attributes: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     Fields(attributes).filter_map(|field| {
         let Ok((1, Value::Bytes(pair))) = field else { return None };
@@ -38,17 +38,17 @@ fn bytes_of(message: &[u8], number: u32) -> Option<&[u8]> {
     })
 }
 
-/// Bytes of a length-delimited field with a key of one byte.
+/// Returns the encoded size of a length-delimited field with a one-byte key.
 fn field_len(content: usize) -> usize {
     1 + varint_len(content as u64) + content
 }
 
-/// The attributes known of each resource of a request, each set of them once.
+/// The added attributes of each resource of a request. Resources can share an attribute set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ResourceAttributes {
     sets: Vec<Set>,
-    /// Ascending runs: first resource (counted from 0), and its set (counted from 1; 0: none).
+    /// Ascending runs, each with its first resource (counted from 0) and its set (counted from 1; 0 means no set).
     runs: Vec<(u32, u32)>,
 }
 
@@ -61,26 +61,26 @@ impl ResourceAttributes {
         self.sets.is_empty()
     }
 
-    /// The attributes to add to a resource, counted from 0 in the order of the request; see [`pairs`].
+    /// Returns the attributes to add to the resource at this index in the request. [`pairs`] decodes them.
     pub fn of(&self, resource: usize) -> &[u8] {
-        let behind = self.runs.partition_point(|run| run.0 as usize <= resource);
-        let number = behind.checked_sub(1).and_then(|at| self.runs.get(at)).map_or(0, |run| run.1 as usize);
+        let runs_started = self.runs.partition_point(|run| run.0 as usize <= resource);
+        let number = runs_started.checked_sub(1).and_then(|at| self.runs.get(at)).map_or(0, |run| run.1 as usize);
         number.checked_sub(1).and_then(|at| self.sets.get(at)).map_or(&[], |set| &set.0)
     }
 
-    /// Each set of attributes, for display.
+    /// Returns each attribute set, for display.
     pub fn sets(&self) -> impl Iterator<Item = &[u8]> {
         self.sets.iter().map(|set| &set.0[..])
     }
 
-    /// Upper bound of its MessagePack size. Unit: bytes.
+    /// Returns an upper bound of the MessagePack size in bytes.
     pub(crate) fn written_max(&self) -> usize {
-        // Two keys and three heads; a head for each byte string; each run an array of two numbers.
+        // This covers two keys and three headers, a header per byte string, and an array of two numbers per run.
         32 + self.sets.iter().map(|set| 5 + set.0.len()).sum::<usize>() + 11 * self.runs.len()
     }
 }
 
-/// Writes a [`ResourceAttributes`], resource by resource.
+/// Builds a [`ResourceAttributes`], one resource at a time.
 #[derive(Debug, Default)]
 pub struct ResourceAttributesBuilder {
     table: ResourceAttributes,
@@ -90,7 +90,7 @@ pub struct ResourceAttributesBuilder {
 }
 
 impl ResourceAttributesBuilder {
-    /// Adds a set and returns its number; 0 if the table is full.
+    /// Adds a set and returns its number, or 0 if the set is empty or the table is full.
     pub fn add(&mut self, attributes: Vec<u8>) -> u32 {
         if attributes.is_empty() || self.bytes + attributes.len() > TABLE_BYTES_MAX {
             return 0;
@@ -100,7 +100,7 @@ impl ResourceAttributesBuilder {
         u32::try_from(self.table.sets.len()).unwrap_or_default()
     }
 
-    /// Records which set the next resource has; 0: none.
+    /// Records the set of the next resource; 0 means no set.
     pub fn next(&mut self, set: u32) {
         let resource = self.next;
         self.next = resource.saturating_add(1);
@@ -139,17 +139,17 @@ impl<'de> Deserialize<'de> for Set {
     }
 }
 
-/// Where in a request to continue. Opaque; the default is its beginning.
+/// An opaque position in a request. The default is the start of the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint {
     at: usize,
     resource: usize,
 }
 
-/// Copies an `Export{Logs,Trace,Metrics}ServiceRequest` from a resume point on, adding each resource's attributes from `table`.
+/// Copies an `Export{Logs,Trace,Metrics}ServiceRequest` from a resume point, and adds the attributes in `table`.
 ///
-/// Stops before the resource with which `out` would exceed `max` bytes, and returns where to continue; one resource is always taken.
-/// The output is a whole request. Errors: bytes that [`crate::otlp::check`] refuses; `out` is then unusable.
+/// Stops before the resource with which `out` would exceed `max` bytes, and returns where to continue. The output is a
+/// complete request with at least one resource. On malformed input it fails, and `out` is unusable.
 pub fn splice(
     request: &[u8],
     table: &ResourceAttributes,
@@ -181,25 +181,25 @@ pub fn splice(
     Ok(None)
 }
 
-/// One `Resource{Logs,Spans,Metrics}`: its resource is field 1, nearly always the first, and may be missing.
+/// Copies one `Resource{Logs,Spans,Metrics}` and appends `extra` to its resource (field 1), which may be missing.
 fn add_attributes(content: &[u8], extra: &[u8], out: &mut Vec<u8>) -> Result<(), WireError> {
     let mut fields = Fields(content);
     let mut before = 0;
-    let (resource, behind) = loop {
+    let (resource, after) = loop {
         match fields.next().transpose()? {
             None => break (&[][..], content.len()),
             Some((1, Value::Bytes(resource))) => break (resource, content.len() - fields.0.len()),
             Some(_) => before = content.len() - fields.0.len(),
         }
     };
-    let (before, behind) = (&content[..before], &content[behind..]);
-    let tied = resource.len() + extra.len();
+    let (before, after) = (&content[..before], &content[after..]);
+    let merged_len = resource.len() + extra.len();
     out.push(len_key(1));
-    put_varint(out, (before.len() + field_len(tied) + behind.len()) as u64);
+    put_varint(out, (before.len() + field_len(merged_len) + after.len()) as u64);
     out.extend_from_slice(before);
     out.push(len_key(1));
-    put_varint(out, tied as u64);
-    for part in [resource, extra, behind] {
+    put_varint(out, merged_len as u64);
+    for part in [resource, extra, after] {
         out.extend_from_slice(part);
     }
     Ok(())

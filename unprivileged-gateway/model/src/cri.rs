@@ -1,11 +1,11 @@
-//! One line as a container runtime writes it: `<time> <stream> <tag> <content>`.
+//! Parses a line in the CRI log format: `<time> <stream> <tag> <content>`.
 //!
 //! [`crate::chunk::join`] joins partial records.
 //!
-//! The rules are those of Alloy's `stage.cri`: the time is any word, a tag may be missing, and a line that does not fit the form is a plain line.
-//! Limitation: a plain line that happens to read `x stdout y` is taken for a record.
+//! The rules are those of Alloy's `stage.cri`: the time can be any word, the tag is optional, and a line in another
+//! format is a plain line. Limitation: a plain line of the form `x stdout y` is mistaken for a record.
 
-/// Where the program wrote a line.
+/// The output stream to which the program wrote a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stream {
     Stdout,
@@ -24,7 +24,7 @@ impl Stream {
 /// One line of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Unix nanoseconds; none if the first word is not a time.
+    /// The time in Unix nanoseconds, or `None` if the first word is not a timestamp.
     pub at: Option<u64>,
     pub stream: Stream,
     /// More of the same line follows in the next record of this stream.
@@ -32,7 +32,7 @@ pub struct Record<'a> {
     pub content: &'a [u8],
 }
 
-/// Reads a line without its line feed. None: it is not a record. Never panics, whatever the bytes.
+/// Parses a line without its line feed. Returns `None` if it is not a CRI record. Never panics.
 pub fn parse(line: &[u8]) -> Option<Record<'_>> {
     let (time, rest) = word(line)?;
     let (stream, rest) = match rest {
@@ -58,7 +58,7 @@ pub fn parse(line: &[u8]) -> Option<Record<'_>> {
     Some(Record { at: time_ns(time), stream, partial, content })
 }
 
-/// Up to the first blank, and what follows it. None: no blank, or nothing in front of it.
+/// Splits at the first space. Returns `None` if there is no space or nothing precedes it.
 fn word(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let at = bytes.iter().position(|&b| b == b' ').filter(|&at| at > 0)?;
     Some((bytes.get(..at)?, bytes.get(at + 1..)?))
@@ -66,7 +66,7 @@ fn word(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 const DAY_S: i64 = 86_400;
 
-/// An RFC 3339 time with up to nine digits of a second, as unix nanoseconds. None: anything else, or a time before 1970.
+/// Parses an RFC 3339 timestamp from 1970 onwards, with up to nine fractional digits, into Unix nanoseconds.
 pub fn time_ns(text: &[u8]) -> Option<u64> {
     let number = |from: usize, to: usize| -> Option<i64> {
         text.get(from..to)?.iter().try_fold(0_i64, |sum, b| b.is_ascii_digit().then(|| sum * 10 + i64::from(b - b'0')))
@@ -105,7 +105,7 @@ pub fn time_ns(text: &[u8]) -> Option<u64> {
     u64::try_from(seconds).ok()?.checked_mul(1_000_000_000)?.checked_add(nanoseconds)
 }
 
-/// Days since 1970-01-01 in the Gregorian calendar (years begin in March, so that a leap day is a year's last).
+/// Returns the days since 1970-01-01. Years are taken to begin in March, so that a leap day is the last day of a year.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
@@ -177,7 +177,7 @@ mod tests {
         }
 
         #[test]
-        fn nearly_a_record_never_panics(line in "[0-9TZ:.+-]{0,40} ?(stdout|stderr|x)? ?[PF:]{0,3} ?.{0,10}") {
+        fn malformed_records_never_panic(line in "[0-9TZ:.+-]{0,40} ?(stdout|stderr|x)? ?[PF:]{0,3} ?.{0,10}") {
             let _ = (parse(line.as_bytes()), time_ns(line.as_bytes()));
         }
 

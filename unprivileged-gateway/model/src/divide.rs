@@ -1,7 +1,7 @@
-//! Lists the records of an OTLP request and partitions them: to find those that a backend rejects, or to fit its limit.
+//! Lists the records of an OTLP request and partitions them, to isolate rejected records or to fit a size limit.
 //!
-//! Each part is a whole request. Resource, scope and metric of a record are copied into each part that has records of
-//! them, and the records keep their order. Only requests that failed or are too large come here.
+//! Each part is a complete request. A record's resource, scope and metric are copied into each part that needs them,
+//! and the records keep their order. This is only used for requests that failed or are too large.
 
 use crate::attributes::pairs;
 use crate::otlp::{self, RequestKind};
@@ -26,12 +26,12 @@ pub struct RecordId {
 }
 
 const PROGRAM: [&str; 5] = ["service.name", "service.instance.id", "k8s.namespace.name", "k8s.pod.name", "host.name"];
-/// The fields that lead to a record, from the request down: any of these numbers at each level.
+/// The path from the request to a record, with the possible field numbers at each level.
 const LOGS_OR_SPANS: [&[u32]; 3] = [&[1], &[2], &[2]];
 /// Gauge, sum, histogram, exponential histogram and summary have their points in field 1.
 const POINTS: [&[u32]; 5] = [&[1], &[2], &[2], &[5, 7, 9, 10, 11], &[1]];
 
-/// The messages with one of these field numbers.
+/// Returns the nested messages that have one of these field numbers.
 fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
     Fields(message).map_while(Result::ok).filter_map(|field| match field {
         (number, Value::Bytes(content)) if numbers.contains(&number) => Some((number, content)),
@@ -44,7 +44,7 @@ fn program_attributes(resource_records: &[u8]) -> impl Iterator<Item = (&str, &s
     attributes.filter(|(name, _)| PROGRAM.contains(name))
 }
 
-/// Names the program of the first resource, for users: `service.name=cart k8s.pod.name=cart-0`.
+/// Describes the program of the first resource for users, such as `service.name=cart k8s.pod.name=cart-0`.
 pub fn first_program(request: &[u8]) -> String {
     let attributes = messages(request, &[1]).take(1).flat_map(|(_, resource)| program_attributes(resource));
     attributes.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
@@ -76,23 +76,23 @@ pub fn record_ids(kind: RequestKind, request: &[u8]) -> Vec<RecordId> {
     ids
 }
 
-/// Returns one request for each number in `part_of`, which has a number for each record. Returns `None` for a request
-/// whose records cannot be told apart.
+/// Splits a request into one request per distinct value of `part_of`, which has one value per record. Returns `None` if
+/// the records cannot be separated.
 pub fn partition(kind: RequestKind, request: &[u8], part_of: &[usize]) -> Option<Vec<Part>> {
     let path = match kind {
         RequestKind::Logs | RequestKind::Traces => &LOGS_OR_SPANS[..],
         RequestKind::Metrics => &POINTS[..],
     };
     let part = |body: Vec<u8>| Some(Part { items: otlp::check(kind, &body).ok()?.items, body });
-    let parts = divide(request, path, &mut part_of.iter().copied()).ok()?;
+    let parts = split(request, path, &mut part_of.iter().copied()).ok()?;
     let parts: Vec<Part> = parts.into_values().map(part).collect::<Option<_>>()?;
-    // A oneof that is written twice has records that do not count; such a request is left whole.
+    // If a oneof occurs twice, the records of the first occurrence are not counted. Such a request is not split.
     let items: usize = parts.iter().map(|part| part.items as usize).sum();
     (items == part_of.len() && parts.iter().all(|part| part.items > 0)).then_some(parts)
 }
 
 /// Returns a copy of `message` for each part that has records below it, with only those records.
-fn divide(
+fn split(
     message: &[u8],
     path: &[&[u32]],
     part_of: &mut dyn Iterator<Item = usize>,
@@ -106,7 +106,7 @@ fn divide(
         match fields.next().transpose()? {
             None => return Ok(parts),
             Some((number, Value::Bytes(content))) if numbers.contains(&number) => {
-                for (part, content) in divide(content, below, part_of)? {
+                for (part, content) in split(content, below, part_of)? {
                     let out = parts.entry(part).or_insert_with(|| shared.clone());
                     put_varint(out, u64::from(number << 3 | u32::from(LEN)));
                     put_varint(out, content.len() as u64);
@@ -162,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn dividing_down_to_single_records_loses_and_duplicates_nothing() {
+    fn splitting_into_single_records_loses_and_duplicates_nothing() {
         let whole = logs(&[&[1, 2, 3], &[4], &[5, 6, 7, 8, 9]]);
         let (mut open, mut single) = (vec![whole.encode_to_vec()], Vec::new());
         while let Some(body) = open.pop() {
             match halves(RequestKind::Logs, &body) {
                 Some([first, second]) => open.extend([second.body, first.body]),
-                None => single.push(ExportLogsServiceRequest::decode(&body[..]).expect("a request")),
+                None => single.push(ExportLogsServiceRequest::decode(&body[..]).expect("the part is a valid request")),
             }
         }
         assert!(single.iter().all(|request| times(request).len() == 1));
@@ -178,15 +178,18 @@ mod tests {
     #[test]
     fn interleaved_records_go_to_their_parts_with_their_resources() {
         let whole = logs(&[&[1, 2, 3], &[4], &[5, 6]]);
-        let parts = partition(RequestKind::Logs, &whole.encode_to_vec(), &[2, 0, 2, 1, 0, 2]).expect("six records");
-        let read = |part: &Part| times(&ExportLogsServiceRequest::decode(&part.body[..]).expect("a request"));
-        let wanted = [&[1, 4][..], &[3], &[0, 2, 5]]
+        let parts = partition(RequestKind::Logs, &whole.encode_to_vec(), &[2, 0, 2, 1, 0, 2])
+            .expect("the request can be split");
+        let read = |part: &Part| {
+            times(&ExportLogsServiceRequest::decode(&part.body[..]).expect("the part is a valid request"))
+        };
+        let expected = [&[1, 4][..], &[3], &[0, 2, 5]]
             .map(|part| part.iter().map(|i| times(&whole)[*i].clone()).collect::<Vec<_>>());
-        assert_eq!(parts.iter().map(read).collect::<Vec<_>>(), wanted);
+        assert_eq!(parts.iter().map(read).collect::<Vec<_>>(), expected);
     }
 
     #[test]
-    fn data_points_of_one_metric_are_divided() {
+    fn data_points_of_one_metric_are_split() {
         let points = |n| (0..n).map(|i| NumberDataPoint { time_unix_nano: i, ..NumberDataPoint::default() }).collect();
         let gauge =
             Metric { name: "g".into(), data: Some(Data::Gauge(Gauge { data_points: points(3) })), ..Metric::default() };
@@ -197,9 +200,9 @@ mod tests {
         let whole = ExportMetricsServiceRequest { resource_metrics: vec![resource] }.encode_to_vec();
         let ids = record_ids(RequestKind::Metrics, &whole);
         assert!(ids[0] == ids[2] && ids[0].program == ids[3].program && ids[0].series != ids[3].series);
-        let [first, second] = halves(RequestKind::Metrics, &whole).expect("four points");
+        let [first, second] = halves(RequestKind::Metrics, &whole).expect("the request can be split");
         assert_eq!((first.items, second.items), (2, 2));
-        let second = ExportMetricsServiceRequest::decode(&second.body[..]).expect("a request");
+        let second = ExportMetricsServiceRequest::decode(&second.body[..]).expect("the part is a valid request");
         let metrics = &second.resource_metrics[0].scope_metrics[0].metrics;
         assert_eq!(metrics.iter().map(|m| &m.name[..]).collect::<Vec<_>>(), ["g", "s"]);
         assert!(
@@ -208,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn indivisible_request_is_left_whole() {
+    fn single_record_or_invalid_request_is_not_split() {
         assert_eq!(halves(RequestKind::Logs, &logs(&[&[1]]).encode_to_vec()), None);
         assert_eq!(halves(RequestKind::Logs, b"no request"), None);
         assert_eq!(halves(RequestKind::Traces, b""), None);

@@ -4,23 +4,23 @@
 //! kind u8 | version u8 | sidecar_len u16 LE | intake metadata: MessagePack map | raw bytes as received
 //! ```
 //!
-//! [`header`] writes what precedes the raw bytes, so that these are never copied to be wrapped. [`decode`] reads it back and
-//! borrows the raw bytes. The intake metadata's keys are names, so that a later version may add one and an earlier one still reads
-//! the rest. A request with resources of hundreds of pods needs more than 16 bits of length and is written as version 2, with four
-//! bytes more:
+//! [`header`] encodes only the bytes before the raw data, so that the data is never copied. [`decode`] parses the
+//! header and borrows the raw data. The metadata has named keys, so a later version can add a key and an earlier
+//! version can still read the rest. A request with resources of hundreds of pods needs a length of more than 16 bits,
+//! and is written as version 2, which has four more bytes:
 //!
 //! ```text
 //! kind u8 | 2 | 0 u16 | sidecar_len u32 LE | intake metadata | raw bytes
 //! ```
 //!
-//! Limitation: pairs of enrichment that do not fit into 16 bits are left out, the last ones first.
+//! Limitation: enrichment pairs that do not fit into the 16-bit length are omitted, starting with the last.
 
 use crate::Malformed;
 use crate::attributes::{self, ResourceAttributes, TABLE_BYTES_MAX};
 use crate::pod_metadata::RULES_MAX;
 use serde::{Deserialize, Serialize};
 
-/// What the raw bytes are.
+/// The format of the raw bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -31,7 +31,7 @@ pub enum Kind {
     Series = 5,
     Pprof = 6,
     Quarantined = 7,
-    /// What a client sent to `/ingest`, in whatever form.
+    /// The body of a request to `/ingest`, in any format.
     PyroscopeIngest = 8,
 }
 
@@ -52,113 +52,113 @@ impl Kind {
     }
 }
 
-/// What was known when the bytes were received.
+/// The metadata that is recorded when the bytes are received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IntakeMetadata {
-    /// Unix nanoseconds.
+    /// The receive time in Unix nanoseconds.
     pub received_at: u64,
-    /// Address of the sender. At most [`PEER_BYTES_MAX`] bytes of it are kept.
+    /// The sender's address, truncated to [`PEER_BYTES_MAX`] bytes.
     pub peer: String,
-    /// Applies to the whole frame; in an OTLP request, resource attributes override it.
+    /// Attributes that apply to the whole frame. In an OTLP request, resource attributes override them.
     pub enrichment: Vec<(String, String)>,
-    /// The added attributes of each resource of an OTLP request, without its own.
+    /// The attributes that the gateway adds to each resource of an OTLP request.
     #[serde(skip_serializing_if = "ResourceAttributes::is_empty")]
     pub resources: ResourceAttributes,
     /// The names of the resource attributes of an OTLP request that become labels of its streams and series.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub promoted: Vec<String>,
-    /// The resource attributes of logs that become stream labels, each with its label, in place of those of OTLP. At
-    /// most [`NAMED_LABELS_MAX`] are kept.
+    /// Pairs of a resource attribute and the stream label that it becomes. They replace the default mapping for OTLP
+    /// logs. At most [`NAMED_LABELS_MAX`] are kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<(String, String)>,
-    /// For series that came by remote write: the XXH3-128 of the decompressed request, which identifies a repeat.
+    /// The XXH3-128 hash of a decompressed remote-write request, by which duplicates are detected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest: Option<[u8; 16]>,
-    /// For bytes of a log file: which file, and where in it.
+    /// The file and the position that a log chunk comes from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<FileRef>,
 }
 
 impl IntakeMetadata {
-    /// Whether a frame of series came by remote write. It then holds series of any targets, each any number of times.
+    /// Whether a series frame was received by remote write. It can then hold series of many targets, each repeatedly.
     pub fn is_pushed(&self) -> bool {
         self.digest.is_some()
     }
 
-    /// The enrichment of a resource of an OTLP request, counted from 0, as names and values: lowest precedence first, and all of it lower than the
-    /// resource's own attributes.
+    /// Returns the enrichment of the resource at this index of an OTLP request, lowest precedence first. The resource's
+    /// own attributes override all of it.
     pub fn known_of(&self, resource: usize) -> impl Iterator<Item = (&str, &str)> {
         let frame = self.enrichment.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         frame.chain(attributes::pairs(self.resources.of(resource)))
     }
 }
 
-/// A piece of a log file.
+/// The identity and the position of a log file chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileRef {
     /// `pods`, or the name of the file source in the configuration.
     pub root: String,
-    /// Relative to that root; invalid UTF-8 is written as `\\xNN`. At most [`PATH_BYTES_MAX`] bytes of it are kept.
+    /// The path relative to the root, truncated to [`PATH_BYTES_MAX`] bytes. Invalid UTF-8 is written as `\\xNN`.
     pub path: String,
     /// The file's identity, which survives renames.
     pub id: [u8; 16],
-    /// Rises when the file is truncated or rewritten in place.
+    /// Increases when the file is truncated or rewritten in place.
     pub generation: u32,
-    /// Of the first byte, in the file.
+    /// The file offset of the first byte.
     pub offset: u64,
-    /// The reason why nothing follows this piece, which may be empty: `deleted`, `rotated`, `truncated`.
+    /// The reason why the file ends after this chunk: `deleted`, `rotated` or `truncated`. The chunk may be empty.
     pub end: Option<String>,
-    /// Bytes of the file that this piece covers, where decoding or the operator's rules changed its length.
+    /// The number of file bytes that this chunk covers, if decoding or processing stages changed its length.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub len: Option<u64>,
-    /// Labels that `kubernetes.metadata` and `process` set on all lines of the chunk. They override all others; an empty value removes a label. At most
-    /// [`LABELS_BYTES_MAX`] bytes of it are kept.
+    /// Labels that `kubernetes.metadata` and `process` set on all lines of the chunk. They override all other labels,
+    /// and an empty value removes a label. At most [`LABELS_BYTES_MAX`] bytes are kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<(String, String)>,
 }
 
-/// The layout that is written wherever the intake metadata fits.
+/// The layout with a 16-bit length, which is used whenever the intake metadata fits.
 pub const VERSION: u8 = 1;
-/// The layout with a longer length.
+/// The layout with a 32-bit length.
 const VERSION_WIDE: u8 = 2;
-/// Bytes before the intake metadata; in the wide layout before its length.
+/// The number of bytes before the intake metadata or, in the wide layout, before its length.
 pub const FIXED_BYTES: usize = 4;
 const LENGTH_BYTES: usize = size_of::<u32>();
-/// Bytes of a peer's name that are kept; an address with port and zone needs fewer than 80.
+/// The maximum stored length of a peer's name. An address with port and zone needs fewer than 80 bytes.
 pub const PEER_BYTES_MAX: usize = 256;
-/// Bytes of a log file's path that are kept; Linux allows no longer one.
+/// The maximum stored length of a log file's path, which is Linux's `PATH_MAX`.
 pub const PATH_BYTES_MAX: usize = 4096;
-/// Bytes that the intake metadata may take without the table of resources: its length is 16 bits.
+/// The maximum size of the intake metadata without the resource table, given by its 16-bit length.
 pub const INTAKE_META_BYTES_MAX: usize = u16::MAX as usize;
-/// Bytes that any intake metadata may take.
+/// The maximum size of the intake metadata with the resource table.
 const INTAKE_META_WIDE_BYTES_MAX: usize = INTAKE_META_BYTES_MAX + 3 * TABLE_BYTES_MAX;
-/// Levels of MessagePack that are followed. The intake metadata needs three; untrusted nesting must not overflow the stack.
+/// The maximum MessagePack depth, so that untrusted nesting cannot overflow the stack. Valid metadata needs three.
 const DEPTH_MAX: usize = 16;
-/// Bytes of names and values that rules may set on a piece of a log file.
+/// The maximum size of the label names and values that stages can set on a log chunk.
 pub const LABELS_BYTES_MAX: usize = 16 << 10;
-/// What a file reference adds beyond its path: keys, numbers, the root's name and the reason.
+/// The size of a file reference without its path: keys, numbers, the root's name and the end reason.
 const FILE_OVERHEAD_BYTES: usize = 512;
-/// Bytes of a file source's name, of a reason or of a promoted name that are kept.
+/// The maximum stored length of a file source's name, an end reason or a promoted name.
 const NAME_BYTES_MAX: usize = 128;
-/// What MessagePack adds at most: to the map with its keys, the number and the array head; and to each pair.
+/// The maximum MessagePack overhead of the map (keys, timestamp and array header), and of each pair.
 const MAP_OVERHEAD_BYTES: usize = 64;
 const PAIR_OVERHEAD_BYTES: usize = 11;
 /// The maximum number of labels that a source may name.
 pub const NAMED_LABELS_MAX: usize = 32;
-/// What the key and the value of a digest take at most.
+/// The maximum encoded size of a digest with its key.
 const DIGEST_BYTES: usize = 48;
-/// What MessagePack adds to a promoted name at most, with the key and the head of their list.
+/// The maximum MessagePack overhead of a promoted name, including the key and the header of the list.
 const PROMOTED_OVERHEAD_BYTES: usize = 16;
 
-/// What precedes the raw bytes of a frame's payload.
+/// Encodes the header that precedes the raw bytes of a frame's payload, with one allocation.
 ///
-/// Shape: see the module. Errors: none; a peer's name and enrichment beyond the limits above are cut off, so that a pod
-/// with absurd labels still has its logs accepted. One allocation.
+/// This cannot fail. The peer's name and the enrichment are truncated to the limits above, so that the logs of a pod
+/// with oversized labels are still accepted.
 pub fn header(kind: Kind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let peer = floor_char(&intake_meta.peer, PEER_BYTES_MAX);
-    let file = intake_meta.file.as_ref().map(WrittenFile::new);
+    let file = intake_meta.file.as_ref().map(EncodedFile::new);
     let file_bytes = file.as_ref().map_or(0, |f| FILE_OVERHEAD_BYTES + f.path.len() + f.labels_bytes);
     let promoted = intake_meta.promoted.iter().take(RULES_MAX).take_while(|name| name.len() <= NAME_BYTES_MAX).count();
     let promoted = &intake_meta.promoted[..promoted];
@@ -193,7 +193,7 @@ pub fn header(kind: Kind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let len = out.len() - fixed;
     debug_assert!(
         len <= if wide { INTAKE_META_WIDE_BYTES_MAX } else { INTAKE_META_BYTES_MAX },
-        "the space was counted above"
+        "the metadata fits into the reserved size"
     );
     match wide {
         true => out[FIXED_BYTES..fixed].copy_from_slice(&(len as u32).to_le_bytes()),
@@ -202,7 +202,7 @@ pub fn header(kind: Kind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     out
 }
 
-/// [`IntakeMetadata`] as it is written: same names, nothing owned.
+/// The borrowed form of [`IntakeMetadata`] for serialisation. It has the same field names.
 #[derive(Serialize)]
 struct EncodedMetadata<'a> {
     received_at: u64,
@@ -217,12 +217,12 @@ struct EncodedMetadata<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     digest: Option<[u8; 16]>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    file: Option<WrittenFile<'a>>,
+    file: Option<EncodedFile<'a>>,
 }
 
-/// [`FileRef`] as it is written.
+/// The borrowed form of [`FileRef`] for serialisation.
 #[derive(Serialize)]
-struct WrittenFile<'a> {
+struct EncodedFile<'a> {
     root: &'a str,
     path: &'a str,
     id: [u8; 16],
@@ -237,8 +237,8 @@ struct WrittenFile<'a> {
     labels_bytes: usize,
 }
 
-impl WrittenFile<'_> {
-    fn new(file: &FileRef) -> WrittenFile<'_> {
+impl EncodedFile<'_> {
+    fn new(file: &FileRef) -> EncodedFile<'_> {
         let mut labels_bytes = 0;
         let fits = file.labels.iter().take_while(|(name, value)| {
             let more = PAIR_OVERHEAD_BYTES + name.len() + value.len();
@@ -247,7 +247,7 @@ impl WrittenFile<'_> {
             fits
         });
         let kept = fits.count();
-        WrittenFile {
+        EncodedFile {
             root: floor_char(&file.root, NAME_BYTES_MAX),
             path: floor_char(&file.path, PATH_BYTES_MAX),
             id: file.id,
@@ -261,44 +261,44 @@ impl WrittenFile<'_> {
     }
 }
 
-/// The longest start of `s` that is at most `max` bytes and ends between characters.
+/// Truncates `s` to at most `max` bytes at a character boundary.
 fn floor_char(s: &str, max: usize) -> &str {
     s.get(..s.floor_char_boundary(max)).unwrap_or(s)
 }
 
-/// Takes a frame's payload apart; the raw bytes are borrowed.
+/// Splits a frame's payload into its kind, its intake metadata and the borrowed raw bytes.
 ///
-/// Errors: [`Malformed`] for a kind or version this build does not know, a length beyond the end, or the intake metadata that is not
-/// the map above. Never panics, whatever the bytes.
+/// Fails if the kind or version is unknown, the length exceeds the payload, or the metadata is invalid. Never panics.
 pub fn decode(payload: &[u8]) -> Result<(Kind, IntakeMetadata, &[u8]), Malformed> {
-    let bad = |what, at| Malformed { part: "frame envelope", what, at };
+    let malformed = |what, at| Malformed { part: "frame envelope", what, at };
     let Some((&[kind, version, low, high], rest)) = payload.split_first_chunk() else {
-        return Err(bad("shorter than four bytes", payload.len()));
+        return Err(malformed("the frame is shorter than four bytes", payload.len()));
     };
-    let kind = Kind::from_byte(kind).ok_or(bad("unknown kind; written by a later version?", 0))?;
+    let kind = Kind::from_byte(kind).ok_or(malformed("unknown kind, possibly written by a newer release", 0))?;
     let (fixed, len, rest) = match version {
         VERSION => (FIXED_BYTES, usize::from(u16::from_le_bytes([low, high])), rest),
         VERSION_WIDE => {
-            let (len, rest) =
-                rest.split_first_chunk().ok_or(bad("it ends within the intake metadata's length", payload.len()))?;
+            let (len, rest) = rest
+                .split_first_chunk()
+                .ok_or(malformed("the frame ends inside the length of the intake metadata", payload.len()))?;
             (FIXED_BYTES + LENGTH_BYTES, u32::from_le_bytes(*len) as usize, rest)
         }
-        _ => return Err(bad("unknown version; written by a later version?", 1)),
+        _ => return Err(malformed("unknown version, possibly written by a newer release", 1)),
     };
     let (intake_meta, raw) =
-        rest.split_at_checked(len).ok_or(bad("the intake metadata is longer than the frame", 2))?;
+        rest.split_at_checked(len).ok_or(malformed("the intake metadata is longer than the frame", 2))?;
     let mut reader = intake_meta;
     let mut decoder = rmp_serde::Deserializer::new(&mut reader);
     decoder.set_max_depth(DEPTH_MAX);
-    let known = IntakeMetadata::deserialize(&mut decoder)
-        .map_err(|_| bad("the intake metadata is not a MessagePack map", fixed))?;
+    let metadata = IntakeMetadata::deserialize(&mut decoder)
+        .map_err(|_| malformed("the intake metadata is not a MessagePack map", fixed))?;
     if !reader.is_empty() {
-        return Err(bad("bytes follow the intake metadata's map", fixed + len - reader.len()));
+        return Err(malformed("unexpected bytes after the intake metadata", fixed + len - reader.len()));
     }
-    Ok((kind, known, raw))
+    Ok((kind, metadata, raw))
 }
 
-/// Enrichment keys for what the body cannot carry itself.
+/// Enrichment keys for the parts of an HTTP request that are not in its body.
 pub const QUERY: &str = "query";
 
 pub const CONTENT_TYPE: &str = "content_type";
@@ -327,7 +327,7 @@ mod tests {
         )
     }
 
-    /// Some as large as hundreds of pods make them.
+    /// Generates tables up to the size that hundreds of pods produce.
     fn tables() -> impl Strategy<Value = ResourceAttributes> {
         let sets = prop::collection::vec((1..40usize).prop_map(|n| vec![7; n * n * n]), 0..4);
         (sets, prop::collection::vec(0..5u32, 0..9)).prop_map(|(sets, of)| {
@@ -373,9 +373,9 @@ mod tests {
         #[test]
         fn decoding_arbitrary_bytes_never_panics(
             mut bytes in prop::collection::vec(any::<u8>(), 0..300),
-            honest in any::<bool>(),
+            valid_header in any::<bool>(),
         ) {
-            if honest && bytes.len() > FIXED_BYTES {
+            if valid_header && bytes.len() > FIXED_BYTES {
                 let len = (bytes.len() - FIXED_BYTES) as u16;
                 bytes[..2].copy_from_slice(&[1, VERSION]);
                 bytes[2..4].copy_from_slice(&len.to_le_bytes());
@@ -384,7 +384,7 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_header_is_refused_or_read_but_never_panics(
+        fn decoding_a_damaged_header_never_panics(
             intake_meta in intake_metas(), at in any::<prop::sample::Index>(), bit in 0..8u32,
         ) {
             let mut payload = header(Kind::OtlpLogs, &intake_meta);
@@ -398,13 +398,14 @@ mod tests {
     #[test]
     fn deep_nesting_does_not_overflow_the_stack() {
         let mut payload = vec![1, VERSION, 0xff, 0xff];
-        payload.extend_from_slice(b"\x81\xa1x"); // a map with one unknown key, whose value nests without end
+        // The map has one unknown key, whose value is nested to the end of the metadata.
+        payload.extend_from_slice(b"\x81\xa1x");
         payload.resize(FIXED_BYTES + INTAKE_META_BYTES_MAX, 0x91);
         assert_eq!(decode(&payload).unwrap_err().at, FIXED_BYTES);
     }
 
     #[test]
-    fn enrichment_that_does_not_fit_is_left_out_and_the_rest_is_kept() {
+    fn only_enrichment_that_does_not_fit_is_omitted() {
         let pair = |n: usize| (format!("name-{n}"), "é".repeat(1_000));
         let intake_meta = IntakeMetadata {
             received_at: u64::MAX,
@@ -449,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_kind_or_version_is_named() {
+    fn error_names_the_invalid_part_of_the_header() {
         assert!(decode(&[9, 1, 0, 0]).unwrap_err().to_string().contains("kind"));
         assert!(decode(&[1, 3, 0, 0]).unwrap_err().to_string().contains("version"));
         assert!(decode(&[1, 2, 0, 0]).unwrap_err().to_string().contains("length"));

@@ -1,15 +1,16 @@
-//! Trace and span ids of other lengths than OTLP's 16 and 8 bytes.
+//! Repairs trace and span IDs that do not have OTLP's lengths of 16 and 8 bytes.
 //!
-//! Backends reject a whole request for one of them. An id that can be recognised is written in OTLP's form: ids of 64 bits, ids as hexadecimal text,
-//! and such text that a JSON library took for base64. Others are left out, and so is a span that then lacks its id.
+//! Backends reject a whole request because of one such ID. Three forms are converted: shorter IDs, IDs in hexadecimal
+//! text, and such text that a JSON library decoded as base64. Other IDs are removed, and spans without an ID are
+//! dropped.
 
-/// An id of `length` bytes. Empty: it is not set, or not recognisable.
+/// Converts an ID to `length` bytes. The result is empty if the ID is unset or cannot be recognised.
 pub(crate) fn id(given: &[u8], length: usize) -> Vec<u8> {
     if given.len() == length || given.is_empty() {
         return given.to_vec();
     }
     if given.len() < length {
-        // A shorter number is padded with zeros, as 64-bit trace ids are in 128 bits.
+        // A shorter ID is padded with leading zeros, which is the convention for 64-bit trace IDs.
         return [&vec![0; length - given.len()], given].concat();
     }
     let text = if given.len() == length * 3 / 2 { crate::base64::encode(given).into_bytes() } else { given.to_vec() };
@@ -36,13 +37,13 @@ mod tests {
     #[derive(Debug, PartialEq)]
     struct Repaired {
         body: Vec<u8>,
-        left_out: u32,
+        dropped: u32,
     }
 
     fn repaired(kind: RequestKind, request: &[u8]) -> Option<Repaired> {
         let mut repair = Repair::default();
         let body = otlp::repaired(kind, request, 1 << 20, &mut repair)?;
-        Some(Repaired { body, left_out: repair.without_id })
+        Some(Repaired { body, dropped: repair.without_id })
     }
 
     #[test]
@@ -50,7 +51,7 @@ mod tests {
         assert_eq!(id(&ID, 16), ID);
         assert_eq!(id(HEX, 16), ID);
         assert_eq!(id(b"0AF76519-16CD-43DD-8448-EB211C80319C", 16), ID);
-        // What a base64 decoder makes of the hexadecimal text.
+        // These bytes are the hexadecimal text, decoded as base64.
         let decoded = [
             0xd1, 0xa7, 0xfb, 0xeb, 0x9d, 0x7d, 0xd7, 0xa7, 0x1d, 0xe3, 0x77, 0x5d, 0xf3, 0x8e, 0x3c, 0x79, 0xbd, 0xb5,
             0xd5, 0xcf, 0x34, 0xdf, 0x5f, 0x5c,
@@ -72,42 +73,44 @@ mod tests {
     }
 
     #[test]
-    fn good_spans_stay_and_those_without_an_id_are_left_out_and_counted() {
-        let (good, own) = (span(&ID, &ID[..8]), &ID[..8]);
+    fn spans_without_an_id_are_dropped_and_counted() {
+        let (good, span_id_bytes) = (span(&ID, &ID[..8]), &ID[..8]);
         let invalid = [
-            span(&ID[..8], own),
-            span(&[7; 20], own),
+            span(&ID[..8], span_id_bytes),
+            span(&[7; 20], span_id_bytes),
             span(&ID, &ID),
-            span(&[], own),
-            span(&[0; 16], own),
+            span(&[], span_id_bytes),
+            span(&[0; 16], span_id_bytes),
             span(&ID, &[]),
         ];
         let clean = traces(vec![good.clone()]);
-        assert!(!otlp::check(RequestKind::Traces, &clean).expect("a request").odd_ids);
+        assert!(!otlp::check(RequestKind::Traces, &clean).expect("the request is valid").odd_ids);
         for span in &invalid {
             assert!(
-                otlp::check(RequestKind::Traces, &traces(vec![good.clone(), span.clone()])).expect("a request").odd_ids,
+                otlp::check(RequestKind::Traces, &traces(vec![good.clone(), span.clone()]))
+                    .expect("the request is valid")
+                    .odd_ids,
                 "{span:?}"
             );
         }
         let all = traces([&[good.clone()][..], &invalid].concat());
-        let repaired = repaired(RequestKind::Traces, &all).expect("a request");
-        let eight = span(&[&[0; 8], &ID[..8]].concat(), own);
-        assert_eq!((repaired.left_out, repaired.body), (5, traces(vec![good, eight])));
+        let repaired = repaired(RequestKind::Traces, &all).expect("the request can be repaired");
+        let padded = span(&[&[0; 8], &ID[..8]].concat(), span_id_bytes);
+        assert_eq!((repaired.dropped, repaired.body), (5, traces(vec![good, padded])));
     }
 
     #[test]
-    fn a_log_record_stays_without_the_id_that_cannot_be_recognised() {
+    fn log_record_is_kept_without_its_invalid_id() {
         let logs = |trace_id: &[u8]| {
             let record = LogRecord { trace_id: trace_id.into(), event_name: "e".into(), ..LogRecord::default() };
             let scope_logs = vec![ScopeLogs { log_records: vec![record], ..ScopeLogs::default() }];
             ExportLogsServiceRequest { resource_logs: vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }] }
                 .encode_to_vec()
         };
-        assert!(!otlp::check(RequestKind::Logs, &logs(&[])).expect("a request").odd_ids);
+        assert!(!otlp::check(RequestKind::Logs, &logs(&[])).expect("the request is valid").odd_ids);
         for (given, expected) in [(&[7; 20][..], &[][..]), (HEX, &ID)] {
-            assert!(otlp::check(RequestKind::Logs, &logs(given)).expect("a request").odd_ids);
-            assert_eq!(repaired(RequestKind::Logs, &logs(given)), Some(Repaired { body: logs(expected), left_out: 0 }));
+            assert!(otlp::check(RequestKind::Logs, &logs(given)).expect("the request is valid").odd_ids);
+            assert_eq!(repaired(RequestKind::Logs, &logs(given)), Some(Repaired { body: logs(expected), dropped: 0 }));
         }
     }
 }

@@ -3,8 +3,9 @@
 //!
 //! Codecs walk their input and write the next form directly (ADR 8); tests compare them with generated decoders.
 //!
-//! [`envelope`] is the payload of a frame, [`wire`] reads protobuf, [`labels`] holds label sets. Inputs: [`otlp`], [`exposition`],
-//! [`scrape`], [`chunk`]. Changes: [`process`], [`relabel`], [`translate`]. Outputs: [`loki`], [`remote_write`], [`pprof`].
+//! [`envelope`] defines the payload of a frame, [`wire`] reads protobuf, and [`labels`] holds label sets. Input is
+//! parsed by [`otlp`], [`exposition`], [`scrape`] and [`chunk`], transformed by [`process`], [`relabel`] and
+//! [`translate`], and encoded by [`loki`], [`remote_write`] and [`pprof`].
 
 pub mod ansi;
 pub mod attributes;
@@ -35,10 +36,10 @@ pub mod translate;
 pub mod visible;
 pub mod wire;
 
-/// Why untrusted bytes could not be read. Nothing was changed and nothing was kept: the sender still holds them.
+/// The error for untrusted input that cannot be parsed.
 ///
-/// It holds the part that was being read, what is wrong with it, and the offset in the input where reading stopped. The likely cause is the sender,
-/// or damage that a checksum should have caught earlier.
+/// It holds the part that was being parsed, the problem, and the offset at which parsing stopped. The likely cause is a
+/// faulty sender, or corruption that a checksum should have detected earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{part}: {what} (at byte {at})")]
 pub struct Malformed {

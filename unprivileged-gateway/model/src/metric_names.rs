@@ -1,4 +1,4 @@
-//! OpenTelemetry's names as Prometheus writes them.
+//! Translates OpenTelemetry's metric names, label names and units to Prometheus' conventions.
 //!
 //! Invalid characters become underscores, and the unit is appended unless the name has it. The rules are those of
 //! Prometheus' OTLP receiver with its default settings, so that dashboards find the names they know. Prometheus rejects
@@ -9,17 +9,17 @@
 use crate::loki::metadata_name;
 use std::borrow::Cow;
 
-/// What decides the suffix, in addition to the unit.
+/// The property of a metric that determines its suffix, in addition to the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// A cumulative sum that only grows: `_total`.
+    /// A monotonic cumulative sum, which gets the suffix `_total`.
     Counter,
-    /// With unit `1`: `_ratio`.
+    /// A gauge, which gets the suffix `_ratio` if its unit is `1`.
     Gauge,
     Other,
 }
 
-/// Unit of OpenTelemetry (UCUM) and its word.
+/// OpenTelemetry's units (UCUM), with their Prometheus names.
 const UNITS: [(&str, &str); 27] = [
     ("d", "days"),
     ("h", "hours"),
@@ -50,17 +50,17 @@ const UNITS: [(&str, &str); 27] = [
     ("", ""),
 ];
 
-/// The unit after a slash.
+/// The units that may follow a slash.
 const PER: [(&str, &str); 7] =
     [("s", "second"), ("m", "minute"), ("h", "hour"), ("d", "day"), ("w", "week"), ("mo", "month"), ("y", "year")];
 
-/// The name of a metric; never empty.
+/// Returns the Prometheus name of a metric, which is never empty.
 pub fn metric(name: &str, unit: &str, shape: Shape) -> String {
     let mut out = String::with_capacity(name.len() + unit.len() + 16);
     let spelled = lacks_latin(name.as_bytes()).then(|| label(name));
     let name = spelled.as_deref().unwrap_or(name);
-    // The suffix occurs once, at the end, wherever it was before.
-    let last = match shape {
+    // The suffix is removed from the rest of the name, so that it occurs only once, at the end.
+    let suffix = match shape {
         Shape::Counter => "total",
         Shape::Gauge if unit == "1" => "ratio",
         _ => "",
@@ -68,8 +68,8 @@ pub fn metric(name: &str, unit: &str, shape: Shape) -> String {
     let (main, per) = unit_words(unit);
     let main = if tokens_of(name).any(|token| token == main) { "" } else { &main };
     let main = if per.is_empty() { main } else { main.trim_end_matches('_') };
-    tokens_of(name).chain([main, &per]).filter(|token| *token != last).for_each(|token| join(&mut out, token));
-    join(&mut out, last);
+    tokens_of(name).chain([main, &per]).filter(|token| *token != suffix).for_each(|token| join(&mut out, token));
+    join(&mut out, suffix);
     match out.as_bytes().first() {
         None => out.push('_'),
         Some(first) if first.is_ascii_digit() => out.insert(0, '_'),
@@ -93,12 +93,12 @@ fn is_invalid(c: char) -> bool {
     !c.is_ascii_alphanumeric() && c != ':'
 }
 
-/// Whether underscores would be all that is left of a name in another script.
+/// Whether the name is in a non-Latin script, so that sanitising would leave only underscores.
 fn lacks_latin(name: &[u8]) -> bool {
     !name.iter().any(u8::is_ascii_alphanumeric) && !name.is_ascii()
 }
 
-/// A unit as the metadata of a family has it: `By/s` is `bytes_per_second`.
+/// Translates a unit for a family's metadata. For example, `By/s` becomes `bytes_per_second`.
 pub fn unit(unit: &str) -> String {
     let (main, per) = unit_words(unit);
     let mut out = main.trim_end_matches('_').to_owned();
@@ -106,7 +106,7 @@ pub fn unit(unit: &str) -> String {
     out
 }
 
-/// The unit of a family as OpenTelemetry writes it: `bytes_per_second` is `By/s`. An unknown word stays as it is.
+/// Translates a family's unit to OpenTelemetry's form, such as `bytes_per_second` to `By/s`. Unknown units are kept.
 pub fn otlp_unit(unit: &str) -> Cow<'_, str> {
     fn symbol<'a>(word: &'a str, known: &[(&'static str, &str)]) -> &'a str {
         known.iter().find(|(_, long)| *long == word).map_or(word, |(short, _)| short)
@@ -119,7 +119,7 @@ pub fn otlp_unit(unit: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the words for what is before a unit's slash and after it, such as `bytes` and `per_second`.
+/// Translates the parts before and after a unit's slash, such as `bytes` and `per_second`.
 fn unit_words(unit: &str) -> (Cow<'_, str>, String) {
     let (main, per) = unit.split_once('/').unwrap_or((unit, ""));
     let per = unit_word(per, &PER);
@@ -127,7 +127,7 @@ fn unit_words(unit: &str) -> (Cow<'_, str>, String) {
     (unit_word(main, &UNITS), per)
 }
 
-/// A unit's word with underscores between its parts; empty for none.
+/// Translates one unit, joining its words with underscores. The result is empty if there is no unit.
 fn unit_word<'a>(unit: &'a str, known: &[(&str, &'static str)]) -> Cow<'a, str> {
     let unit = unit.trim();
     // `{request}` is an annotation, not a unit.
@@ -139,28 +139,28 @@ fn unit_word<'a>(unit: &'a str, known: &[(&str, &'static str)]) -> Cow<'a, str> 
     }
     let mut word = String::new();
     tokens_of(unit).for_each(|token| join(&mut word, token));
-    // Prometheus keeps the underscore that a last invalid character becomes: `[degF]` is `degF_`.
+    // Prometheus keeps the underscore that replaces a trailing invalid character, so `[degF]` becomes `degF_`.
     if !word.is_empty() && unit.ends_with(is_invalid) {
         word.push('_');
     }
     Cow::Owned(word)
 }
 
-/// The name of a label; empty only for the empty name.
+/// Returns the Prometheus name of a label, which is empty only if `name` is.
 pub fn label(name: &str) -> String {
     let mut out = Vec::with_capacity(name.len() + 4);
     put_label(&mut out, name.as_bytes());
-    // Nothing but ASCII is written.
+    // The output is always ASCII.
     String::from_utf8(out).unwrap_or_default()
 }
 
-/// Appends what [`label`] gives for a name that is UTF-8.
+/// Appends the result of [`label`] for a UTF-8 name.
 pub fn put_label(out: &mut Vec<u8>, name: &[u8]) {
     if lacks_latin(name) {
         return out.extend(metadata_name(name));
     }
     let from = out.len();
-    // One underscore per character: continuation bytes are skipped.
+    // Continuation bytes are skipped, so that each character becomes one underscore.
     let starts = name.iter().filter(|byte| **byte & 0xc0 != 0x80);
     out.extend(starts.map(|byte| if byte.is_ascii_alphanumeric() { *byte } else { b'_' }));
     let prefix: &[u8] = match out[from..] {

@@ -1,7 +1,7 @@
-//! The characters of metric and label names, and Prometheus' three ways of escaping the others.
+//! Checks the characters of metric and label names, and implements Prometheus' three escaping schemes.
 //!
 //! A legacy name has ASCII letters, digits and `_`, and does not begin with a digit; a metric's name may also have `:`.
-//! Escaping never changes a legacy name, so it can be applied twice.
+//! Escaping never changes a legacy name, so it is idempotent.
 
 use crate::labels::{LabelsBuilder, NAME};
 use schemars::JsonSchema;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// What becomes of metric and label names such as `http.server.duration`.
+/// The escaping scheme for metric and label names such as `http.server.duration`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]

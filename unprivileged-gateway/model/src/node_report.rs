@@ -3,25 +3,25 @@
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Time between two reports of a node.
+/// The interval between two reports of a node.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Counts are since the node's start. A field that a version does not send has its default.
+/// A node's report. Counters start when the node starts. Fields that a version does not send get their default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeReport {
     pub name: String,
     pub version: String,
-    /// Age of the oldest undelivered record.
+    /// The age of the oldest undelivered record.
     pub lag_ms: u64,
     /// The backlog of the destination that is furthest behind.
     pub waiting_bytes: u64,
-    /// Bytes of log files that could not be read.
+    /// The number of bytes of log files that could not be read.
     pub lost_bytes: u64,
     /// Records that were damaged on disk or dropped without a rule, summed over the destinations.
     pub lost_records: u64,
-    /// Empty: none.
+    /// The most recent error, or an empty string if there was none.
     pub last_error: String,
-    /// An age rather than a time, since the clocks of nodes differ.
+    /// The age of the last error. It is not a timestamp, because the clocks of nodes differ.
     pub error_age_ms: u64,
 }

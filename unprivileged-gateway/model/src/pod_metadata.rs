@@ -1,4 +1,4 @@
-//! The vocabulary of pod metadata: the attributes that every pod gets, and the rules that choose further values.
+//! Defines the attributes that every pod's records get, and the rules that select further values.
 //!
 //! The configuration parses and checks the rules, and the pod index evaluates them.
 
@@ -70,7 +70,7 @@ pub enum SourceObject {
     Node,
 }
 
-/// Where a value comes from. It is written as `pod.label.KEY`, `node.annotation.KEY`, `node.name` and so on.
+/// The source of a value. It is written as `pod.label.KEY`, `node.annotation.KEY`, `node.name` and so on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataSource {
     Label(SourceObject, String),
@@ -88,7 +88,7 @@ impl MetadataSource {
     }
 }
 
-/// Why a text is not a [`MetadataSource`].
+/// The error for text that is not a valid [`MetadataSource`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceError {
     UnknownForm,

@@ -1,12 +1,12 @@
 //! Parses and prints sizes, durations and addresses.
 //!
-//! A value is a whole number and a unit, for durations also several in a row (`1h30m`). A bare number and a fraction are refused, so a
-//! printed value is exact.
+//! A value is an integer with a unit. A duration may have several of these (`1h30m`). Bare numbers and fractions are
+//! rejected, so that a printed value is exact.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// Unit names in the order in which they are printed; the first that divides a value wins.
+/// The size units in order of preference. A value is printed with the first unit that divides it.
 const SIZES: [(&str, u64); 8] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -38,18 +38,18 @@ fn split_number(text: &str) -> Result<(u64, &str), NotAQuantity> {
     Ok((number, &text[digits..]))
 }
 
-/// Why a text is not a quantity; each variant becomes one sentence in a finding.
+/// The reason why a text is not a valid quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotAQuantity {
-    /// A bare number: the unit is missing.
+    /// The number has no unit.
     NoUnit,
-    /// Not of the form number-unit at all, or an unknown unit.
+    /// The text is not a number followed by a known unit.
     Malformed,
-    /// Does not fit into 64 bits.
+    /// The value does not fit into 64 bits.
     TooLarge,
 }
 
-/// Reads `8GiB`, `500MB`, `0B`. Unit of the result: bytes. Binary and decimal units are both exact and never mixed up.
+/// Parses a size such as `8GiB`, `500MB` or `0B` into bytes. Binary and decimal units are distinct.
 pub fn parse_size(text: &str) -> Result<u64, NotAQuantity> {
     let (number, unit) = split_number(text)?;
     if unit.is_empty() {
@@ -59,7 +59,7 @@ pub fn parse_size(text: &str) -> Result<u64, NotAQuantity> {
     number.checked_mul(factor).ok_or(NotAQuantity::TooLarge)
 }
 
-/// Reads `5ms`, `15m`, `1h30m`, `0s`. Units: `d h m s ms us ns`, each at most once and from large to small.
+/// Parses a duration such as `5ms` or `1h30m`. The units `d h m s ms us ns` may each occur once, in this order.
 pub fn parse_duration(text: &str) -> Result<Duration, NotAQuantity> {
     let mut rest = text;
     let mut total: u64 = 0;
@@ -71,13 +71,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, NotAQuantity> {
         if unit.is_empty() {
             return Err(if next.is_empty() { NotAQuantity::NoUnit } else { NotAQuantity::Malformed });
         }
-        let place = DURATIONS.iter().position(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?;
-        if place < smallest_allowed {
+        let unit_index = DURATIONS.iter().position(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?;
+        if unit_index < smallest_allowed {
             return Err(NotAQuantity::Malformed);
         }
-        smallest_allowed = place + 1;
+        smallest_allowed = unit_index + 1;
         total = number
-            .checked_mul(DURATIONS[place].1)
+            .checked_mul(DURATIONS[unit_index].1)
             .and_then(|part| total.checked_add(part))
             .ok_or(NotAQuantity::TooLarge)?;
         if next.is_empty() {
@@ -87,7 +87,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, NotAQuantity> {
     }
 }
 
-/// Reads `127.0.0.1:4317`, `[::1]:4317` or `localhost:4317` (which means 127.0.0.1: a listener binds one address).
+/// Parses `127.0.0.1:4317`, `[::1]:4317` or `localhost:4317`. A listener binds one address, so `localhost` is IPv4.
 pub fn parse_address(text: &str) -> Option<SocketAddr> {
     if let Some(port) = text.strip_prefix("localhost:") {
         return port.parse().ok().map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
@@ -95,7 +95,7 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
     text.parse().ok()
 }
 
-/// What `8Gi`, `8 gb` or `8G` was probably meant to be.
+/// Suggests a correction for an invalid size such as `8Gi`, `8 gb` or `8G`.
 pub fn near_size(text: &str) -> Option<String> {
     let (number, unit) = split_number(text).ok()?;
     let unit = match unit.trim().to_ascii_lowercase().as_str() {
@@ -112,7 +112,7 @@ pub fn near_size(text: &str) -> Option<String> {
     Some(format!("{number}{unit}"))
 }
 
-/// What `5 s`, `5sec` or `5min` was probably meant to be.
+/// Suggests a correction for an invalid duration such as `5 s`, `5sec` or `5min`.
 pub fn near_duration(text: &str) -> Option<String> {
     let (number, unit) = split_number(text).ok()?;
     let unit = match unit.trim().to_ascii_lowercase().as_str() {
@@ -127,7 +127,7 @@ pub fn near_duration(text: &str) -> Option<String> {
     Some(format!("{number}{unit}"))
 }
 
-/// What `:4317`, `4317` or `tcp://127.0.0.1:4317` was probably meant to be. A missing host is loopback: the safe guess.
+/// Suggests a correction for `:4317`, `4317` or `tcp://127.0.0.1:4317`. For safety, a missing host becomes loopback.
 pub fn near_address(text: &str) -> Option<String> {
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest).trim_end_matches('/');
     let guess = match bare.strip_prefix(':').unwrap_or(bare) {
@@ -137,7 +137,7 @@ pub fn near_address(text: &str) -> Option<String> {
     (guess != text).then_some(guess).filter(|guess| parse_address(guess).is_some())
 }
 
-/// The shortest exact form: 67108864 is `64MiB`, 5000 is `5kB`, 0 is `0B`.
+/// Formats a size exactly. For example, 67108864 is `64MiB`, 5000 is `5kB`, and 0 is `0B`.
 pub fn print_size(bytes: u64) -> String {
     let (unit, factor) = match bytes {
         0 => ("B", 1),
@@ -146,7 +146,7 @@ pub fn print_size(bytes: u64) -> String {
     format!("{}{unit}", bytes / factor)
 }
 
-/// `90s` is `1m30s`; zero is `0s`.
+/// Formats a duration exactly. For example, 90 seconds is `1m30s`, and zero is `0s`.
 pub fn print_duration(duration: Duration) -> String {
     let mut rest = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
     let mut text = String::new();
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_without_its_unit_is_refused() {
+    fn a_number_without_a_unit_is_rejected() {
         assert_eq!(parse_size("16"), Err(NotAQuantity::NoUnit));
         assert_eq!(parse_duration("15"), Err(NotAQuantity::NoUnit));
         assert_eq!(parse_duration("1h30"), Err(NotAQuantity::NoUnit));

@@ -1,11 +1,11 @@
 //! The four kinds of telemetry.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The four kinds of telemetry; each has a log of its own (ADR 0011).
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize, schemars::JsonSchema,
-)]
+/// The four kinds of telemetry. Each has its own WAL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Signal {
@@ -18,7 +18,7 @@ pub enum Signal {
 impl Signal {
     pub const ALL: [Signal; 4] = [Signal::Logs, Signal::Traces, Signal::Metrics, Signal::Profiles];
 
-    /// Lower-case plural, as in folder names, metric labels and JSON.
+    /// Returns the lower-case plural that is used in directory names, metric labels and JSON.
     pub const fn name(self) -> &'static str {
         match self {
             Signal::Logs => "logs",

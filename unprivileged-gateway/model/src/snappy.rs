@@ -1,11 +1,11 @@
-//! Snappy compression in pieces that can be concatenated.
+//! Snappy compression into blocks that can be concatenated.
 //!
-//! Snappy cuts its input into blocks of 64 KiB, and no block refers back to another. So separately compressed pieces become one message by putting
-//! one length before them, and nothing is compressed twice.
+//! Snappy splits its input into blocks of 64 KiB, and no block refers to another. Separately compressed blocks
+//! therefore become one message when the total length is prepended, and nothing is compressed twice.
 
 use crate::wire::varint_len;
 
-/// Snappy's own block size. Its copies never reach back further.
+/// Snappy's block size. Back-references never cross a block boundary.
 pub(crate) const BLOCK: usize = 64 << 10;
 
 /// The compressor and its output buffer.
@@ -22,18 +22,18 @@ impl Default for Snappy {
 }
 
 impl Snappy {
-    /// Appends the elements of each block, without the length that a whole message would begin with.
+    /// Appends the compressed blocks, without the length that begins a complete message.
     pub(crate) fn blocks(&mut self, raw: &[u8], out: &mut Vec<u8>) {
         for block in raw.chunks(BLOCK) {
             match self.encoder.compress(block, &mut self.scratch) {
                 Ok(n) => out.extend_from_slice(&self.scratch[varint_len(block.len() as u64)..n]),
-                // Does not happen: the scratch is as large as any block can become. Uncompressed is valid all the same.
+                // This cannot happen, because the buffer has the maximum compressed size. A literal is still valid.
                 Err(_) => Snappy::literal(block, out),
             }
         }
     }
 
-    /// Appends bytes as they are: literal elements with a two-byte length.
+    /// Appends the bytes uncompressed, as literal elements with a two-byte length.
     pub(crate) fn literal(raw: &[u8], out: &mut Vec<u8>) {
         const LITERAL_TWO_BYTES: u8 = 61 << 2;
         for part in raw.chunks(BLOCK) {

@@ -1,4 +1,4 @@
-//! Keeps other people's text from controlling a terminal or reordering the line on which it is shown.
+//! Prevents untrusted text from controlling a terminal or reordering the line on which it is shown.
 //!
 //! [`escape`] writes each such character as `\uXXXX`. In JSON these characters occur only inside strings, so escaped
 //! JSON is still valid and has the same value.
@@ -14,7 +14,7 @@ pub fn is_hidden(c: char) -> bool {
 
 /// Escapes every hidden character of a UTF-8 text except the newline and the tab.
 pub fn escape(text: &[u8]) -> Cow<'_, [u8]> {
-    // These are the first bytes of all hidden characters, which spares decoding the others.
+    // Every hidden character starts with one of these bytes, so other characters need not be decoded.
     let is_candidate = |byte: &u8| matches!(byte, 0..=8 | 0x0b..=0x1f | 0x7f | 0xc2 | 0xd8 | 0xe2);
     let (mut escaped, mut copied) = (Vec::new(), 0);
     for (at, _) in text.iter().enumerate().filter(|(_, byte)| is_candidate(byte)) {
@@ -32,7 +32,7 @@ pub fn escape(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(escaped)
 }
 
-/// The same as [`escape`] for a string.
+/// Applies [`escape`] to a string.
 pub fn escape_string(text: String) -> String {
     match escape(text.as_bytes()) {
         Cow::Borrowed(_) => text,

@@ -1,11 +1,11 @@
 //! Reads and writes protobuf in place.
 //!
-//! [`Fields`] yields number and value of one field after the other; values are slices of the input. Writing goes the same way: a length
+//! [`Fields`] yields the number and value of each field, with values as slices of the input. When writing, a length
 //! that is not known yet is a gap of three bytes that [`close`] fills in.
 //!
-//! Lengths are untrusted and always checked. A repeated field is yielded each time; the caller merges.
+//! Lengths are untrusted and always checked. Every occurrence of a field is yielded, and the caller merges them.
 
-/// Why a walk ended early. One byte, so that the hot path returns it in a register.
+/// A protobuf decoding error. It is one byte, so that the hot path returns it in a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireError {
     Varint,
@@ -19,25 +19,25 @@ pub enum WireError {
 }
 
 impl WireError {
-    /// For users: what is wrong, without the place.
+    /// Returns the message for users, which does not include the position.
     pub fn text(self) -> &'static str {
         match self {
-            WireError::Varint => "a number is cut off, longer than ten bytes or larger than 64 bits",
-            WireError::Key => "a field has the number 0 or one beyond 32 bits",
-            WireError::WireType => "a field has a wire type that protobuf does not define",
-            WireError::Short => "a field is longer than what is left",
-            WireError::Group => "a group is closed that was not opened",
+            WireError::Varint => "a varint is truncated, longer than ten bytes or larger than 64 bits",
+            WireError::Key => "a field has an invalid number",
+            WireError::WireType => "a field has an invalid wire type",
+            WireError::Short => "a field extends past the end of the message",
+            WireError::Group => "an end-group tag has no matching start",
             WireError::Depth => "messages are nested deeper than 100 levels",
-            WireError::Text => "a text field is not UTF-8",
+            WireError::Text => "a string field is not valid UTF-8",
             WireError::Type => "a known field has the wrong wire type",
         }
     }
 }
 
-/// Message levels that prost (and the C++ and Java decoders) follow before they refuse.
+/// The maximum message nesting depth, as in prost and the C++ and Java decoders.
 pub const NESTING_MAX: u32 = 100;
 
-/// A varint is at most this long: 64 bits in groups of seven.
+/// The maximum length of a varint, which holds 64 bits in groups of seven.
 const VARINT_BYTES_MAX: usize = 10;
 
 pub const VARINT: u8 = 0;
@@ -47,12 +47,12 @@ pub const GROUP: u8 = 3;
 pub const GROUP_END: u8 = 4;
 pub const FIXED32: u8 = 5;
 
-/// Reads a varint and moves past it. Same verdict as prost: ten bytes at most, and the tenth may only be 0 or 1.
+/// Reads a varint and advances past it. As in prost, it has at most ten bytes, and the tenth must be 0 or 1.
 #[inline(always)]
 pub fn varint(b: &mut &[u8]) -> Result<u64, WireError> {
     match b.split_first() {
         Some((&first, rest)) if first < 0x80 => {
-            *b = rest; // one-byte keys and lengths are nearly all there is
+            *b = rest; // Nearly all keys and lengths have one byte.
             Ok(u64::from(first))
         }
         Some((&low, [high @ ..0x80, rest @ ..])) => {
@@ -63,7 +63,7 @@ pub fn varint(b: &mut &[u8]) -> Result<u64, WireError> {
     }
 }
 
-/// A function that is not inlined must not get the address of the position, or that could not stay in registers.
+/// Calls `read` on a copy of the position. Passing its address to a non-inlined function keeps it out of registers.
 #[inline(always)]
 pub(crate) fn on_copy<'a, T>(b: &mut &'a [u8], read: impl FnOnce(&mut &'a [u8]) -> T) -> T {
     let mut copy = *b;
@@ -87,7 +87,7 @@ fn long_varint(b: &mut &[u8]) -> Result<u64, WireError> {
     Err(WireError::Varint)
 }
 
-/// Number and wire type of the next field.
+/// Reads the number and wire type of the next field.
 #[inline(always)]
 pub fn key(b: &mut &[u8]) -> Result<(u32, u8), WireError> {
     let key = u32::try_from(varint(b)?).map_err(|_| WireError::Key)?;
@@ -129,21 +129,21 @@ pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], WireError> {
     take(b, len)
 }
 
-/// The content of a field from 1 to 15, if the message holds nothing else.
+/// Returns the content of a length-delimited field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
 pub(crate) fn only_bytes(message: &[u8], field: u8) -> Option<&[u8]> {
     let mut rest = message.strip_prefix(&[len_key(field)])?;
     (varint(&mut rest).ok()? == rest.len() as u64).then_some(rest)
 }
 
-/// The same for a number.
+/// Returns the value of a varint field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
 pub(crate) fn only_varint(message: &[u8], field: u8) -> Option<u64> {
     let mut rest = message.strip_prefix(&[field << 3 | VARINT])?;
     varint(&mut rest).ok().filter(|_| rest.is_empty())
 }
 
-/// Whether it is UTF-8. Most texts are short and ASCII, and `is_ascii` goes through short ones byte by byte.
+/// Whether the bytes are valid UTF-8. Most strings are short and ASCII, for which `is_ascii` would check byte by byte.
 #[inline(always)]
 pub(crate) fn is_text(bytes: &[u8]) -> bool {
     let bits = match bytes.last_chunk() {
@@ -155,7 +155,7 @@ pub(crate) fn is_text(bytes: &[u8]) -> bool {
     bits & 0x8080_8080_8080_8080 == 0 || simdutf8::basic::from_utf8(bytes).is_ok()
 }
 
-/// Skips a field. `levels` is what is left of [`NESTING_MAX`]; groups use it up as in prost.
+/// Skips a field. `levels` is the remaining nesting depth, which groups consume as in prost.
 pub fn skip(b: &mut &[u8], number: u32, wire: u8, levels: u32) -> Result<(), WireError> {
     if levels == 0 {
         return Err(WireError::Depth);
@@ -183,7 +183,7 @@ pub enum Value<'a> {
     Fixed64(u64),
     Fixed32(u32),
     Bytes(&'a [u8]),
-    /// Deprecated since 2008 and unknown to OTLP; skipped.
+    /// A group, whose content is skipped. Groups are deprecated, and OTLP does not use them.
     Group,
 }
 
@@ -226,7 +226,7 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Bytes a varint takes.
+/// Returns the encoded length of a varint.
 #[inline]
 pub fn varint_len(v: u64) -> usize {
     (v.max(1).ilog2() / 7 + 1) as usize
@@ -241,13 +241,13 @@ pub fn put_varint(out: &mut Vec<u8>, mut v: u64) {
     out.push(v as u8);
 }
 
-/// The key of a length-delimited field; `field` is 1 to 15, so that it is one byte.
+/// Returns the one-byte key of a length-delimited field. `field` must be 1 to 15.
 #[inline(always)]
 pub const fn len_key(field: u8) -> u8 {
     field << 3 | LEN
 }
 
-/// A length-delimited field whose content is known.
+/// Appends a length-delimited field.
 #[inline]
 pub fn put_bytes(out: &mut Vec<u8>, field: u8, b: &[u8]) {
     out.push(len_key(field));
@@ -255,14 +255,14 @@ pub fn put_bytes(out: &mut Vec<u8>, field: u8, b: &[u8]) {
     out.extend_from_slice(b);
 }
 
-/// Bytes that [`open`] reserves for a length, and what they can hold.
+/// The number of bytes that [`open`] reserves for a length, and the first length that does not fit.
 const GAP_BYTES: usize = 3;
 const GAP_LIMIT: usize = 1 << (7 * GAP_BYTES);
 
-/// A length that is known only later: three bytes are reserved and patched by [`close`], which takes what this returns.
+/// Begins a length-delimited field and reserves three bytes for its length. Pass the result to [`close`].
 ///
-/// The padded varint is legal protobuf, costs at most two bytes and saves the sizing pass or the copy that an exact
-/// length would need (measured in the prototype, ADR 0008).
+/// The padded varint is valid protobuf and costs at most two bytes. It avoids the sizing pass or the copy that an exact
+/// length would need (ADR 0008).
 #[inline]
 pub fn open(out: &mut Vec<u8>, field: u8) -> usize {
     out.extend_from_slice(&[len_key(field), 0x80, 0x80, 0x00]);
@@ -283,7 +283,7 @@ pub fn close(out: &mut Vec<u8>, start: usize) {
     }
 }
 
-/// Rare and slow on purpose: more than 2 MiB do not fit the gap, so the content moves by as much as the length needs.
+/// Moves the content to make space for a length of 2 MiB or more. This is slow but rare.
 #[cold]
 fn widen(out: &mut Vec<u8>, start: usize, len: usize) {
     let mut exact = Vec::with_capacity(VARINT_BYTES_MAX);
@@ -306,7 +306,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(4096))]
 
         #[test]
-        fn a_varint_is_judged_as_prost_judges_it(
+        fn varints_are_decoded_as_by_prost(
             bytes in prop_oneof![
                 prop::collection::vec(any::<u8>(), 0..14),
                 prop::collection::vec(0x80u8..=0xff, 8..12),
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_stepped_over_and_an_endless_one_is_not_followed() {
+    fn groups_are_skipped_and_their_depth_is_limited() {
         let nested = [0x0b, 0x13, 0x18, 0x05, 0x14, 0x0c, 0x10, 0x01]; // 1 { 2 { 3: 5 } } 2: 1
         let fields: Vec<_> = Fields(&nested).map(Result::unwrap).collect();
         assert_eq!(fields, [(1, Value::Group), (2, Value::Varint(1))]);
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stray_byte_is_found_at_any_place_of_a_text() {
+    fn invalid_byte_is_found_at_any_offset() {
         for (before, after) in (0..40).flat_map(|before| (0..40).map(move |after| (before, after))) {
             let around = |middle: &[u8]| [&b"a".repeat(before), middle, &b"a".repeat(after)].concat();
             assert!(

@@ -1,4 +1,4 @@
-//! The attributes that the gateway adds to resources, against prost's decoder and a slow reference.
+//! Checks the attributes that the gateway adds to resources against prost's decoder and a slow reference.
 
 mod common;
 
@@ -12,21 +12,21 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use proptest::prelude::*;
 use prost::Message;
 
-fn table(d: &mut Prng) -> ResourceAttributes {
+fn table(rng: &mut Prng) -> ResourceAttributes {
     let mut writer = ResourceAttributesBuilder::default();
-    let sets = d.many(3, |d| {
+    let sets = rng.many(3, |rng| {
         let mut set = Vec::new();
-        d.many(3, |d| put(&mut set, d.pick(&["k8s.pod.name", "k8s.node.name"]), &"n".repeat(d.below(200))));
+        rng.many(3, |rng| put(&mut set, rng.pick(&["k8s.pod.name", "k8s.node.name"]), &"n".repeat(rng.below(200))));
         set
     });
     let sets: Vec<u32> = sets.into_iter().map(|set| writer.add(set)).chain([0]).collect();
-    d.many(6, |d| writer.next(d.pick(&sets)));
+    rng.many(6, |rng| writer.next(rng.pick(&sets)));
     writer.finish()
 }
 
-/// The attributes of a resource in any order: of a resource that is there twice, ours may be in the middle.
+/// Adds attributes and sorts them, because the added ones may be in the middle if a resource occurs twice.
 fn add(resource: &mut Option<Resource>, extra: &[u8]) {
-    let extra = Resource::decode(extra).expect("attributes").attributes;
+    let extra = Resource::decode(extra).expect("the added attributes are valid").attributes;
     if !extra.is_empty() {
         resource.get_or_insert_default().attributes.extend(extra);
     }
@@ -35,7 +35,7 @@ fn add(resource: &mut Option<Resource>, extra: &[u8]) {
     }
 }
 
-/// A request with the table's attributes, in a form that can be compared. None: prost refuses it.
+/// Returns a comparable form of the request with the table's attributes, or `None` if prost rejects it.
 fn expected(kind: RequestKind, bytes: &[u8], table: &ResourceAttributes) -> Option<String> {
     Some(match kind {
         RequestKind::Logs => {
@@ -57,35 +57,38 @@ fn expected(kind: RequestKind, bytes: &[u8], table: &ResourceAttributes) -> Opti
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 4_000, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_spliced_request_is_the_request_with_more_attributes(seed in any::<u64>(), max in 1usize..3_000) {
-        let d = &mut Prng(seed);
-        let kind = d.pick(&[RequestKind::Logs, RequestKind::Traces, RequestKind::Metrics]);
+        let rng = &mut Prng(seed);
+        let kind = rng.pick(&[RequestKind::Logs, RequestKind::Traces, RequestKind::Metrics]);
         let mut bytes = match kind {
-            RequestKind::Logs => common::logs(d).encode_to_vec(),
-            RequestKind::Traces => common::traces(d).encode_to_vec(),
-            RequestKind::Metrics => common::metrics(d).encode_to_vec(),
+            RequestKind::Logs => common::logs(rng).encode_to_vec(),
+            RequestKind::Traces => common::traces(rng).encode_to_vec(),
+            RequestKind::Metrics => common::metrics(rng).encode_to_vec(),
         };
-        if d.one_in(2) {
-            let other = common::logs(d).encode_to_vec();
-            bytes = damage(d, &bytes, &other);
+        if rng.one_in(2) {
+            let other = common::logs(rng).encode_to_vec();
+            bytes = damage(rng, &bytes, &other);
         }
-        let table = table(d);
-        let (mut place, mut whole, mut items) = (Some(ResumePoint::default()), Vec::new(), 0);
-        let good = check(kind, &bytes);
-        while let Some(from) = place {
-            let mut piece = Vec::new();
-            let next = splice(&bytes, &table, from, max, &mut piece);
-            let Ok(good) = good else { return Ok(()) }; // damaged: nothing but a panic would be wrong
-            place = next.expect("a good request");
-            prop_assert!(place != Some(from), "no progress");
-            let counted = check(kind, &piece).expect("a piece is a request").items;
+        let table = table(rng);
+        let (mut resume_point, mut whole, mut items) = (Some(ResumePoint::default()), Vec::new(), 0);
+        let checked = check(kind, &bytes);
+        while let Some(from) = resume_point {
+            let mut part = Vec::new();
+            let next = splice(&bytes, &table, from, max, &mut part);
+            // A damaged request only has to be handled without a panic.
+            let Ok(checked) = checked else { return Ok(()) };
+            resume_point = next.expect("a valid request can be spliced");
+            prop_assert!(resume_point != Some(from), "the resume point did not advance");
+            let counted = check(kind, &part).expect("each part is a valid request").items;
             items += counted;
-            whole.extend_from_slice(&piece);
-            if place.is_none() {
-                prop_assert_eq!(items, good.items);
+            whole.extend_from_slice(&part);
+            if resume_point.is_none() {
+                prop_assert_eq!(items, checked.items);
             }
         }
         prop_assert_eq!(expected(kind, &whole, &ResourceAttributes::default()), expected(kind, &bytes, &table));

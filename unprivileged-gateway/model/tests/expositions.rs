@@ -1,4 +1,4 @@
-//! Small valid and invalid bodies get the same verdict as in Prometheus, and no body causes a panic.
+//! Checks that small bodies are accepted or rejected as in Prometheus, and that no body causes a panic.
 
 use model::labels::Labels;
 use model::scrape::{Format, REPORT, ScrapeOptions, ScrapeTime, TargetCache};
@@ -9,19 +9,19 @@ use std::time::Duration;
 const AT_MS: i64 = 1_700_000_000_000;
 
 fn scrape(
-    memory: &mut TargetCache,
+    cache: &mut TargetCache,
     body: &[u8],
     format: Format,
     at_ms: i64,
 ) -> Result<(u32, Vec<(String, f64)>), String> {
     let target = Labels::new([("job", "j"), ("instance", "i")]);
     let mut out = Vec::new();
-    let stamp = ScrapeTime { at_ms, duration: Duration::ZERO };
-    let sums =
-        memory.scraped(&ScrapeOptions::default(), &target, body, format, stamp, &mut out).map_err(|e| e.to_string())?;
+    let time = ScrapeTime { at_ms, duration: Duration::ZERO };
+    let counts =
+        cache.scraped(&ScrapeOptions::default(), &target, body, format, time, &mut out).map_err(|e| e.to_string())?;
     let mut rows = Vec::new();
     for part in parts(&out) {
-        let Part::Series(series) = part.expect("what is written can be read") else { continue };
+        let Part::Series(series) = part.expect("the record is valid") else { continue };
         let own = series.labels.iter().filter(|(name, _)| !["__name__", "job", "instance"].contains(name));
         let own: Vec<String> = own.map(|(name, value)| format!("{name}={}", serde_json::json!(value))).collect();
         if !REPORT.contains(&series.name()) {
@@ -31,14 +31,14 @@ fn scrape(
         }
     }
     rows.sort_by(|a, b| a.0.cmp(&b.0));
-    Ok((sums.scraped, rows))
+    Ok((counts.scraped, rows))
 }
 
-/// Bytes of a body in the table.
+/// Unescapes a body from the table.
 fn body(text: &str) -> Vec<u8> {
     let (mut out, mut rest) = (Vec::new(), text.as_bytes());
-    while let Some((&first, behind)) = rest.split_first() {
-        let (byte, taken) = match (first, behind) {
+    while let Some((&first, rest_after)) = rest.split_first() {
+        let (byte, taken) = match (first, rest_after) {
             (b'\\', [b'n', ..]) => (b'\n', 2),
             (b'\\', [b't', ..]) => (b'\t', 2),
             (b'\\', [b'r', ..]) => (b'\r', 2),
@@ -56,8 +56,8 @@ fn body(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn verdicts_are_those_of_prometheus() {
-    let mut wrong = Vec::new();
+fn results_match_prometheus() {
+    let mut mismatches = Vec::new();
     let (mut cases, mut differences) = (0, 0);
     for line in include_str!("expositions.txt").lines().filter(|line| !line.starts_with('#')) {
         let columns: Vec<&str> = line.split('\t').collect();
@@ -67,28 +67,33 @@ fn verdicts_are_those_of_prometheus() {
         let verdict = match &checked {
             Err(_) => "bad".to_owned(),
             Ok((scraped, rows)) => {
-                let rows: Vec<String> = rows.iter().map(|(name, value)| format!("{name} {}", go(*value))).collect();
+                let rows: Vec<String> =
+                    rows.iter().map(|(name, value)| format!("{name} {}", format_value(*value))).collect();
                 format!("{scraped}: {}", rows.join("; ")).trim().to_owned()
             }
         };
         cases += 1;
         differences += usize::from(columns.len() > 3);
         if verdict != **expected {
-            wrong.push(format!("{}\n  expected {expected}\n  but got  {verdict} ({:?})", columns[1], checked.err()));
+            mismatches.push(format!(
+                "{}\n  expected {expected}\n  but got  {verdict} ({:?})",
+                columns[1],
+                checked.err()
+            ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(cases > 180 && differences < 20, "{cases} cases, {differences} on purpose different");
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+    assert!(cases > 180 && differences < 20, "{cases} cases, {differences} intended differences");
 }
 
-/// A number as Prometheus' API shows it.
-fn go(value: f64) -> String {
+/// Formats a number as Prometheus' API does.
+fn format_value(value: f64) -> String {
     let text = model::exposition::number::canonical(value);
     text.strip_suffix(".0").map_or(text.clone(), str::to_owned)
 }
 
-/// Text that is nearly an exposition.
-fn nearly() -> impl Strategy<Value = String> {
+/// Generates text from fragments of the exposition formats.
+fn nearly_valid_text() -> impl Strategy<Value = String> {
     let pieces = [
         "a",
         "b_total",
@@ -126,21 +131,24 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), again in any::<bool>()) {
         for format in [Format::Text, Format::OpenMetrics, Format::Protobuf] {
-            let mut memory = TargetCache::new(3);
-            let first = scrape(&mut memory, &bytes, format, AT_MS);
+            let mut cache = TargetCache::new(3);
+            let first = scrape(&mut cache, &bytes, format, AT_MS);
             if again {
-                prop_assert_eq!(first.is_ok(), scrape(&mut memory, &bytes, format, AT_MS + 1).is_ok());
+                prop_assert_eq!(first.is_ok(), scrape(&mut cache, &bytes, format, AT_MS + 1).is_ok());
             }
         }
     }
 
     #[test]
-    fn nearly_valid_text_gets_the_same_verdict_on_fast_and_slow_path(text in nearly(), more in nearly()) {
+    fn nearly_valid_text_gets_the_same_verdict_on_fast_and_slow_path(
+        text in nearly_valid_text(),
+        more in nearly_valid_text(),
+    ) {
         for format in [Format::Text, Format::OpenMetrics] {
-            let mut memory = TargetCache::new(5);
-            let _ = scrape(&mut memory, more.as_bytes(), format, AT_MS);
-            let known = scrape(&mut memory, text.as_bytes(), format, AT_MS + 1);
-            let known_again = scrape(&mut memory, text.as_bytes(), format, AT_MS + 2);
+            let mut cache = TargetCache::new(5);
+            let _ = scrape(&mut cache, more.as_bytes(), format, AT_MS);
+            let known = scrape(&mut cache, text.as_bytes(), format, AT_MS + 1);
+            let known_again = scrape(&mut cache, text.as_bytes(), format, AT_MS + 2);
             let fresh = scrape(&mut TargetCache::new(6), text.as_bytes(), format, AT_MS + 2);
             prop_assert_eq!(known.map(|it| it.0), fresh.clone().map(|it| it.0));
             prop_assert_eq!(format!("{:?}", known_again), format!("{:?}", fresh));
@@ -163,9 +171,9 @@ proptest! {
             expected.push((format!("m{{{}}}", shown.join(",")), *value));
         }
         expected.sort_by(|a, b| a.0.cmp(&b.0));
-        let mut memory = TargetCache::new(9);
+        let mut cache = TargetCache::new(9);
         for at in [AT_MS, AT_MS + 1] {
-            let (scraped, read) = scrape(&mut memory, text.as_bytes(), Format::Text, at).unwrap();
+            let (scraped, read) = scrape(&mut cache, text.as_bytes(), Format::Text, at).unwrap();
             prop_assert_eq!(scraped as usize, rows.len());
             // Compared as text, because NaN equals nothing.
             prop_assert_eq!(format!("{:?}", read), format!("{:?}", expected));

@@ -1,4 +1,4 @@
-//! Requests of both protocols, encoded by prost, on their way into a frame and from there to a destination.
+//! Tests how requests of both protocols, encoded by prost, are converted to a frame and sent to a destination.
 
 #[path = "common/remote_write.rs"]
 mod v1;
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use prost::Message;
 use v1::{BucketSpan, Exemplar, Histogram, Label, Metadata, Sample, TimeSeries, WriteRequest, histogram};
 
-/// `io.prometheus.write.v2.Request`, by the field numbers of the specification.
+/// An `io.prometheus.write.v2.Request` with the field numbers of the specification.
 #[derive(Clone, PartialEq, Message)]
 struct RequestV2 {
     #[prost(string, repeated, tag = "4")]
@@ -103,11 +103,11 @@ fn encode(protocol: Protocol, series: &[TimeSeries]) -> Vec<u8> {
 }
 
 fn decode(protocol: Protocol, body: &[u8]) -> Decoded<'_> {
-    Request::open(protocol, body).expect("a request").decode(8 << 20).expect("enough capacity")
+    Request::open(protocol, body).expect("the request is valid").decode(8 << 20).expect("the frame fits the capacity")
 }
 
 fn read(frame: &[u8]) -> WriteRequest {
-    WriteRequest::decode(frame).expect("prost reads a frame")
+    WriteRequest::decode(frame).expect("prost can decode the frame")
 }
 
 fn labels(pairs: &[(&str, &str)]) -> Vec<Label> {
@@ -150,7 +150,7 @@ fn encoder(protocol: Protocol) -> Encoder {
 
 /// Returns the series of each request that a destination gets for a frame.
 fn delivered(encoder: &mut Encoder, frame: &[u8]) -> Vec<Vec<TimeSeries>> {
-    let parts = encoder.split_pushed(frame).expect("a frame").parts;
+    let parts = encoder.split_pushed(frame).expect("the frame is valid").parts;
     parts.iter().map(|part| read(&part.plain(encoder.protocol())).timeseries).collect()
 }
 
@@ -222,14 +222,14 @@ proptest! {
         if let Ok(Ok(decoded)) = Request::open(protocol, &body).map(|request| request.decode(capacity)) {
             prop_assert!(decoded.body.len() <= capacity);
             prop_assert!(parts(&decoded.body).all(|part| part.is_ok()));
-            let split = encoder(protocol).split_pushed(&decoded.body).expect("a frame");
+            let split = encoder(protocol).split_pushed(&decoded.body).expect("the frame is valid");
             prop_assert_eq!(split.parts.iter().map(|part| part.tally.items()).sum::<u32>(), decoded.written.items());
         }
     }
 }
 
 #[test]
-fn what_is_invalid_is_counted_and_costs_nothing_else() {
+fn invalid_items_are_counted_and_do_not_affect_the_rest() {
     let with = |pairs| TimeSeries { labels: labels(pairs), ..series("", &[1, 2]) };
     let miscounted = Histogram { positive_deltas: vec![9], ..one_bucket(0, 3, 1) };
     let mut bad_exemplar = exemplar_of("e", 1);
@@ -262,7 +262,7 @@ fn what_is_invalid_is_counted_and_costs_nothing_else() {
 }
 
 #[test]
-fn a_request_of_the_other_protocol_does_not_pass_for_an_empty_one() {
+fn request_of_the_other_protocol_is_rejected() {
     for (sent, named) in [(Protocol::One, Protocol::Two), (Protocol::Two, Protocol::One)] {
         assert!(Request::open(named, &encode(sent, &[series("up", &[1])])).is_err());
     }
@@ -335,7 +335,7 @@ fn metadata_of_protocol_1_is_added_to_later_frames_of_its_series() {
 }
 
 #[test]
-fn a_request_holds_a_series_once_and_no_more_requests_are_made_than_that_needs() {
+fn repeated_series_are_split_into_the_fewest_requests() {
     let sent = [series("a", &[1]), series("a", &[2]), series("b", &[1]), series("b", &[2]), series("c", &[1])];
     let body = encode(Protocol::One, &sent);
     let requests = delivered(&mut encoder(Protocol::One), &decode(Protocol::One, &body).body);
@@ -343,7 +343,7 @@ fn a_request_holds_a_series_once_and_no_more_requests_are_made_than_that_needs()
 }
 
 #[test]
-fn an_exemplar_that_comes_apart_joins_a_sample_of_its_series() {
+fn separate_exemplar_joins_a_sample_of_its_series() {
     let joined =
         |name, sample_at, at| TimeSeries { exemplars: exemplar_of(name, at).exemplars, ..series(name, &[sample_at]) };
     let frame = |series: &[TimeSeries]| decode(Protocol::One, &encode(Protocol::One, series)).body;

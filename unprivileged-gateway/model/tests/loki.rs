@@ -1,4 +1,4 @@
-//! What the encoder writes against what the interface specifies, computed again by a slow reference.
+//! Checks the output of the Loki encoder against a slow reference implementation and against examples.
 
 mod common;
 
@@ -14,35 +14,35 @@ use proptest::prelude::*;
 use prost::Message;
 use std::collections::BTreeMap;
 
-fn options(d: &mut Prng) -> Options {
-    let tight = |d: &mut Prng, tight: usize, wide: usize| if d.one_in(4) { tight } else { wide };
+fn options(rng: &mut Prng) -> Options {
+    let tight = |rng: &mut Prng, tight: usize, wide: usize| if rng.one_in(4) { tight } else { wide };
     let limits = Limits {
-        line_bytes: if d.one_in(2) { d.below(40) } else { 256 << 10 },
-        label_names: tight(d, 4, 15),
-        label_name_bytes: tight(d, 12, 1_024),
-        label_value_bytes: tight(d, 12, 2_048),
-        metadata_bytes: tight(d, 200, 64 << 10),
-        metadata_entries: tight(d, 9, 128),
+        line_bytes: if rng.one_in(2) { rng.below(40) } else { 256 << 10 },
+        label_names: tight(rng, 4, 15),
+        label_name_bytes: tight(rng, 12, 1_024),
+        label_value_bytes: tight(rng, 12, 2_048),
+        metadata_bytes: tight(rng, 200, 64 << 10),
+        metadata_entries: tight(rng, 9, 128),
     };
     let external = [("cluster", "c1"), ("job", "outer"), ("zone", "\"z\"")];
-    let external_labels = d.many(3, |d| d.pick(&external)).into_iter().map(|(n, v)| (n.to_owned(), v.to_owned()));
+    let external_labels = rng.many(3, |rng| rng.pick(&external)).into_iter().map(|(n, v)| (n.to_owned(), v.to_owned()));
     let external_labels: BTreeMap<String, String> = external_labels.collect();
     Options { external_labels: external_labels.into_iter().collect(), line: Line::Body, limits, ..Options::default() }
 }
 
-fn intake_meta(d: &mut Prng) -> IntakeMetadata {
+fn intake_meta(rng: &mut Prng) -> IntakeMetadata {
     let keys = ["k8s.namespace.name", "k8s.pod.name", "host.name", "k8s.node.name", "service.name"];
-    let enrichment = if d.one_in(2) { vec![] } else { d.many(3, |d| (d.pick(&keys).to_owned(), text(d))) };
+    let enrichment = if rng.one_in(2) { vec![] } else { rng.many(3, |rng| (rng.pick(&keys).to_owned(), text(rng))) };
     let mut resources = ResourceAttributesBuilder::default();
-    for _ in 0..d.below(4) {
+    for _ in 0..rng.below(4) {
         let mut set = Vec::new();
-        d.many(3, |d| attributes::put(&mut set, d.pick(&keys), &text(d)));
+        rng.many(3, |rng| attributes::put(&mut set, rng.pick(&keys), &text(rng)));
         let set = resources.add(set);
         resources.next(set);
     }
     let resources = resources.finish();
     IntakeMetadata {
-        received_at: d.roll() >> 1,
+        received_at: rng.roll() >> 1,
         peer: "10.0.0.1:4".into(),
         enrichment,
         resources,
@@ -63,27 +63,29 @@ fn found(added: Vec<EncodeResult>, pushes: &[Push]) -> Expected {
     let entries: u32 = added.iter().map(|a| a.entries).sum();
     assert_eq!(entries, pushes.iter().map(|p| p.entries).sum::<u32>());
     let offenders = added.into_iter().flat_map(|a| a.offenders);
-    let text = |line: Vec<u8>| String::from_utf8(line).expect("UTF-8");
+    let text = |line: Vec<u8>| String::from_utf8(line).expect("the line is valid UTF-8");
     let offenders = offenders.map(|o| (o.reason, o.labels.to_string(), text(o.line))).collect();
     Expected { streams: streams(pushes), offenders, cut }
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 3_000, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 3_000, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default()
+    })]
 
-    /// Whole requests, and damaged ones that prost still decodes: fields twice, out of order, unknown, in groups.
+    /// This covers valid requests, and damaged ones that prost still decodes (duplicate, reordered or unknown fields).
     #[test]
     fn pushes_match_the_reference(seed in any::<u64>()) {
-        let d = &mut Prng(seed);
-        let options = options(d);
+        let rng = &mut Prng(seed);
+        let options = options(rng);
         let mut encoder = Encoder::new(options.clone());
         let (mut added, mut expected) = (vec![], Expected::default());
-        for seq in 0..1 + d.below(4) as u64 {
-            let intake_meta = intake_meta(d);
-            let mut bytes = common::logs(d).encode_to_vec();
-            if d.one_in(2) {
-                let other = common::logs(d).encode_to_vec();
-                bytes = damage(d, &bytes, &other);
+        for seq in 0..1 + rng.below(4) as u64 {
+            let intake_meta = intake_meta(rng);
+            let mut bytes = common::logs(rng).encode_to_vec();
+            if rng.one_in(2) {
+                let other = common::logs(rng).encode_to_vec();
+                bytes = damage(rng, &bytes, &other);
             }
             let decoded = ExportLogsServiceRequest::decode(&bytes[..]);
             prop_assert_eq!(decoded.is_ok(), check(RequestKind::Logs, &bytes).is_ok());
@@ -101,14 +103,14 @@ proptest! {
 
     #[test]
     fn the_same_input_gives_the_same_bytes_whatever_came_before(seed in any::<u64>()) {
-        let d = &mut Prng(seed);
-        let options = Options { line: d.pick(&[Line::Body, Line::AlloyJson]), ..options(d) };
+        let rng = &mut Prng(seed);
+        let options = Options { line: rng.pick(&[Line::Body, Line::AlloyJson]), ..options(rng) };
         let (mut fresh, mut used) = (Encoder::new(options.clone()), Encoder::new(options));
         for _ in 0..3 {
-            used.add(9, &intake_meta(d), &common::logs(d).encode_to_vec());
+            used.add(9, &intake_meta(rng), &common::logs(rng).encode_to_vec());
             used.finish(&Packing::default());
         }
-        let batch: Vec<_> = (0..3).map(|seq| (seq, intake_meta(d), common::logs(d).encode_to_vec())).collect();
+        let batch: Vec<_> = (0..3).map(|seq| (seq, intake_meta(rng), common::logs(rng).encode_to_vec())).collect();
         for (seq, intake_meta, bytes) in &batch {
             used.add(*seq, intake_meta, bytes);
             fresh.add(*seq, intake_meta, bytes);
@@ -118,8 +120,8 @@ proptest! {
         prop_assert_eq!(&pushes, &fresh.finish(&Packing::default()));
         prop_assert!(used.is_empty() && used.bytes() == 0);
 
-        // Smaller pushes hold the same entries in the same order; and what is not kept can be made again.
-        let size = 1 + d.below(2_000);
+        // Smaller pushes hold the same entries in the same order, and discarded streams can be encoded again.
+        let size = 1 + rng.below(2_000);
         [&mut used, &mut fresh].into_iter().for_each(|encoder| encoder.set_push_bytes(size));
         for (seq, intake_meta, bytes) in &batch {
             fresh.add(*seq, intake_meta, bytes);
@@ -133,18 +135,18 @@ proptest! {
     }
 
     #[test]
-    fn a_request_can_be_taken_in_pieces(seed in any::<u64>(), until in 1usize..2_000) {
-        let d = &mut Prng(seed);
-        let options = options(d);
-        let (intake_meta, bytes) = (intake_meta(d), common::logs(d).encode_to_vec());
+    fn request_can_be_added_in_parts(seed in any::<u64>(), until in 1usize..2_000) {
+        let rng = &mut Prng(seed);
+        let options = options(rng);
+        let (intake_meta, bytes) = (intake_meta(rng), common::logs(rng).encode_to_vec());
         let mut encoder = Encoder::new(options);
         let whole = encoder.add(1, &intake_meta, &bytes);
         let whole = found(vec![whole], &encoder.finish(&Packing::default()));
-        let (mut place, mut added, mut pushes) = (Some(ResumePoint::default()), vec![], vec![]);
-        while let Some(from) = place {
+        let (mut resume_point, mut added, mut pushes) = (Some(ResumePoint::default()), vec![], vec![]);
+        while let Some(from) = resume_point {
             let one = encoder.add_from(1, &intake_meta, &bytes, from, until);
-            place = one.next;
-            prop_assert!(place.is_none() || place != Some(from), "no progress");
+            resume_point = one.next;
+            prop_assert!(resume_point.is_none() || resume_point != Some(from), "the resume point did not advance");
             added.push(one);
             pushes.extend(encoder.finish(&Packing::default()));
         }
@@ -153,13 +155,13 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_never_panic_and_every_push_is_valid(seed in any::<u64>()) {
-        let d = &mut Prng(seed);
-        let options = Options { line: d.pick(&[Line::Body, Line::AlloyJson]), ..options(d) };
+        let rng = &mut Prng(seed);
+        let options = Options { line: rng.pick(&[Line::Body, Line::AlloyJson]), ..options(rng) };
         let mut encoder = Encoder::new(options);
-        let (whole, other) = (common::logs(d).encode_to_vec(), common::metrics(d).encode_to_vec());
+        let (whole, other) = (common::logs(rng).encode_to_vec(), common::metrics(rng).encode_to_vec());
         for _ in 0..4 {
-            let bytes = if d.one_in(3) { d.many(80, |d| d.roll() as u8) } else { damage(d, &whole, &other) };
-            let (intake_meta, until) = (intake_meta(d), d.below(500));
+            let bytes = if rng.one_in(3) { rng.many(80, |rng| rng.roll() as u8) } else { damage(rng, &whole, &other) };
+            let (intake_meta, until) = (intake_meta(rng), rng.below(500));
             encoder.add_from(1, &intake_meta, &bytes, ResumePoint::default(), until);
         }
         for push in encoder.finish(&Packing::default()) {
@@ -172,10 +174,10 @@ fn items(request: &ExportLogsServiceRequest) -> usize {
     request.resource_logs.iter().flat_map(|r| &r.scope_logs).map(|s| s.log_records.len()).sum()
 }
 
-/// What a table test needs of a push: the one entry's pairs, sorted.
+/// Returns the labels, line and sorted metadata of the only entry of a push.
 fn only_entry(push: &PushRequest) -> (&str, &str, Vec<(&str, &str)>) {
-    let [stream] = &push.streams[..] else { panic!("one stream") };
-    let [entry] = &stream.entries[..] else { panic!("one entry") };
+    let [stream] = &push.streams[..] else { panic!("expected exactly one stream") };
+    let [entry] = &stream.entries[..] else { panic!("expected exactly one entry") };
     let mut pairs: Vec<_> = entry.metadata.iter().map(|Pair { name, value }| (&name[..], &value[..])).collect();
     pairs.sort_unstable();
     (&stream.labels, &entry.line, pairs)
@@ -238,7 +240,7 @@ mod tables {
     }
 
     #[test]
-    fn labels_come_from_the_resource_and_from_what_was_known_at_receipt() {
+    fn labels_come_from_the_resource_and_the_enrichment() {
         let resource = vec![kv("service.name", "ca\"rt"), kv("k8s.pod.name", "own"), kv("host.name", "h1")];
         let bytes = request(resource, Default::default(), vec![LogRecord::default()]);
         let known = [("k8s.pod.name", "seen"), ("k8s.namespace.name", "shop"), ("k8s.node.name", "n1")];
@@ -253,14 +255,14 @@ mod tables {
     }
 
     #[test]
-    fn without_anything_there_is_still_one_label() {
+    fn empty_resource_still_gets_one_label() {
         let bytes = request(vec![], Default::default(), vec![LogRecord::default()]);
         let (_, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
         assert_eq!(only_entry(&push).0, r#"{exporter="OTLP"}"#);
     }
 
     #[test]
-    fn of_names_that_clean_to_one_the_record_wins() {
+    fn record_wins_if_sanitised_names_collide() {
         let scope = InstrumentationScope {
             name: "lib".into(),
             version: "1".into(),
@@ -336,7 +338,7 @@ mod tables {
         let resource = vec![kv("service.name", &"n".repeat(2_049))];
         let bytes = request(resource.clone(), Default::default(), vec![record.clone()]);
         let (added, _) = push(Options::default(), &IntakeMetadata::default(), &bytes);
-        let [offender] = &added.offenders[..] else { panic!("one offender") };
+        let [offender] = &added.offenders[..] else { panic!("expected exactly one rejected record") };
         assert_eq!((&offender.line[..], offender.seq), (&b"line"[..], 7));
         let again = ExportLogsServiceRequest::decode(&offender.request()[..]).unwrap();
         assert_eq!(again.resource_logs[0].scope_logs[0].log_records, [record]);
@@ -408,7 +410,10 @@ mod tables {
             ..Default::default()
         };
         let (labels, line) = alloy(resource, record);
-        let expected = r#"{b="label", exporter="OTLP", host_name="h1", instance="i1", job="shop/cart", level="INFO2", user_id="7"}"#;
+        let expected = concat!(
+            r#"{b="label", exporter="OTLP", host_name="h1", instance="i1", "#,
+            r#"job="shop/cart", level="INFO2", user_id="7"}"#
+        );
         assert_eq!(labels, expected);
         let expected = concat!(
             r#"{"body":"he\u003cllo","traceid":"01010101010101010101010101010101","severity":"Info","flags":1,"#,

@@ -1,4 +1,4 @@
-//! `otlp::check` against prost's decoder of the generated types: the same verdict and the same count, whatever the bytes.
+//! Checks that `otlp::check` accepts the same input and counts the same items as prost's decoder.
 
 mod common;
 
@@ -13,15 +13,15 @@ use prost::Message;
 
 const KINDS: [RequestKind; 3] = [RequestKind::Logs, RequestKind::Traces, RequestKind::Metrics];
 
-fn encoded(kind: RequestKind, d: &mut Prng) -> Vec<u8> {
+fn encoded(kind: RequestKind, rng: &mut Prng) -> Vec<u8> {
     match kind {
-        RequestKind::Logs => common::logs(d).encode_to_vec(),
-        RequestKind::Traces => common::traces(d).encode_to_vec(),
-        RequestKind::Metrics => common::metrics(d).encode_to_vec(),
+        RequestKind::Logs => common::logs(rng).encode_to_vec(),
+        RequestKind::Traces => common::traces(rng).encode_to_vec(),
+        RequestKind::Metrics => common::metrics(rng).encode_to_vec(),
     }
 }
 
-/// Items as prost decodes them; None where it refuses.
+/// Returns the number of items that prost decodes, or `None` if it rejects the input.
 fn prost(kind: RequestKind, bytes: &[u8]) -> Option<usize> {
     Some(match kind {
         RequestKind::Logs => {
@@ -55,28 +55,30 @@ fn ours(kind: RequestKind, bytes: &[u8]) -> Option<usize> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 4_000, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default()
+    })]
 
-    /// 4,000 seeds x 3 kinds x (whole, twice damaged, read as another kind): 48,000 requests.
+    /// 4,000 seeds, 3 kinds and 4 variants (valid, damaged twice, read as another kind) give 48,000 requests.
     #[test]
-    fn the_verdict_and_the_count_are_prosts(seed in any::<u64>()) {
+    fn result_and_count_match_prost(seed in any::<u64>()) {
         for kind in KINDS {
-            let d = &mut Prng(seed ^ kind as u64);
-            let whole = encoded(kind, d);
-            prop_assert!(ours(kind, &whole).is_some(), "a whole request is refused");
+            let rng = &mut Prng(seed ^ kind as u64);
+            let whole = encoded(kind, rng);
+            prop_assert!(ours(kind, &whole).is_some(), "a valid request was rejected");
             prop_assert_eq!(ours(kind, &whole), prost(kind, &whole));
-            let other_kind = d.pick(&KINDS);
+            let other_kind = rng.pick(&KINDS);
             prop_assert_eq!(ours(other_kind, &whole), prost(other_kind, &whole), "{:?} read as {:?}", kind, other_kind);
-            let other = encoded(other_kind, d);
+            let other = encoded(other_kind, rng);
             for _ in 0..2 {
-                let damaged = damage(d, &whole, &other);
+                let damaged = damage(rng, &whole, &other);
                 prop_assert_eq!(ours(kind, &damaged), prost(kind, &damaged), "{:?} {:02x?}", kind, damaged);
             }
         }
     }
 
     #[test]
-    fn arbitrary_bytes_are_judged_alike(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn result_for_arbitrary_bytes_matches_prost(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         for kind in KINDS {
             prop_assert_eq!(ours(kind, &bytes), prost(kind, &bytes));
         }
@@ -84,19 +86,19 @@ proptest! {
 }
 
 #[test]
-fn damaged_corpus_has_accepted_and_refused_requests() {
-    // A corpus in which everything is refused, or nothing, would prove little.
-    let (mut accepted, mut refused) = (0, 0);
+fn damaged_corpus_has_accepted_and_rejected_requests() {
+    // A corpus in which everything or nothing is rejected would prove little.
+    let (mut accepted, mut rejected) = (0, 0);
     for seed in 0..2_000 {
-        let d = &mut Prng(seed);
-        let (whole, other) = (common::logs(d).encode_to_vec(), common::logs(d).encode_to_vec());
-        let verdict = ours(RequestKind::Logs, &damage(d, &whole, &other));
-        *(if verdict.is_some() { &mut accepted } else { &mut refused }) += 1;
+        let rng = &mut Prng(seed);
+        let (whole, other) = (common::logs(rng).encode_to_vec(), common::logs(rng).encode_to_vec());
+        let verdict = ours(RequestKind::Logs, &damage(rng, &whole, &other));
+        *(if verdict.is_some() { &mut accepted } else { &mut rejected }) += 1;
     }
-    assert!(accepted > 400 && refused > 400, "{accepted} accepted, {refused} refused");
+    assert!(accepted > 400 && rejected > 400, "{accepted} accepted, {rejected} rejected");
 }
 
-/// `inside` wrapped as field `number` of one message after the other.
+/// Wraps `inside` in nested messages with these field numbers, innermost first.
 fn wrap(mut inside: Vec<u8>, numbers: &[u8]) -> Vec<u8> {
     for &number in numbers {
         let mut out = Vec::new();
@@ -106,7 +108,7 @@ fn wrap(mut inside: Vec<u8>, numbers: &[u8]) -> Vec<u8> {
     inside
 }
 
-/// From the body of a log record out to the request.
+/// The field numbers from the body of a log record out to the request.
 const OUT_OF_BODY: [u8; 4] = [5, 2, 2, 1];
 
 #[test]
@@ -124,12 +126,8 @@ fn nesting_ends_where_prost_ends_it() {
     let nested = |inside_out: &[u8], levels| {
         ours(RequestKind::Logs, &wrap(vec![], &[&inside_out.repeat(levels)[..], &OUT_OF_BODY].concat()))
     };
-    assert_eq!(
-        (nested(&[2, 1, 6], 32), nested(&[2, 1, 6], 33)),
-        (Some(1), None),
-        "32 maps, as the interface specifies"
-    );
-    assert_eq!((nested(&[1, 5], 48), nested(&[1, 5], 49)), (Some(1), None), "48 lists");
+    assert_eq!((nested(&[2, 1, 6], 32), nested(&[2, 1, 6], 33)), (Some(1), None), "the limit is 32 nested maps");
+    assert_eq!((nested(&[1, 5], 48), nested(&[1, 5], 49)), (Some(1), None), "the limit is 48 nested lists");
 }
 
 #[test]
@@ -156,16 +154,20 @@ fn groups_are_followed_as_deep_as_prost_follows_them() {
         let group = [&[0xa3, 0x01].repeat(depth)[..], &[0xa4, 0x01].repeat(depth)].concat();
         for out in 0..=OUT_OF_BODY.len() {
             let bytes = wrap(group.clone(), &OUT_OF_BODY[out..]);
-            assert_eq!(ours(RequestKind::Logs, &bytes), prost(RequestKind::Logs, &bytes), "{depth} groups, {out} out");
+            assert_eq!(
+                ours(RequestKind::Logs, &bytes),
+                prost(RequestKind::Logs, &bytes),
+                "{depth} groups, wrapped from level {out}"
+            );
         }
     }
 }
 
 #[test]
-fn a_refusal_names_the_message_the_fault_and_the_byte() {
+fn error_names_the_message_the_problem_and_the_offset() {
     let bytes = wrap(vec![0x0a, 0x01, 0xff], &OUT_OF_BODY);
     let malformed = check(RequestKind::Logs, &bytes).unwrap_err();
-    assert_eq!(malformed.to_string(), "AnyValue: a text field is not UTF-8 (at byte 11)");
+    assert_eq!(malformed.to_string(), "AnyValue: a string field is not valid UTF-8 (at byte 11)");
     let cut = check(RequestKind::Traces, &[0x0a, 0x05, 0x00]).unwrap_err();
     assert_eq!((cut.part, cut.at), ("ExportTraceServiceRequest", 2));
 }

@@ -1,5 +1,5 @@
-//! The pprof writer against the official message (perftools.profiles.Profile) decoded by prost, against its own reader, and against
-//! `go tool pprof` where Go is installed.
+//! Checks the pprof writer against prost's decoder of `perftools.profiles.Profile`, against the crate's own reader, and
+//! against `go tool pprof` if Go is installed.
 
 use model::pprof::{
     EncodedProfile, Frame, Kind, Limits, Location, Mapping, ProfileHeader, Sample, Stack, Tables, build, period_ns,
@@ -24,7 +24,7 @@ fn mappings() -> [Mapping; 1] {
     [Mapping { start: 0x40_0000, limit: 0x50_0000, offset: 0x1000, file: 1, build_id: 2 }]
 }
 
-/// main, work, a kernel frame, a Python frame, one without a name, a truncation.
+/// Returns `main`, `work`, a kernel frame, a Python frame, an unnamed frame and a truncation marker.
 fn locations() -> [Location; 6] {
     [
         location(0x40_1000, 1, 3, Kind::User),
@@ -36,7 +36,7 @@ fn locations() -> [Location; 6] {
     ]
 }
 
-fn shape() -> ProfileHeader<'static> {
+fn header() -> ProfileHeader<'static> {
     ProfileHeader {
         off_cpu: false,
         time_ns: 1_700_000_000_000_000_000,
@@ -46,9 +46,9 @@ fn shape() -> ProfileHeader<'static> {
     }
 }
 
-/// What every reader of the official message checks, and the stacks by name.
-fn checked(piece: &EncodedProfile) -> (official::Profile, BTreeMap<(i64, Vec<String>), i64>) {
-    let p = official::Profile::decode(&piece.pprof[..]).unwrap();
+/// Checks the invariants that every pprof reader relies on, and returns the profile and its stacks by name.
+fn checked(profile: &EncodedProfile) -> (official::Profile, BTreeMap<(i64, Vec<String>), i64>) {
+    let p = official::Profile::decode(&profile.pprof[..]).unwrap();
     let text = |i: i64| p.string_table[usize::try_from(i).unwrap()].clone();
     assert_eq!(p.string_table[0], "");
     assert_eq!(p.sample_type.len(), 1);
@@ -87,9 +87,9 @@ fn one_window_is_one_pprof_in_the_form_that_pyroscope_expects() {
         Stack { pid: 43, count: 1, end: 2, locations: &[3, 4, 5] },
         Stack { pid: 42, count: 2, end: 9, locations: &[2] },
     ];
-    let pieces = build(&shape(), tables, stacks, Limits::default()).unwrap();
-    assert_eq!((pieces.len(), pieces[0].samples), (1, 6));
-    let (p, by_name) = checked(&pieces[0]);
+    let profiles = build(&header(), tables, stacks, Limits::default()).unwrap();
+    assert_eq!((profiles.len(), profiles[0].samples), (1, 6));
+    let (p, by_name) = checked(&profiles[0]);
     assert_eq!((p.period, p.time_nanos, p.duration_nanos), (10_309_278, 1_700_000_000_000_000_000, 15_000_000_000));
     assert_eq!(p.sample[0].value, [3 * 10_309_278]);
     let names = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
@@ -102,7 +102,7 @@ fn one_window_is_one_pprof_in_the_form_that_pyroscope_expects() {
     assert!(p.mapping.iter().any(|m| text(m.filename) == "[kernel]"));
     assert_eq!(p.comment.iter().map(|c| text(*c)).collect::<Vec<_>>(), ["process 42 app", "process 43 app worker"]);
 
-    let ours = read(&pieces[0].pprof).unwrap();
+    let ours = read(&profiles[0].pprof).unwrap();
     assert_eq!(ours.processes, [(42, "app"), (43, "app worker")]);
     let frames: Vec<Frame<'_>> = ours.samples[1].frames.iter().map(|f| ours.frames[*f as usize]).collect();
     assert_eq!(frames[0], Frame { name: "handler", file: "/srv/app.py", line: 12, kind: Kind::Python });
@@ -115,37 +115,37 @@ fn exceeding_a_limit_begins_another_profile_without_loss_or_duplicates() {
     let (mappings, locations) = (mappings(), locations());
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     let stacks = || (0..1000u32).map(|pid| Stack { pid, count: 1, end: 0, locations: &[2, 1, 0] });
-    let by_count = build(&shape(), tables, stacks(), Limits { samples: 300, ..Limits::default() }).unwrap();
+    let by_count = build(&header(), tables, stacks(), Limits { samples: 300, ..Limits::default() }).unwrap();
     assert_eq!(by_count.iter().map(|p| p.samples).collect::<Vec<_>>(), [300, 300, 300, 100]);
-    let by_size = build(&shape(), tables, stacks(), Limits { bytes: 8 << 10, ..Limits::default() }).unwrap();
+    let by_size = build(&header(), tables, stacks(), Limits { bytes: 8 << 10, ..Limits::default() }).unwrap();
     assert!(by_size.len() > 2 && by_size.iter().all(|p| p.pprof.len() <= 8 << 10), "{}", by_size.len());
-    for pieces in [by_count, by_size] {
-        let pids: Vec<i64> = pieces.iter().flat_map(|p| checked(p).1.into_keys().map(|(pid, _)| pid)).collect();
+    for profiles in [by_count, by_size] {
+        let pids: Vec<i64> = profiles.iter().flat_map(|p| checked(p).1.into_keys().map(|(pid, _)| pid)).collect();
         assert_eq!(pids, (0..1000).collect::<Vec<i64>>());
     }
 }
 
 #[test]
-fn no_stacks_give_no_profile_and_invalid_index_is_refused() {
+fn no_stacks_give_no_profile_and_invalid_index_is_rejected() {
     let (mappings, locations) = (mappings(), locations());
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
-    assert_eq!(build(&shape(), tables, [], Limits::default()).unwrap(), []);
+    assert_eq!(build(&header(), tables, [], Limits::default()).unwrap(), []);
     let stack = Stack { pid: 1, count: 1, end: 0, locations: &[6] };
-    assert!(build(&shape(), tables, [stack], Limits::default()).is_err());
+    assert!(build(&header(), tables, [stack], Limits::default()).is_err());
     let bad = [location(1, 2, 0, Kind::User), location(1, 0, 99, Kind::User)];
     for i in [0, 1] {
         let tables = Tables { locations: &bad, ..tables };
         assert!(
-            build(&shape(), tables, [Stack { pid: 1, count: 1, end: 0, locations: &[i] }], Limits::default()).is_err()
+            build(&header(), tables, [Stack { pid: 1, count: 1, end: 0, locations: &[i] }], Limits::default()).is_err()
         );
     }
-    assert!(build(&ProfileHeader { period_ns: 0, ..shape() }, tables, [], Limits::default()).is_err());
+    assert!(build(&ProfileHeader { period_ns: 0, ..header() }, tables, [], Limits::default()).is_err());
     assert_eq!((period_ns(0), period_ns(19)), (None, Some(52_631_578)));
 }
 
-type Drawn = (Vec<Location>, Vec<(u32, u64, u32, Vec<u32>)>);
+type TestProfile = (Vec<Location>, Vec<(u32, u64, u32, Vec<u32>)>);
 
-fn drawn() -> impl Strategy<Value = Drawn> {
+fn test_profile() -> impl Strategy<Value = TestProfile> {
     let kind = prop::sample::select(vec![Kind::User, Kind::Kernel, Kind::Python, Kind::Truncated]);
     let location =
         (any::<u64>(), 0..=1u32, 0..STRINGS.len() as u32, 0..STRINGS.len() as u32, any::<u32>(), kind).prop_map(
@@ -163,23 +163,24 @@ proptest! {
 
     #[test]
     fn prost_and_our_reader_find_the_stacks_that_were_given(
-        (locations, stacks) in drawn(), samples in 1..80usize, bytes in 300..20_000usize,
+        (locations, stacks) in test_profile(), samples in 1..80usize, bytes in 300..20_000usize,
     ) {
         let mappings = mappings();
         let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
-        let given = stacks.iter().map(|(pid, count, end, at)| Stack { pid: *pid, count: *count, end: *end, locations: at });
-        let pieces = build(&shape(), tables, given, Limits { samples, bytes }).unwrap();
-        prop_assert_eq!(pieces.iter().map(|p| p.samples).sum::<u64>(), stacks.iter().map(|s| s.1).sum::<u64>());
+        let given =
+            stacks.iter().map(|(pid, count, end, at)| Stack { pid: *pid, count: *count, end: *end, locations: at });
+        let profiles = build(&header(), tables, given, Limits { samples, bytes }).unwrap();
+        prop_assert_eq!(profiles.iter().map(|p| p.samples).sum::<u64>(), stacks.iter().map(|s| s.1).sum::<u64>());
         let name = |l: &Location| match (l.function, l.kind) {
             (0, Kind::Truncated) => "[truncated: unknown]",
             (0, _) => "[unknown]",
             (f, _) => STRINGS[f as usize],
         };
         let mut expected = stacks.iter();
-        for piece in &pieces {
-            let (p, _) = checked(piece);
-            prop_assert!(p.sample.len() <= samples && (p.sample.len() == 1 || piece.pprof.len() <= bytes));
-            let ours = read(&piece.pprof).unwrap();
+        for profile in &profiles {
+            let (p, _) = checked(profile);
+            prop_assert!(p.sample.len() <= samples && (p.sample.len() == 1 || profile.pprof.len() <= bytes));
+            let ours = read(&profile.pprof).unwrap();
             prop_assert_eq!(ours.samples.len(), p.sample.len());
             for Sample { pid, count, end, frames } in &ours.samples {
                 let (want_pid, want_count, want_end, at) = expected.next().unwrap();
@@ -193,11 +194,15 @@ proptest! {
     }
 
     #[test]
-    fn reading_anything_never_panics((locations, stacks) in drawn(), hits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..8)) {
+    fn reading_anything_never_panics(
+        (locations, stacks) in test_profile(),
+        hits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..8),
+    ) {
         let mappings = mappings();
         let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
-        let given = stacks.iter().map(|(pid, count, end, at)| Stack { pid: *pid, count: *count, end: *end, locations: at });
-        let mut bytes = build(&shape(), tables, given, Limits::default()).unwrap().remove(0).pprof;
+        let given =
+            stacks.iter().map(|(pid, count, end, at)| Stack { pid: *pid, count: *count, end: *end, locations: at });
+        let mut bytes = build(&header(), tables, given, Limits::default()).unwrap().remove(0).pprof;
         for (at, value) in &hits {
             let at = at.index(bytes.len());
             bytes[at] = *value;
@@ -222,9 +227,9 @@ fn go_tool_pprof_reads_it() {
         Stack { pid: 42, count: 97, end: 0, locations: &[2, 1, 0] },
         Stack { pid: 43, count: 1, end: 2, locations: &[3, 4, 5] },
     ];
-    let pieces = build(&shape(), tables, stacks, Limits::default()).unwrap();
+    let profiles = build(&header(), tables, stacks, Limits::default()).unwrap();
     let file = std::env::temp_dir().join(format!("bulkhead-pprof-{}.pb", std::process::id()));
-    std::fs::write(&file, &pieces[0].pprof).unwrap();
+    std::fs::write(&file, &profiles[0].pprof).unwrap();
     let run = |args: &[&str]| {
         let out = Command::new("go").args(["tool", "pprof"]).args(args).arg(&file).output().unwrap();
         let (text, reported) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));

@@ -1,4 +1,4 @@
-//! Targets that expose protobuf: what becomes of each kind of family, and of damaged bodies.
+//! Tests the scraping of protobuf expositions, with each type of family and with damaged bodies.
 
 #[path = "common/client_model.rs"]
 mod client_model;
@@ -15,19 +15,19 @@ use proptest::prelude::*;
 const AT_MS: i64 = 1_700_000_000_000;
 
 fn scrape(
-    memory: &mut TargetCache,
-    how: &ScrapeOptions,
+    cache: &mut TargetCache,
+    options: &ScrapeOptions,
     body: &[u8],
     at_ms: i64,
 ) -> Result<(ScrapeCounts, Vec<u8>), String> {
     let mut out = Vec::new();
-    let stamp = ScrapeTime { at_ms, ..ScrapeTime::default() };
+    let time = ScrapeTime { at_ms, ..ScrapeTime::default() };
     let labels = Labels::new([("job", "j")]);
-    let sums = memory.scraped(how, &labels, body, Format::Protobuf, stamp, &mut out);
-    sums.map(|sums| (sums, out)).map_err(|failure| format!("{}: {failure}", failure.reason))
+    let counts = cache.scraped(options, &labels, body, Format::Protobuf, time, &mut out);
+    counts.map(|counts| (counts, out)).map_err(|failure| format!("{}: {failure}", failure.reason))
 }
 
-/// `name{labels} value`, and the histograms.
+/// Returns each sample as `name{labels} value`, and the native histograms.
 fn read(raw: &[u8]) -> (Vec<String>, Vec<(String, series::Histogram)>) {
     let (mut rows, mut histograms) = (Vec::new(), Vec::new());
     for part in parts(raw) {
@@ -61,7 +61,7 @@ fn exemplar(trace: &str, value: f64, at_ms: i64) -> Option<Exemplar> {
     Some(Exemplar { label: vec![pair("trace_id", trace)], value, timestamp })
 }
 
-/// Six observations: two at zero, one in each of four buckets of schema 1.
+/// Returns a histogram of schema 1 with two observations at zero and one in each of four buckets.
 fn histogram() -> Histogram {
     let bucket = |upper_bound, cumulative_count| Bucket { upper_bound, cumulative_count, ..Bucket::default() };
     Histogram {
@@ -107,8 +107,8 @@ fn simple_metrics_and_summaries_become_series() {
         family("u", 3, Metric { untyped: simple(f64::INFINITY, None), timestamp_ms: AT_MS - 9, ..Metric::default() }),
         MetricFamily { metric: Vec::new(), ..family("empty", 1, Metric::default()) },
     ]);
-    let mut memory = TargetCache::new(1);
-    let (sums, raw) = scrape(&mut memory, &ScrapeOptions::default(), &bytes, AT_MS).unwrap();
+    let mut cache = TargetCache::new(1);
+    let (counts, raw) = scrape(&mut cache, &ScrapeOptions::default(), &bytes, AT_MS).unwrap();
     let expected = [
         "c_total{http_method=GET} 5",
         "c_total{http_method=GET} example [(\"trace_id\", \"x\")] 1 -5",
@@ -120,17 +120,17 @@ fn simple_metrics_and_summaries_become_series() {
         "u{} inf",
     ];
     assert_eq!(read(&raw).0, expected);
-    assert_eq!((sums.scraped, sums.added, sums.exemplars), (7, 7, 1));
-    let (sums, _) = scrape(&mut memory, &ScrapeOptions::default(), &bytes, AT_MS + 1).unwrap();
-    assert_eq!((sums.scraped, sums.added, sums.exemplars), (7, 0, 0));
+    assert_eq!((counts.scraped, counts.added, counts.exemplars), (7, 7, 1));
+    let (counts, _) = scrape(&mut cache, &ScrapeOptions::default(), &bytes, AT_MS + 1).unwrap();
+    assert_eq!((counts.scraped, counts.added, counts.exemplars), (7, 0, 0));
 }
 
 #[test]
 fn a_histogram_is_kept_in_both_forms_or_in_one() {
     let bytes = with_histogram(histogram());
     let both = ScrapeOptions::default();
-    let mut memory = TargetCache::new(1);
-    let (rows, native) = read(&scrape(&mut memory, &both, &bytes, AT_MS).unwrap().1);
+    let mut cache = TargetCache::new(1);
+    let (rows, native) = read(&scrape(&mut cache, &both, &bytes, AT_MS).unwrap().1);
     assert_eq!(rows[0], "h{} example [(\"trace_id\", \"t\")] 1.5 -20");
     assert_eq!(rows[1..], CLASSIC);
     let [(name, it)] = &native[..] else { panic!("{native:?}") };
@@ -148,8 +148,8 @@ fn a_histogram_is_kept_in_both_forms_or_in_one() {
     let (rows, native) = read(&scrape(&mut TargetCache::new(1), &classic_only, &bytes, AT_MS).unwrap().1);
     assert_eq!((&rows[..], native.len()), (&CLASSIC.map(str::to_owned)[..], 0));
 
-    // Gone: the marker of a native histogram is in its sum.
-    let (rows, native) = read(&scrape(&mut memory, &both, &[], AT_MS + 5).unwrap().1);
+    // When the series disappears, the native histogram gets its staleness marker in the sum.
+    let (rows, native) = read(&scrape(&mut cache, &both, &[], AT_MS + 5).unwrap().1);
     assert_eq!((rows.len(), native.len()), (5, 1));
     assert_eq!((native[0].1.sum.to_bits(), native[0].1.count), (STALE, series::Count::Whole(0)));
 }
@@ -165,46 +165,47 @@ fn float_and_gauge_histograms_are_distinguished() {
         ..histogram()
     };
     let metric = Metric { histogram: Some(float), ..Metric::default() };
-    let mut memory = TargetCache::new(1);
+    let mut cache = TargetCache::new(1);
     let (_, native) =
-        read(&scrape(&mut memory, &ScrapeOptions::default(), &body(&[family("h", 5, metric)]), AT_MS).unwrap().1);
+        read(&scrape(&mut cache, &ScrapeOptions::default(), &body(&[family("h", 5, metric)]), AT_MS).unwrap().1);
     let it = &native[0].1;
     assert_eq!(
         (it.count, it.reset, &it.positive.counts[..]),
         (series::Count::Float(2.5), Reset::Gauge, &[0.5, 1.0, 1.0][..])
     );
     let mut out = Vec::new();
-    memory.end_series(&ScrapeOptions::default(), &Labels::new([("job", "j")]), AT_MS + 1, &mut out);
+    cache.end_series(&ScrapeOptions::default(), &Labels::new([("job", "j")]), AT_MS + 1, &mut out);
     assert_eq!(read(&out).1[0].1.count, series::Count::Float(0.0));
 }
 
 #[test]
 fn a_histogram_becomes_coarser_until_it_fits() {
-    let how = |buckets| ScrapeOptions { limits: Limits { buckets, ..Limits::default() }, ..ScrapeOptions::default() };
+    let options =
+        |buckets| ScrapeOptions { limits: Limits { buckets, ..Limits::default() }, ..ScrapeOptions::default() };
     let bytes = with_histogram(histogram());
-    let (_, native) = read(&scrape(&mut TargetCache::new(1), &how(2), &bytes, AT_MS).unwrap().1);
+    let (_, native) = read(&scrape(&mut TargetCache::new(1), &options(2), &bytes, AT_MS).unwrap().1);
     // Buckets 1, 2, 3 and 6 of schema 1 are 1, 1, 2 and 3 of schema 0, and 1, 1, 1 and 2 of schema -1.
     let it = &native[0].1;
     assert_eq!((it.schema, &it.positive.deltas[..]), (-1, &[3, -2][..]));
-    // A finer schema than any receiver takes becomes the finest that is taken.
+    // A schema that receivers do not accept is reduced to the finest one that they do.
     let fine = with_histogram(Histogram { schema: 9, ..histogram() });
-    let (_, native) = read(&scrape(&mut TargetCache::new(1), &how(0), &fine, AT_MS).unwrap().1);
+    let (_, native) = read(&scrape(&mut TargetCache::new(1), &options(0), &fine, AT_MS).unwrap().1);
     assert_eq!((native[0].1.schema, &native[0].1.positive.deltas[..]), (8, &[2, -1, 0][..]));
     let negative_span = vec![BucketSpan { offset: 0, length: 1 }];
     let two_signs = Histogram { sample_count: 7, negative_span, negative_delta: vec![1], ..histogram() };
-    let failure = scrape(&mut TargetCache::new(1), &how(1), &with_histogram(two_signs), AT_MS).unwrap_err();
-    assert_eq!(failure, "bucket_limit: a histogram has 2 buckets at its coarsest, the limit is 1 in \"h\"");
+    let failure = scrape(&mut TargetCache::new(1), &options(1), &with_histogram(two_signs), AT_MS).unwrap_err();
+    assert_eq!(failure, "bucket_limit: a histogram has 2 buckets at its lowest resolution, the limit is 1 in \"h\"");
 }
 
 #[test]
-fn body_that_prometheus_refuses_fails_the_scrape() {
+fn body_that_prometheus_rejects_fails_the_scrape() {
     let invalid = [
         (with_histogram(Histogram { sample_count: 7, ..histogram() }), "do not add up"),
-        (with_histogram(Histogram { positive_delta: vec![1], ..histogram() }), "do not fit"),
+        (with_histogram(Histogram { positive_delta: vec![1], ..histogram() }), "do not match"),
         (body(&[family("", 1, Metric::default())]), "no name"),
-        (body(&[family("m", 9, Metric::default())]), "a type that does not exist"),
+        (body(&[family("m", 9, Metric::default())]), "unknown metric type"),
         (body(&[family("m", 1, Metric { label: vec![pair("a", "1"), pair("a", "2")], ..Metric::default() })]), "twice"),
-        (vec![200, 1, 10], "longer than what is left"),
+        (vec![200, 1, 10], "past the end of the message"),
     ];
     for (bytes, why) in invalid {
         let failure = scrape(&mut TargetCache::new(1), &ScrapeOptions::default(), &bytes, AT_MS).unwrap_err();
@@ -216,15 +217,20 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2048))]
 
     #[test]
-    fn damaged_bodies_never_panic(at in any::<prop::sample::Index>(), to in any::<u8>(), cut in any::<prop::sample::Index>()) {
+    fn damaged_bodies_never_panic(
+        at in any::<prop::sample::Index>(),
+        to in any::<u8>(),
+        cut in any::<prop::sample::Index>(),
+    ) {
         let mut bytes = with_histogram(histogram());
         let length = bytes.len();
         bytes[at.index(length)] = to;
         bytes.truncate(length - cut.index(length) / 4);
-        let mut memory = TargetCache::new(1);
-        let _ = scrape(&mut memory, &ScrapeOptions::default(), &with_histogram(histogram()), AT_MS);
-        let known = scrape(&mut memory, &ScrapeOptions::default(), &bytes, AT_MS + 1).map(|(sums, _)| sums.scraped);
-        let fresh = scrape(&mut TargetCache::new(2), &ScrapeOptions::default(), &bytes, AT_MS + 1).map(|(sums, _)| sums.scraped);
+        let mut cache = TargetCache::new(1);
+        let _ = scrape(&mut cache, &ScrapeOptions::default(), &with_histogram(histogram()), AT_MS);
+        let known = scrape(&mut cache, &ScrapeOptions::default(), &bytes, AT_MS + 1).map(|(counts, _)| counts.scraped);
+        let fresh = scrape(&mut TargetCache::new(2), &ScrapeOptions::default(), &bytes, AT_MS + 1)
+            .map(|(counts, _)| counts.scraped);
         prop_assert_eq!(known, fresh);
     }
 }

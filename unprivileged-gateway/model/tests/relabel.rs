@@ -1,4 +1,5 @@
-//! Our relabelling against the answers of a real Prometheus: `relabel/cases.json`, made by `relabel/regenerate.py`.
+//! Checks relabelling against results of a real Prometheus, which `relabel/regenerate.py` records in
+//! `relabel/cases.json`.
 
 use model::labels::Labels;
 use model::relabel::{Action, Rule, Rules};
@@ -8,7 +9,7 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// As a configuration would read it; an error means an unknown action.
+/// Parses a rule as the configuration would.
 fn rule(written: &Value) -> Result<Rule, String> {
     let mut rule = Rule::default();
     for (key, value) in written.as_object().into_iter().flatten() {
@@ -20,7 +21,7 @@ fn rule(written: &Value) -> Result<Rule, String> {
             "target_label" => rule.target_label = text(value),
             "replacement" => rule.replacement = text(value),
             "action" => rule.action = Action::named(&text(value)).ok_or("action")?,
-            other => return Err(format!("the case has a key `{other}`")),
+            other => return Err(format!("the case has the unknown key `{other}`")),
         }
     }
     Ok(rule)
@@ -31,8 +32,8 @@ fn labels(written: &Value) -> Labels {
     Labels::new(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str().unwrap_or_default())))
 }
 
-/// What we make of a case: labels, nothing (dropped), or a refusal.
-fn answer(case: &Value) -> Result<Option<Labels>, String> {
+/// Runs a case. Returns the labels, `None` if they are dropped, or an error if a rule is invalid.
+fn run_case(case: &Value) -> Result<Option<Labels>, String> {
     let rules: Result<Vec<Rule>, String> = case["rules"].as_array().into_iter().flatten().map(rule).collect();
     let rules = Rules::new(&rules?).map_err(|e| e.to_string())?;
     let mut labels = labels(&case["labels"]).edit();
@@ -40,22 +41,22 @@ fn answer(case: &Value) -> Result<Option<Labels>, String> {
 }
 
 #[test]
-fn every_answer_is_that_of_a_real_prometheus_or_a_listed_difference() {
+fn results_match_prometheus_except_for_listed_differences() {
     let cases: Vec<Value> = serde_json::from_str(include_str!("relabel/cases.json")).expect("the table is JSON");
     assert!(cases.len() > 300, "{} cases", cases.len());
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for case in &cases {
-        let theirs = |answer: &Value| match &answer["error"] {
-            Value::Null => Ok(Some(labels(&answer["result"])).filter(|_| !answer["result"].is_null())),
+        let theirs = |recorded: &Value| match &recorded["error"] {
+            Value::Null => Ok(Some(labels(&recorded["result"])).filter(|_| !recorded["result"].is_null())),
             _ => Err(()),
         };
-        let (ours, theirs) = (answer(case), (theirs(case), case.get("ours").map(theirs)));
+        let (ours, theirs) = (run_case(case), (theirs(case), case.get("ours").map(theirs)));
         let expected = theirs.1.clone().unwrap_or(theirs.0.clone());
         if ours.clone().map_err(|_| ()) != expected {
-            wrong.push(format!("{}: got {ours:?}, expected {expected:?}", case["name"]));
+            mismatches.push(format!("{}: got {ours:?}, expected {expected:?}", case["name"]));
         }
-        assert!(theirs.1 != Some(theirs.0), "{} is no difference any more", case["name"]);
+        assert!(theirs.1 != Some(theirs.0), "{} is listed as a difference but matches Prometheus", case["name"]);
         assert_eq!(case.get("ours").is_some(), case["why"].is_string(), "{}", case["name"]);
     }
-    assert!(wrong.is_empty(), "{} of {} differ:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} of {} differ:\n{}", mismatches.len(), cases.len(), mismatches.join("\n"));
 }

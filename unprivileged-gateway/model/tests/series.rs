@@ -1,4 +1,4 @@
-//! Remote write against prost's decoder, with valid and with damaged requests.
+//! Checks the remote-write codec against prost, with valid and with damaged requests.
 
 #[path = "common/remote_write.rs"]
 mod remote_write;
@@ -44,7 +44,7 @@ fn official(it: series::Histogram) -> Histogram {
     }
 }
 
-/// Our decoder's result, as prost's structs.
+/// Decodes a request with the crate's decoder, and converts the result to prost's structs.
 fn read(raw: &[u8]) -> Result<WriteRequest, model::Malformed> {
     let mut request = WriteRequest::default();
     for part in parts(raw) {
@@ -94,17 +94,17 @@ fn labels_are_sorted_and_the_target_wins_over_the_series() {
         ]
     );
     assert_eq!(series.samples, [Sample { value: 1.5, timestamp: 1_700_000_000_123 }]);
-    let meaning = Metadata {
+    let metadata = Metadata {
         kind: 1,
         metric_family_name: "node_cpu_seconds_total".into(),
         help: "Seconds.".into(),
         ..Metadata::default()
     };
-    assert_eq!(request.metadata, [meaning]);
+    assert_eq!(request.metadata, [metadata]);
 }
 
 #[test]
-fn samples_over_a_limit_are_left_out_and_counted() {
+fn samples_over_a_limit_are_skipped_and_counted() {
     let mut writer = SeriesWriter::new(&[("job", "j")]);
     writer.sample("a", &[("x", "1"), ("x", "2")], 0.0, 0);
     writer.sample("a", &[("x", &"y".repeat(20 << 10))], 0.0, 0);
@@ -118,19 +118,19 @@ fn samples_over_a_limit_are_left_out_and_counted() {
     }
     let (samples, cut) = (writer.samples(), writer.cut());
     assert_eq!(samples + cut, 1003);
-    assert!(cut > 3 && samples > 700, "{samples} written, {cut} cut");
+    assert!(cut > 3 && samples > 700, "{samples} written, {cut} skipped");
     let raw = writer.finish();
     assert!(raw.len() <= REQUEST_BYTES_MAX);
     assert_eq!(read(&raw).unwrap().timeseries.len(), samples as usize);
 }
 
 #[test]
-fn unknown_fields_are_stepped_over_and_unsorted_labels_are_refused() {
+fn unknown_fields_are_skipped_and_unsorted_labels_are_rejected() {
     let label = |name: &str| Label { name: name.into(), value: "v".into() };
     let series = TimeSeries { labels: vec![label("a"), label("b")], ..TimeSeries::default() };
     let request = WriteRequest { timeseries: vec![series.clone()], metadata: Vec::new() };
     let mut raw = request.encode_to_vec();
-    raw.extend([0x7a, 2, 1, 2]); // field 15, two bytes
+    raw.extend([0x7a, 2, 1, 2]); // This is field 15 with two bytes.
     assert_eq!(read(&raw).unwrap().timeseries[0].labels, series.labels);
     for labels in [vec![label("b"), label("a")], vec![label("a"), label("a")]] {
         let series = TimeSeries { labels, ..series.clone() };
@@ -164,13 +164,15 @@ proptest! {
         (count, zero_count, sum, schema) in (count(), count(), any::<f64>(), any::<i32>()),
         (negative, positive, at_ms) in (buckets(), buckets(), any::<i64>()),
         (custom_values, began_ms) in (prop::collection::vec(any::<f64>(), 0..300), prop::option::of(any::<i64>())),
-        reset in prop::sample::select(vec![series::Reset::Unknown, series::Reset::Yes, series::Reset::No, series::Reset::Gauge]),
+        reset in prop::sample::select(vec![
+            series::Reset::Unknown, series::Reset::Yes, series::Reset::No, series::Reset::Gauge,
+        ]),
         (trace, value) in ("[a-f0-9]{0,32}", any::<f64>()),
     ) {
         let zero_threshold = 0.001;
         let histogram = series::Histogram {
             at_ms, count, sum, schema, zero_threshold, zero_count, negative, positive, reset, custom_values,
-            // A field of remote write 2.0: receivers of 1.0 skip it.
+            // This field belongs to remote write 2.0, and receivers of 1.0 skip it.
             began_ms,
         };
         let mut raw = Vec::new();
@@ -190,7 +192,7 @@ proptest! {
         };
         prop_assert_eq!(theirs.timeseries[0].encode_to_vec(), expected.encode_to_vec());
         prop_assert_eq!(read(&raw).unwrap().encode_to_vec(), theirs.encode_to_vec());
-        // As prost writes it, which need not be how we do.
+        // prost's encoding may differ from this crate's, and must be decoded too.
         prop_assert_eq!(read(&theirs.encode_to_vec()).unwrap().encode_to_vec(), theirs.encode_to_vec());
     }
 
@@ -212,12 +214,16 @@ proptest! {
         for series in &theirs.timeseries {
             prop_assert!(series.labels.is_sorted_by(|a, b| a.name < b.name), "{:?}", series.labels);
         }
-        // Bytes, not values: a NaN is equal to nothing.
+        // The encodings are compared, because NaN is not equal to itself.
         prop_assert_eq!(read(&raw).unwrap().encode_to_vec(), theirs.encode_to_vec());
     }
 
     #[test]
-    fn damage_is_refused_or_read_as_prost_reads_it_and_never_followed(at in any::<usize>(), to in any::<u8>(), cut in any::<usize>()) {
+    fn damaged_request_is_rejected_or_decoded_as_by_prost(
+        at in any::<usize>(),
+        to in any::<u8>(),
+        cut in any::<usize>(),
+    ) {
         let mut writer = SeriesWriter::new(&[("job", "j")]);
         writer.family("m", Type::Counter, "Help.");
         (0..5).for_each(|i| writer.sample("m", &[("cpu", &i.to_string())], f64::from(i), 7));

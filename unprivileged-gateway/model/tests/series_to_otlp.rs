@@ -78,7 +78,7 @@ fn points(data: &Data) -> (&'static str, Vec<String>) {
     }
 }
 
-/// Describes each point of a request in a line, without those that report on a scrape.
+/// Describes each point of a request in one line, except those of the report series.
 fn lines(request: &ExportMetricsServiceRequest) -> Vec<String> {
     let scopes = request.resource_metrics.iter().flat_map(|resource| &resource.scope_metrics);
     let metrics =
@@ -103,14 +103,14 @@ impl Target {
         let time = ScrapeTime { at_ms, duration: Default::default() };
         let scraped =
             self.cache.scraped(&ScrapeOptions::default(), &labels, page.as_bytes(), format, time, &mut record);
-        let counts = scraped.expect("a valid page");
+        let counts = scraped.expect("the body is valid");
         let mut translator = SeriesTranslator::default();
-        self.checkpoint.iter().for_each(|checkpoint| translator.restore(checkpoint).expect("it was just made"));
-        let round = translator.round(&record, (Origin::Scrape, at_ms), 0, usize::MAX).expect("a record");
+        self.checkpoint.iter().for_each(|checkpoint| translator.restore(checkpoint).expect("the checkpoint is valid"));
+        let round = translator.round(&record, (Origin::Scrape, at_ms), 0, usize::MAX).expect("the record is valid");
         self.checkpoint = Some(translator.checkpoint());
         let infos = page.matches("\ntarget_info").count() as u64;
         assert_eq!(samples_in(&round.request) + infos, u64::from(counts.items), "every sample is in a point");
-        ExportMetricsServiceRequest::decode(&round.request[..]).expect("a request")
+        ExportMetricsServiceRequest::decode(&round.request[..]).expect("the output is a valid request")
     }
 }
 
@@ -178,11 +178,12 @@ fn a_counter_keeps_its_start_time_through_a_gap_and_gets_a_new_one_at_a_reset() 
 
 #[test]
 fn target_info_and_scope_labels_describe_the_resource_and_the_scope() {
-    let page = "n{otel_scope_name=\"lib\",otel_scope_version=\"2\",otel_scope_mascot=\"bear\",x=\"y\"} 1\ntarget_info{zone=\"a\"} 1\n";
+    let page = "n{otel_scope_name=\"lib\",otel_scope_version=\"2\",otel_scope_mascot=\"bear\",x=\"y\"} 1\n\
+        target_info{zone=\"a\"} 1\n";
     let request = Target::default().scrape(1_000, Format::Text, page);
     assert_eq!(lines(&request), ["gauge n{x=y} 1 0..1000"]);
     let [resource] = &request.resource_metrics[..] else { panic!("{request:?}") };
-    let attributes = &resource.resource.as_ref().expect("a resource").attributes;
+    let attributes = &resource.resource.as_ref().expect("the resource is set").attributes;
     assert_eq!(pairs(attributes), "{service.name=shop,service.instance.id=a:80,zone=a}");
     let scopes = resource.scope_metrics.iter().filter_map(|metrics| metrics.scope.as_ref());
     let scopes: Vec<_> =
@@ -211,12 +212,14 @@ fn put_series(record: &mut Vec<u8>, name: &str, labels: &[(&str, &str)], put: im
     wire::close(record, message);
 }
 
-/// Returns the lines of each round, and the number of unfit samples.
+/// Returns the lines of each round, and the number of samples that OTLP cannot represent.
 fn pushed(record: &[u8], max_bytes: usize) -> (Vec<Vec<String>>, u32) {
     let (mut translator, mut next, mut rounds, mut unfit) = (SeriesTranslator::default(), Some(0), Vec::new(), 0);
     while let Some(from) = next {
-        let round = translator.round(record, (Origin::RemoteWrite, 1), from, max_bytes).expect("a record");
-        rounds.push(lines(&ExportMetricsServiceRequest::decode(&round.request[..]).expect("a request")));
+        let round = translator.round(record, (Origin::RemoteWrite, 1), from, max_bytes).expect("the record is valid");
+        rounds.push(lines(
+            &ExportMetricsServiceRequest::decode(&round.request[..]).expect("the output is a valid request"),
+        ));
         (next, unfit) = (round.next, unfit + round.unfit);
     }
     (rounds, unfit)
@@ -243,7 +246,7 @@ fn remote_written_series_are_translated_alone_in_rounds_of_any_size() {
     ];
     for (max_bytes, count) in [(usize::MAX, 1), (1, 6)] {
         let (rounds, unfit) = pushed(&record, max_bytes);
-        assert_eq!((rounds.len(), unfit), (count, 1), "OTLP has no time 0");
+        assert_eq!((rounds.len(), unfit), (count, 1), "OTLP cannot represent the time 0");
         assert_eq!(rounds.concat(), expected);
     }
 }

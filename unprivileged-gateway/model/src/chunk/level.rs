@@ -1,14 +1,15 @@
 //! Finds the level of a log line in its first bytes.
 //!
-//! The first of these counts: klog's letter, a key of logfmt, a field of the outermost JSON object, a level's name as a word of its own.
-//! Quoted text, inner objects, addresses and values of other keys are passed over. Limitation: ERROR in early prose is taken for a level.
+//! The first match is used: klog's letter, a logfmt key, a field of the outermost JSON object, or a level name as a
+//! separate word. Quoted text, nested objects, URLs and values of other keys are skipped. Limitation: the word ERROR
+//! near the start of a message is mistaken for a level.
 
-/// Bytes that are looked at.
-const LOOK_BYTES: usize = 512;
-/// A bare word counts only this early in the line; later it is prose.
+/// The number of bytes that are searched at the start of a line.
+const SCAN_BYTES: usize = 512;
+/// A bare word is a level only this early in the line. Later words belong to the message.
 const WORD_WITHIN_BYTES: usize = 96;
 
-/// `log.level`, `@level` and `SeverityText`, in lower case without punctuation.
+/// Keys are compared in lower case without punctuation, so `log.level`, `@level` and `SeverityText` match.
 const KEYS: [&[u8]; 8] =
     [b"level", b"lvl", b"severity", b"loglevel", b"levelname", b"severitytext", b"detectedlevel", b"l"];
 
@@ -22,9 +23,9 @@ const NAMES: [(&str, &[&str]); 7] = [
     ("critical", &["critical", "crit", "emerg", "alert"]),
 ];
 
-/// One of Loki's canonical names, if the line has a level. Pure; never panics.
+/// Returns Loki's canonical name for the line's level, if it has one. Never panics.
 pub fn detect(line: &[u8]) -> Option<&'static str> {
-    let line = crate::ansi::strip(line.get(..LOOK_BYTES).unwrap_or(line));
+    let line = crate::ansi::strip(line.get(..SCAN_BYTES).unwrap_or(line));
     // Docker's files wrap the line in an object.
     if let Some(inner) = line.strip_prefix(br#"{"log":""#) {
         let inner = &inner[..quoted_len(inner, b'"')];
@@ -33,8 +34,8 @@ pub fn detect(line: &[u8]) -> Option<&'static str> {
     klog(&line).or_else(|| may_name_level(&line).then(|| scan(&line))?)
 }
 
-/// Whether the first three letters of any level occur. It has no branch within a block, so it becomes vector instructions, and spares most lines
-/// without a level the scan.
+/// Whether the first three letters of any level occur. This lets most lines without a level skip the scan. A block is
+/// checked without branches, so the compiler vectorises it.
 fn may_name_level(line: &[u8]) -> bool {
     const STARTS: [&[u8; 3]; 14] = [
         b"inf", b"not", b"war", b"wrn", b"err", b"deb", b"dbg", b"tra", b"trc", b"fat", b"pan", b"cri", b"eme", b"ale",
@@ -52,7 +53,7 @@ fn may_name_level(line: &[u8]) -> bool {
     line.array_windows().step_by(BLOCK).any(has_start) || has_start(last)
 }
 
-/// Loki's canonical name of what programs call a level, in any case.
+/// Returns Loki's canonical name for a level name, ignoring case.
 pub fn named(name: &[u8]) -> Option<&'static str> {
     let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     NAMES.iter().find(|(_, names)| names.iter().any(is)).map(|(level, _)| *level)
@@ -93,7 +94,7 @@ fn scan(line: &[u8]) -> Option<&'static str> {
     None
 }
 
-/// Length of the text before its closing quote.
+/// Returns the length of the text before its closing quote.
 fn quoted_len(text: &[u8], quote: u8) -> usize {
     let mut at = 0;
     while text.get(at).is_some_and(|byte| *byte != quote) {
@@ -102,18 +103,18 @@ fn quoted_len(text: &[u8], quote: u8) -> usize {
     at.min(text.len())
 }
 
-/// The level in `rest`, if it follows a key of levels.
+/// Returns the level at the start of `rest`, if `key` is a level key.
 fn keyed(key: &[u8], rest: &[u8]) -> Option<&'static str> {
     let [b':' | b'=', value @ ..] = rest.trim_ascii_start() else { return None };
     let value = &value[value.iter().take_while(|b| matches!(b, b' ' | b'"' | b'\'')).count()..];
     let level = named(&value[..value.iter().take_while(|b| b.is_ascii_alphabetic()).count()])?;
     let letters = || key.iter().filter(|b| b.is_ascii_alphanumeric()).map(u8::to_ascii_lowercase);
-    // `LOG_LEVEL=debug` is a variable of the environment.
+    // `LOG_LEVEL=debug` is an environment variable.
     let is_variable = key.contains(&b'_') && !key.iter().any(u8::is_ascii_lowercase);
     (!is_variable && KEYS.iter().any(|known| letters().eq(known.iter().copied()))).then_some(level)
 }
 
-/// `I0102 15:04:05.000000 ...`
+/// Parses the level of a klog header such as `I0102 15:04:05.000000`.
 fn klog(line: &[u8]) -> Option<&'static str> {
     let (&letter, rest) = line.split_first()?;
     let (digits, rest) = rest.split_at_checked(4)?;
@@ -129,7 +130,7 @@ fn klog(line: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// A level in capitals, or in lower case between brackets or before a colon.
+/// Parses a level in upper case, or in lower case between brackets or before a colon.
 fn word(before: Option<u8>, token: &[u8], after: Option<u8>) -> Option<&'static str> {
     if matches!(before, Some(b'/' | b'=' | b'?' | b'&' | b'_')) || after == Some(b'=') {
         return None;
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn every_name_is_found_at_every_place() {
+    fn every_name_is_found_at_every_offset() {
         for (level, name) in NAMES.iter().flat_map(|(level, names)| names.iter().map(move |name| (*level, name))) {
             for (before, after) in (0..80).flat_map(|before| [(before, 0), (before, 50)]) {
                 let line = format!("{:before$}{}{:after$}", "", name.to_uppercase(), "");

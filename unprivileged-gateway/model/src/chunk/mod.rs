@@ -1,9 +1,9 @@
 //! Chunks of log files in the WAL, each with its position ([`FileRef`]).
 //!
-//! Readers derive lines ([`join`]), labels ([`LogFileInfo`], [`FileLabels`]), a level ([`level`]), and the OTLP form ([`otlp`]).
+//! Readers derive lines ([`join`]), labels ([`LogFileInfo`], [`FileLabels`]), a [`level`] and the [`otlp`] form.
 //!
-//! A pod's names are parsed from its folder's name, from the right. A name that Kubernetes would not allow is shown in hex under the
-//! label `invalid`.
+//! A pod's names are parsed from its directory name, from the right. If Kubernetes would not allow a name, the path is
+//! shown in hex in the label `invalid`.
 
 pub mod join;
 pub mod level;
@@ -13,34 +13,34 @@ use crate::cri::Stream;
 use crate::envelope::FileRef;
 use std::collections::BTreeMap;
 
-/// The root under which a container runtime writes.
+/// The name of the root that holds the container runtime's log files.
 pub const PODS: &str = "pods";
-/// Bytes of a path that the label `invalid` shows, as twice as many hex digits.
+/// The maximum number of path bytes in the label `invalid`. Each takes two hex digits.
 const INVALID_BYTES_MAX: usize = 512;
-/// Longest name of a namespace or a container, and of a pod, in Kubernetes. Unit: bytes.
+/// Kubernetes limits namespace and container names to a DNS label, and pod names to a DNS subdomain.
 const LABEL_BYTES_MAX: usize = 63;
 const SUBDOMAIN_BYTES_MAX: usize = 253;
 
-/// A container as its log's path names it.
+/// The identity of a container, parsed from the path of its log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodLogPath {
     pub namespace: String,
     pub pod: String,
-    /// The API object's uid; for a static pod, the hash of its manifest.
+    /// The UID of the API object, or the hash of the manifest for a static pod.
     pub uid: String,
     pub container: String,
-    /// How often the container had been restarted.
+    /// The container's restart count.
     pub restart: u32,
 }
 
 impl PodLogPath {
-    /// Reads `<namespace>_<pod>_<uid>/<container>/<restart>.log`, with or without what a rotation appends. None: any other path.
+    /// Parses `<namespace>_<pod>_<uid>/<container>/<restart>.log`, with an optional rotation suffix.
     pub fn parse(path: &str) -> Option<PodLogPath> {
         let (rest, file) = path.rsplit_once('/')?;
-        let (folder, container) = rest.rsplit_once('/')?;
-        let (rest, uid) = folder.rsplit_once('_')?;
+        let (directory, container) = rest.rsplit_once('/')?;
+        let (rest, uid) = directory.rsplit_once('_')?;
         let (namespace, pod) = rest.rsplit_once('_')?;
-        let restart = base_name(file)?.strip_suffix(LOG)?.parse().ok()?;
+        let restart = base_name(file)?.strip_suffix(LOG_SUFFIX)?.parse().ok()?;
         if !(is_label(namespace) && is_subdomain(pod) && is_uid(uid) && is_label(container)) {
             return None;
         }
@@ -49,13 +49,13 @@ impl PodLogPath {
     }
 }
 
-const LOG: &str = ".log";
+const LOG_SUFFIX: &str = ".log";
 
 fn base_name(file: &str) -> Option<&str> {
     file.get(..ipc::container_log_base(file.as_bytes())?.len())
 }
 
-/// RFC 1123 label: lower-case letters, digits and `-`, none at an end.
+/// Whether `name` is an RFC 1123 label: lower-case letters, digits and `-`, with no `-` at either end.
 fn is_label(name: &str) -> bool {
     name.len() <= LABEL_BYTES_MAX && is_part(name)
 }
@@ -64,7 +64,7 @@ fn is_subdomain(name: &str) -> bool {
     name.len() <= SUBDOMAIN_BYTES_MAX && name.split('.').all(is_part)
 }
 
-/// A label of any length: only a pod's whole name is bounded.
+/// Checks a label without limiting its length, because only the whole pod name is limited.
 fn is_part(part: &str) -> bool {
     !part.is_empty()
         && !part.starts_with('-')
@@ -72,7 +72,7 @@ fn is_part(part: &str) -> bool {
         && part.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-/// A UUID, or the hash of a static pod's manifest.
+/// Whether `uid` is a UUID or the hash of a static pod's manifest.
 fn is_uid(uid: &str) -> bool {
     (32..=36).contains(&uid.len()) && uid.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-')
 }
@@ -84,9 +84,9 @@ pub struct LogFileInfo {
     pub path: String,
     pub id: [u8; 16],
     pub generation: u32,
-    /// None: not beneath the pods' root, or a path that no runtime wrote.
+    /// `None` if the file is outside the pods' root, or if its path does not have the runtime's format.
     pub pod: Option<PodLogPath>,
-    /// As known at receipt.
+    /// The enrichment that was known when the chunk was received.
     pub enrichment: Vec<(String, String)>,
     /// Labels from `kubernetes.metadata` and `process`: see [`FileRef::labels`].
     pub written: Vec<(String, String)>,
@@ -97,14 +97,14 @@ impl LogFileInfo {
         let mut pod = if file.root == PODS { PodLogPath::parse(&file.path) } else { None };
         let mut enrichment = enrichment.to_vec();
         if let Some(pod) = &mut pod {
-            // A static pod's folder is named by the kubelet before the API knows the pod.
+            // The kubelet names a static pod's directory before the pod exists in the API.
             enrichment.retain_mut(|(name, value)| {
-                let place = match name.as_str() {
+                let field = match name.as_str() {
                     POD_NAME => &mut pod.pod,
                     POD_UID => &mut pod.uid,
                     _ => return true,
                 };
-                *place = std::mem::take(value);
+                *field = std::mem::take(value);
                 false
             });
         }
@@ -123,22 +123,22 @@ impl LogFileInfo {
         self.id == file.id && self.generation == file.generation
     }
 
-    fn known(&self, names: &[&str]) -> Option<&str> {
+    fn enrichment_value(&self, names: &[&str]) -> Option<&str> {
         let found =
             self.enrichment.iter().rev().find(|(name, value)| names.contains(&name.as_str()) && !value.is_empty());
         found.map(|(_, value)| value.as_str())
     }
 
-    /// The service that wrote this file: app, else container, else none.
+    /// Returns the service that wrote this file: the app label, or else the container name.
     pub fn service(&self) -> Option<&str> {
-        self.known(&APP).or_else(|| self.pod.as_ref().map(|pod| pod.container.as_str()))
+        self.enrichment_value(&APP).or_else(|| self.pod.as_ref().map(|pod| pod.container.as_str()))
     }
 
-    /// The key under which its lines are joined: a container's successive files share one.
+    /// Returns the key under which lines are joined. The successive files of a container share one key.
     pub fn key(&self, file: &FileRef) -> String {
         let base = self.pod.as_ref().and_then(|_| {
-            let (folder, name) = file.path.rsplit_once('/')?;
-            Some(format!("{folder}/{}", base_name(name)?))
+            let (directory, name) = file.path.rsplit_once('/')?;
+            Some(format!("{directory}/{}", base_name(name)?))
         });
         base.unwrap_or_else(|| {
             let id: String = file.id.iter().map(|b| format!("{b:02x}")).collect();
@@ -147,7 +147,7 @@ impl LogFileInfo {
     }
 }
 
-/// Enrichment keys for the API's name of a pod whose folder has another name.
+/// Enrichment keys for a pod's name and UID in the API, where they differ from its directory name.
 pub const POD_NAME: &str = "k8s.pod.name";
 pub const POD_UID: &str = "k8s.pod.uid";
 /// Enrichment keys for the application, the host and the runtime.
@@ -157,17 +157,17 @@ const RUNTIME: [&str; 1] = ["container_runtime"];
 
 pub type Pairs = Vec<(String, String)>;
 
-/// Which labels lines of files get; together with the records it determines the output.
+/// Configures the labels of lines from files. The output depends only on this and on the records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileLabels {
     /// The built-in labels that containers' lines get, as in `logs.pods.labels`. An empty list means all of them.
     pub pods: Vec<String>,
-    /// By the name of the file source.
+    /// The configured labels of each file source, by source name.
     pub files: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl FileLabels {
-    /// Stream labels, and structured metadata that all lines of the stream have. No value is empty.
+    /// Returns the stream labels and the structured metadata that all lines of the stream share. No value is empty.
     pub fn of(&self, source: &LogFileInfo, stream: Option<Stream>) -> (Pairs, Pairs) {
         let (mut labels, mut metadata) = (Pairs::new(), Pairs::new());
         if source.is_pods() {
@@ -179,8 +179,8 @@ impl FileLabels {
         let used = |name: &str| [&APP[..], &HOST[..], &RUNTIME[..]].iter().any(|names| names.contains(&name));
         metadata.extend(source.enrichment.iter().filter(|(name, value)| !used(name) && !value.is_empty()).cloned());
         for (name, value) in &source.written {
-            labels.retain(|(held, _)| held != name);
-            metadata.retain(|(held, _)| held != name);
+            labels.retain(|(existing, _)| existing != name);
+            metadata.retain(|(existing, _)| existing != name);
             if !value.is_empty() {
                 labels.push((name.clone(), value.clone()));
             }
@@ -201,30 +201,30 @@ impl FileLabels {
             add("container", Some(&pod.container));
             add("job", Some(&format!("{}/{}", pod.namespace, pod.container)));
         }
-        add("app", source.known(&APP));
+        add("app", source.enrichment_value(&APP));
         add("stream", stream.map(Stream::name));
-        add("container_runtime", source.known(&RUNTIME));
+        add("container_runtime", source.enrichment_value(&RUNTIME));
         if source.pod.is_none() {
             labels.push(("invalid".into(), hex(&source.path)));
         }
     }
 
     fn file(&self, source: &LogFileInfo, labels: &mut Pairs) {
-        let own = self.files.get(&source.root);
-        if own.is_none_or(|own| !own.contains_key("job")) {
+        let configured = self.files.get(&source.root);
+        if configured.is_none_or(|configured| !configured.contains_key("job")) {
             labels.push(("job".into(), source.root.clone()));
         }
         labels.push(("filename".into(), source.path.clone()));
-        labels.extend(source.known(&HOST).map(|host| ("hostname".to_owned(), host.to_owned())));
-        for (name, value) in own.into_iter().flatten().filter(|(_, value)| !value.is_empty()) {
-            labels.retain(|(held, _)| held != name);
+        labels.extend(source.enrichment_value(&HOST).map(|host| ("hostname".to_owned(), host.to_owned())));
+        for (name, value) in configured.into_iter().flatten().filter(|(_, value)| !value.is_empty()) {
+            labels.retain(|(existing, _)| existing != name);
             labels.push((name.clone(), value.clone()));
         }
         labels.retain(|(_, value)| !value.is_empty());
     }
 }
 
-/// The start of a path in hex digits.
+/// Returns the start of a path in hex.
 fn hex(path: &str) -> String {
     path.bytes().take(INVALID_BYTES_MAX).map(|b| format!("{b:02x}")).collect()
 }
@@ -254,12 +254,13 @@ mod tests {
     #[test]
     fn labels_of_a_pod_come_from_its_path() {
         let path = format!("shop_cart-7d9f.v2_{UID}/web/3.log.20260101-101010");
-        let known = [("app", "cart"), ("container_runtime", "containerd"), ("k8s.node.name", "n1"), ("host.name", "h")];
+        let enrichment =
+            [("app", "cart"), ("container_runtime", "containerd"), ("k8s.node.name", "n1"), ("host.name", "h")];
         assert_eq!(
-            labels(PODS, &path, &known),
+            labels(PODS, &path, &enrichment),
             format!(
-                "app=cart container=web container_runtime=containerd job=shop/web namespace=shop pod=cart-7d9f.v2 stream=stderr \
-                 | filename={path} k8s.node.name=n1"
+                "app=cart container=web container_runtime=containerd job=shop/web namespace=shop pod=cart-7d9f.v2 \
+                 stream=stderr | filename={path} k8s.node.name=n1"
             )
         );
         let pod = PodLogPath::parse(&path).unwrap();
@@ -267,10 +268,10 @@ mod tests {
     }
 
     #[test]
-    fn api_name_of_a_static_pod_overrides_its_folder_name() {
-        let known = [("k8s.pod.uid", UID), ("k8s.pod.name", "etcd-n1")].map(|(n, v)| (n.to_owned(), v.to_owned()));
+    fn api_name_of_a_static_pod_overrides_its_directory_name() {
+        let enrichment = [("k8s.pod.uid", UID), ("k8s.pod.name", "etcd-n1")].map(|(n, v)| (n.to_owned(), v.to_owned()));
         let source =
-            LogFileInfo::new(&file(PODS, "kube-system_etcd_0123456789abcdef0123456789abcdef/etcd/0.log"), &known);
+            LogFileInfo::new(&file(PODS, "kube-system_etcd_0123456789abcdef0123456789abcdef/etcd/0.log"), &enrichment);
         let pod = source.pod.unwrap();
         assert_eq!((&pod.pod[..], &pod.uid[..]), ("etcd-n1", UID));
         assert_eq!(source.enrichment, []);
@@ -287,15 +288,16 @@ mod tests {
 
     #[test]
     fn chosen_labels_are_the_only_ones() {
-        let known = [("app", "cart"), ("container_runtime", "containerd")].map(|(n, v)| (n.to_owned(), v.to_owned()));
-        let source = LogFileInfo::new(&file(PODS, &format!("a_b_{UID}/c/0.log")), &known);
+        let enrichment =
+            [("app", "cart"), ("container_runtime", "containerd")].map(|(n, v)| (n.to_owned(), v.to_owned()));
+        let source = LogFileInfo::new(&file(PODS, &format!("a_b_{UID}/c/0.log")), &enrichment);
         let chosen = FileLabels { pods: vec!["namespace".into(), "stream".into()], ..FileLabels::default() };
         let (labels, _) = chosen.of(&source, Some(Stream::Stdout));
         assert_eq!(labels, [("namespace".into(), "a".into()), ("stream".into(), "stdout".to_owned())]);
     }
 
     #[test]
-    fn names_that_kubernetes_would_refuse_are_hex_under_invalid() {
+    fn invalid_kubernetes_names_become_hex_in_the_invalid_label() {
         let long = "a".repeat(64);
         let names = [
             format!("../../etc_b_{UID}/c/0.log"),
@@ -322,22 +324,28 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_an_underscore_too_many_is_split_at_the_last_two() {
-        assert_eq!(PodLogPath::parse(&format!("a_b_c_{UID}/d/0.log")), None, "the namespace would hold an underscore");
+    fn directory_name_is_split_at_the_last_two_underscores() {
+        assert_eq!(
+            PodLogPath::parse(&format!("a_b_c_{UID}/d/0.log")),
+            None,
+            "the namespace would contain an underscore"
+        );
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2048))]
 
         #[test]
-        fn any_path_has_labels_and_no_bad_one(path in ".{0,300}", root in "(pods|sys|.{0,9})") {
+        fn any_path_yields_only_valid_labels(path in ".{0,300}", root in "(pods|sys|.{0,9})") {
             let source = LogFileInfo::new(&file(&root, &path), &[]);
             let (labels, _) = FileLabels::default().of(&source, None);
             prop_assert!(root != PODS || !labels.is_empty());
             if source.is_pods() {
                 for (name, value) in &labels {
                     prop_assert!(value.len() <= 1024, "{name}");
-                    prop_assert!(value.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-./".contains(&b)));
+                    prop_assert!(
+                        value.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-./".contains(&b))
+                    );
                 }
             }
         }

@@ -1,8 +1,8 @@
-//! Lines of files as an OTLP logs request, for OTLP destinations.
+//! Encodes lines of files as OTLP logs requests, for OTLP destinations.
 //!
-//! Lines of one source and stream share a resource; a request is closed at the receiver's size limit. Names are those of
-//! OpenTelemetry's conventions; invalid UTF-8 becomes U+FFFD, since a string body must be valid text.
-//! Pure: same lines, same bytes.
+//! Lines of one source and stream share a resource, and a request is closed at the receiver's size limit. Attribute
+//! names follow OpenTelemetry's semantic conventions. Invalid UTF-8 becomes U+FFFD, because a string body must be valid
+//! text. The same lines always produce the same bytes.
 
 use super::join::Line;
 use super::{APP, FileLabels, HOST, LogFileInfo, level};
@@ -10,21 +10,21 @@ use crate::cri::Stream;
 use crate::wire::{put_bytes, put_varint};
 use std::sync::Arc;
 
-/// What a record adds to its line: keys, time, level. Unit: bytes.
+/// The encoded size of a record without its line: keys, timestamp and level.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 
-/// Builds requests.
+/// Collects lines into requests of limited size.
 #[derive(Default)]
 pub struct Requests {
     group: Option<(Arc<LogFileInfo>, Option<Stream>)>,
-    /// `ScopeLogs` of the open group.
+    /// The encoded `ScopeLogs` of the open group.
     records: Vec<u8>,
-    /// Finished `ResourceLogs` of the open request.
+    /// The finished `ResourceLogs` of the open request.
     request: Vec<u8>,
     items: u32,
 }
 
-/// One request.
+/// An encoded request and its number of records.
 #[derive(Debug, PartialEq)]
 pub struct Request {
     pub body: Vec<u8>,
@@ -32,7 +32,7 @@ pub struct Request {
 }
 
 impl Requests {
-    /// Adds a line; its text is cut at `line_bytes`. Returns the open request if the line would make it exceed `max`.
+    /// Adds a line, truncated to `line_bytes`. Returns the open request if the line would make it exceed `max`.
     pub fn add(&mut self, line: &Line<'_>, labels: &FileLabels, line_bytes: usize, max: usize) -> Option<Request> {
         let same = self.group.as_ref().is_some_and(|(source, stream)| {
             *stream == line.stream && (Arc::ptr_eq(source, &line.source) || *source == line.source)
@@ -50,7 +50,7 @@ impl Requests {
         full
     }
 
-    /// The request of everything added since the last one.
+    /// Returns a request with all lines that were added since the last request.
     pub fn finish(&mut self, labels: &FileLabels) -> Option<Request> {
         self.close_group(labels);
         let items = std::mem::take(&mut self.items);
@@ -79,7 +79,7 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     record.extend_from_slice(&line.at.to_le_bytes());
     if let Some(level) = level::detect(&line.text) {
         record.push(2 << 3 | crate::wire::VARINT);
-        put_varint(&mut record, number(level));
+        put_varint(&mut record, severity_number(level));
         put_bytes(&mut record, 3, level.to_ascii_uppercase().as_bytes());
     }
     let mut body = Vec::with_capacity(kept.len() + 8);
@@ -91,8 +91,8 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     record
 }
 
-/// The first severity number of a level's four.
-fn number(level: &str) -> u64 {
+/// Returns the lowest of the level's four OTLP severity numbers.
+fn severity_number(level: &str) -> u64 {
     match level {
         "trace" => 1,
         "debug" => 5,
@@ -111,8 +111,8 @@ fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -
             put_bytes(&mut out, 1, &key_value(name, value));
         }
     };
-    let own = labels.files.get(&source.root).filter(|_| !source.is_pods());
-    let job = own.and_then(|own| own.get("job")).map_or(source.root.as_str(), String::as_str);
+    let configured = labels.files.get(&source.root).filter(|_| !source.is_pods());
+    let job = configured.and_then(|configured| configured.get("job")).map_or(source.root.as_str(), String::as_str);
     if let Some(service) = source.service().or((!source.is_pods()).then_some(job)) {
         add("service.name", service);
     }
@@ -127,10 +127,10 @@ fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -
     if let Some(stream) = stream {
         add("log.iostream", stream.name());
     }
-    if let Some(host) = source.known(&HOST) {
+    if let Some(host) = source.enrichment_value(&HOST) {
         add("host.name", host);
     }
-    for (name, value) in own.into_iter().flatten().filter(|(name, _)| *name != "job") {
+    for (name, value) in configured.into_iter().flatten().filter(|(name, _)| *name != "job") {
         add(name, value);
     }
     for (name, value) in
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_become_records_another_decoder_reads() {
+    fn lines_are_decoded_by_the_official_otlp_types() {
         let pod = source("pods", "shop_cart_0d1c2b3a-0000-4000-8000-00000000abcd/web/0.log");
         let file = source("sys", "/var/log/syslog");
         let (labels, mut requests) = (FileLabels::default(), Requests::default());
@@ -180,9 +180,9 @@ mod tests {
             line(&file, None, 9, b"123456789 is long"),
         ];
         assert!(lines.iter().all(|line| requests.add(line, &labels, 13, usize::MAX).is_none()));
-        let made = requests.finish(&labels).unwrap();
-        assert_eq!(made.items, 3);
-        let read = ExportLogsServiceRequest::decode(&made.body[..]).unwrap();
+        let built = requests.finish(&labels).unwrap();
+        assert_eq!(built.items, 3);
+        let read = ExportLogsServiceRequest::decode(&built.body[..]).unwrap();
         let resources: Vec<String> = read.resource_logs.iter().map(|r| format!("{:?}", r.resource)).collect();
         assert_eq!(resources.len(), 2);
         assert!(
@@ -209,15 +209,15 @@ mod tests {
         let (labels, mut requests) = (FileLabels::default(), Requests::default());
         let file = source("sys", "/x");
         let text = [b'x'; 1000];
-        let mut made: Vec<Request> =
+        let mut built: Vec<Request> =
             (0..100).filter_map(|at| requests.add(&line(&file, None, at, &text), &labels, 2000, 10_000)).collect();
-        made.extend(requests.finish(&labels));
-        assert_eq!(made.iter().map(|r| r.items).sum::<u32>(), 100);
+        built.extend(requests.finish(&labels));
+        assert_eq!(built.iter().map(|r| r.items).sum::<u32>(), 100);
         assert!(
-            made.iter().all(|r| r.body.len() < 10_000 + 1000),
+            built.iter().all(|r| r.body.len() < 10_000 + 1000),
             "{:?}",
-            made.iter().map(|r| r.body.len()).collect::<Vec<_>>()
+            built.iter().map(|r| r.body.len()).collect::<Vec<_>>()
         );
-        assert!(made.len() >= 10);
+        assert!(built.len() >= 10);
     }
 }

@@ -1,26 +1,26 @@
 //! Zero-copy parsers of scraped bodies.
 //!
-//! [`text`] reads by line and [`protobuf`] by family. Both return slices of the body, so a series costs no allocation, and refuse what
-//! Prometheus refuses. State and relabelling are in [`crate::scrape`].
+//! [`text`] parses one line at a time and [`protobuf`] one family at a time. Both borrow from the body and reject the
+//! same input as Prometheus. State and relabelling are in [`crate::scrape`].
 //!
-//! Names beyond `[a-zA-Z0-9_:]` are legal in the newer formats; they are returned as they were sent.
+//! The newer formats allow names outside `[a-zA-Z0-9_:]`. These are returned unchanged.
 
 pub mod number;
 pub mod protobuf;
 pub mod text;
 
-/// Why a body cannot be read, and the byte at which that shows. The whole scrape fails.
+/// The reason why a body cannot be parsed, and the offset of the error. The whole scrape fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParseError {
     pub what: &'static str,
     pub at: usize,
 }
 
-/// Bytes of a line that an error message quotes.
+/// The maximum number of bytes of a line that an error message quotes.
 const EXCERPT_BYTES: usize = 80;
 
 impl ParseError {
-    /// For users: `line 12: a value is missing: "up{job="x"}"`.
+    /// Formats the error for a text body, such as `line 12: a value is missing: "up{job="x"}"`.
     pub fn in_text(self, body: &[u8]) -> String {
         let at = self.at.min(body.len());
         let begin = body[..at].iter().rposition(|byte| *byte == b'\n').map_or(0, |before| before + 1);
@@ -32,7 +32,7 @@ impl ParseError {
         format!("line {line}: {}: {excerpt:?}{dots}", self.what)
     }
 
-    /// The same for a body without lines.
+    /// Formats the error for a binary body, with the byte offset.
     pub fn in_bytes(self) -> String {
         format!("byte {}: {}", self.at, self.what)
     }
@@ -43,12 +43,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_names_its_line_and_quotes_it() {
+    fn error_has_the_line_number_and_an_excerpt() {
         let body = b"a 1\nb{c=\"d\"\ne 1\n";
-        let fault = ParseError { what: "odd", at: 8 };
-        assert_eq!(fault.in_text(body), r#"line 2: odd: "b{c=\"d\"""#);
+        let error = ParseError { what: "odd", at: 8 };
+        assert_eq!(error.in_text(body), r#"line 2: odd: "b{c=\"d\"""#);
         assert_eq!(ParseError { what: "odd", at: 99 }.in_text(body), r#"line 4: odd: """#);
         let long = "x".repeat(100);
-        assert!(fault.in_text(long.as_bytes()).ends_with("xxx\"..."));
+        assert!(error.in_text(long.as_bytes()).ends_with("xxx\"..."));
     }
 }

@@ -1,25 +1,27 @@
-//! Numbers as expositions write them, with the verdict of Go's `strconv.ParseFloat`.
+//! Parses the numbers of expositions, accepting the same decimal input as Go's `strconv.ParseFloat`.
 //!
-//! [`leading`] parses short decimals with one multiplication, which is exact as long as digits and power of ten are both exact doubles (Clinger's
-//! fast path). Longer or unusual forms go to [`whole`], which calls the standard library and then forbids what Go forbids.
+//! [`leading`] parses short decimals with one multiplication, which is exact if the mantissa and the power of ten are
+//! both exact doubles (Clinger's fast path). Longer or unusual forms go to [`whole`], which calls the standard library
+//! and then rejects the forms that Go rejects.
 
-/// The largest power of ten that a double holds exactly, and all below it.
+/// The powers of ten that a double represents exactly.
 const POWERS: [f64; 23] = [
     1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20,
     1e21, 1e22,
 ];
-/// This many decimal digits always fit 64 bits.
+/// This many decimal digits always fit into 64 bits.
 const DIGITS_MAX: usize = 19;
-/// Whole numbers up to here are exact doubles.
+/// Integers up to this value are exact doubles.
 const MANTISSA_MAX: u64 = 1 << 53;
 
-/// Go writes numbers from this power of ten on, and below a ten-thousandth, with an exponent when it looks for the shortest text.
+/// Go's shortest format uses an exponent from this power of ten upwards, and below 1e-4.
 const GO_PLAIN_MAX: i32 = 6;
 
-/// The bits that Prometheus writes for NaN, whatever the text's spelling.
+/// The bit pattern that Prometheus stores for a parsed NaN.
 pub const NAN: u64 = 0x7ff8_0000_0000_0001;
 
-/// The number at the beginning of `text` and its length in bytes; the caller checks that it ends there. None: too complex, use [`whole`].
+/// Parses the number at the start of `text` and returns it with its length. The caller checks the delimiter. Returns
+/// `None` if the fast path does not apply; use [`whole`] then.
 #[inline]
 pub fn leading(text: &[u8]) -> Option<(f64, usize)> {
     let digit = |at: usize| text.get(at).map(|byte| byte.wrapping_sub(b'0')).filter(|digit| *digit < 10);
@@ -63,7 +65,7 @@ pub fn leading(text: &[u8]) -> Option<(f64, usize)> {
     Some((if negative { -value } else { value }, at))
 }
 
-/// All of `text` as a number; none if Go refuses it: `1e400`, `+NaN`, `0x1p4`, `1_000`, nothing at all.
+/// Parses all of `text`. Like Prometheus, it rejects `1e400`, `+NaN`, `0x1p4`, `1_000` and the empty string.
 pub fn whole(text: &[u8]) -> Option<f64> {
     if let Some((value, length)) = leading(text)
         && length == text.len()
@@ -71,14 +73,14 @@ pub fn whole(text: &[u8]) -> Option<f64> {
         return Some(value);
     }
     let value: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    let spelled = text.iter().any(|byte| byte.eq_ignore_ascii_case(&b'n'));
+    let is_inf_literal = text.iter().any(|byte| byte.eq_ignore_ascii_case(&b'n'));
     if value.is_nan() {
         return (!text.starts_with(b"+") && !text.starts_with(b"-")).then_some(f64::from_bits(NAN));
     }
-    (value.is_finite() || spelled).then_some(value)
+    (value.is_finite() || is_inf_literal).then_some(value)
 }
 
-/// As OpenMetrics wants it in the labels `le` and `quantile`, and Prometheus 3 writes it: `1` is `1.0`, a million `1e+06`.
+/// Formats a value of `le` or `quantile` as OpenMetrics and Prometheus 3 do: 1 is `1.0`, and a million is `1e+06`.
 pub fn canonical(value: f64) -> String {
     if value.is_nan() {
         return "NaN".to_owned();
@@ -86,7 +88,7 @@ pub fn canonical(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
     }
-    // The shortest digits that read back as the same number, and the power of ten.
+    // This gives the shortest digits that round-trip, and the exponent.
     let scientific = format!("{value:e}");
     let (digits, power) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let power: i32 = power.parse().unwrap_or(0);
@@ -108,7 +110,10 @@ mod tests {
 
         #[test]
         fn fast_and_slow_path_agree_to_the_bit(
-            text in prop_oneof!["-?[0-9]{0,20}\\.?[0-9]{0,8}([eE][+-]?[0-9]{0,3})?", any::<f64>().prop_map(|v| format!("{v:e}"))]
+            text in prop_oneof![
+                "-?[0-9]{0,20}\\.?[0-9]{0,8}([eE][+-]?[0-9]{0,3})?",
+                any::<f64>().prop_map(|v| format!("{v:e}")),
+            ]
         ) {
             let parsed: Option<f64> = text.parse().ok();
             match leading(text.as_bytes()) {
@@ -122,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_go_refuses_are_refused() {
+    fn numbers_that_go_rejects_are_rejected() {
         for text in
             ["", ".", "-", "+", "e5", "1e", "1e400", "-1e400", "+NaN", "-nan", "0x10", "0x1p4", "1_000", "infi", "1 "]
         {

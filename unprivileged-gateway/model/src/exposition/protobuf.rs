@@ -1,18 +1,18 @@
 //! Protobuf expositions: a sequence of length-prefixed `io.prometheus.client.MetricFamily` messages.
 //!
-//! [`families`] cuts the body into families, [`Family::metrics`] a family into metrics, [`Metric::read`] decodes one of them into lists that are used
-//! again for the next. Nothing is copied but numbers.
+//! [`families`] splits the body into families, and [`Family::metrics`] splits a family into metrics. [`Metric::read`]
+//! decodes one metric into reusable buffers. Only numbers are copied.
 //!
-//! Only this format carries native histograms, and a created timestamp with each value. A histogram that has both kinds of buckets is read as both.
-//! Limitation: a wrong length is noticed at the family it breaks, not at the field.
+//! Only this format carries native histograms, and a created timestamp with each value. A histogram that has both kinds
+//! of buckets is read as both. Limitation: an invalid length is reported at the offset of its family, not of its field.
 
 use super::{ParseError, number};
 use crate::series::{Count, Histogram, Reset, Type, deltas, double, doubles, span, unzigzag, varint};
-use crate::wire::{self, Fields, Value, WireError as Broken};
+use crate::wire::{self, Fields, Value, WireError};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What the metrics of a family hold.
+/// The type of the metrics in a family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     #[default]
@@ -41,7 +41,7 @@ impl Kind {
         }
     }
 
-    /// Field of `Metric` that holds the value.
+    /// Returns the number of the `Metric` field that holds the value.
     fn field(self) -> u32 {
         match self {
             Kind::Gauge => 2,
@@ -61,17 +61,17 @@ pub struct Family<'a> {
     pub help: &'a str,
     pub unit: &'a str,
     raw: &'a [u8],
-    /// Where it begins in the body.
+    /// The family's offset in the body.
     pub at: usize,
 }
 
-/// The families of a body; after an error nothing more comes. One without metrics is left out.
+/// Iterates over the families of a body, and stops after an error. Families without metrics are skipped.
 pub fn families(body: &[u8]) -> impl Iterator<Item = Result<Family<'_>, ParseError>> {
     let mut rest = body;
     std::iter::from_fn(move || {
         while !rest.is_empty() {
             let at = body.len() - rest.len();
-            let family = wire::bytes(&mut rest).map_err(Broken::text).and_then(|raw| Family::read(raw, at));
+            let family = wire::bytes(&mut rest).map_err(WireError::text).and_then(|raw| Family::read(raw, at));
             match family {
                 Ok(None) => {}
                 Ok(Some(family)) => return Some(Ok(family)),
@@ -87,30 +87,29 @@ pub fn families(body: &[u8]) -> impl Iterator<Item = Result<Family<'_>, ParseErr
 
 impl<'a> Family<'a> {
     fn read(raw: &'a [u8], at: usize) -> Result<Option<Family<'a>>, &'static str> {
-        let text = |raw| std::str::from_utf8(raw).map_err(|_| "a family's name, help or unit is not UTF-8");
+        let text =
+            |raw| std::str::from_utf8(raw).map_err(|_| "the name, help or unit of a metric family is not valid UTF-8");
         let mut family = Family { raw, at, ..Family::default() };
         let mut metrics = false;
         for field in Fields(raw) {
-            match field.map_err(Broken::text)? {
+            match field.map_err(WireError::text)? {
                 (1, Value::Bytes(name)) => family.name = text(name)?,
                 (2, Value::Bytes(help)) => family.help = text(help)?,
-                (3, Value::Varint(kind)) => {
-                    family.kind = Kind::of_number(kind).ok_or("a family has a type that does not exist")?
-                }
+                (3, Value::Varint(kind)) => family.kind = Kind::of_number(kind).ok_or("unknown metric type")?,
                 (4, Value::Bytes(_)) => metrics = true,
                 (5, Value::Bytes(unit)) => family.unit = text(unit)?,
-                (1..=5, _) => return Err(Broken::Type.text()),
+                (1..=5, _) => return Err(WireError::Type.text()),
                 _ => {}
             }
         }
         match (metrics, family.name) {
             (false, _) => Ok(None),
-            (true, "") => Err("a family has no name"),
+            (true, "") => Err("a metric family has no name"),
             _ => Ok(Some(family)),
         }
     }
 
-    /// The metrics' bytes, for [`Metric::read`].
+    /// Returns the encoded metrics, for [`Metric::read`].
     pub fn metrics(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         Fields(self.raw).filter_map(|field| match field {
             Ok((4, Value::Bytes(metric))) => Some(metric),
@@ -127,7 +126,7 @@ pub type Pair<'a> = (Cow<'a, str>, Cow<'a, str>);
 pub struct Exemplar<'a> {
     raw: &'a [u8],
     pub value: f64,
-    /// Unix milliseconds.
+    /// The timestamp in Unix milliseconds.
     pub at_ms: Option<i64>,
 }
 
@@ -144,17 +143,17 @@ pub struct CumulativePoint<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Metric<'a> {
     raw: &'a [u8],
-    /// Seeded hash of the labels as they are written.
+    /// A seeded hash of the encoded labels.
     pub hash: u64,
-    /// Unix milliseconds, if the target gives a time.
+    /// The timestamp in Unix milliseconds, if the target sets one.
     pub at_ms: Option<i64>,
-    /// When a counter, summary or histogram began to count, Unix milliseconds, if the target reports it.
+    /// The created timestamp of a counter, summary or histogram in Unix milliseconds, if the target sets one.
     pub began_ms: Option<i64>,
-    /// Of a counter, gauge or untyped metric.
+    /// The value of a counter, gauge or untyped metric.
     pub value: f64,
-    /// Of a counter.
+    /// The exemplar of a counter.
     pub exemplar: Option<Exemplar<'a>>,
-    /// Of a summary or histogram.
+    /// The observation count of a summary or histogram.
     pub count: f64,
     pub sum: f64,
     pub steps: Vec<CumulativePoint<'a>>,
@@ -164,7 +163,7 @@ pub struct Metric<'a> {
 }
 
 impl<'a> Metric<'a> {
-    /// Decodes another metric. Errors: what is wrong with it.
+    /// Decodes `raw` into `self`, replacing the previous metric.
     pub fn read(&mut self, kind: Kind, raw: &'a [u8], seed: u64) -> Result<(), &'static str> {
         (self.raw, self.hash, self.at_ms, self.exemplar) = (raw, seed, None, None);
         (self.value, self.count, self.sum, self.began_ms) = (0.0, 0.0, 0.0, None);
@@ -172,13 +171,13 @@ impl<'a> Metric<'a> {
         self.exemplars.clear();
         let mut value = None;
         for field in Fields(raw) {
-            match field.map_err(Broken::text)? {
+            match field.map_err(WireError::text)? {
                 (1, Value::Bytes(label)) => self.hash = xxh3_64_with_seed(label, self.hash),
                 // 0 means unset.
                 (6, Value::Varint(at_ms)) => self.at_ms = Some(at_ms as i64).filter(|at_ms| *at_ms != 0),
                 (number, Value::Bytes(message)) if number == kind.field() => value = Some(message),
                 (1..=7, Value::Bytes(_)) => {}
-                (1..=7, _) => return Err(Broken::Type.text()),
+                (1..=7, _) => return Err(WireError::Type.text()),
                 _ => {}
             }
         }
@@ -193,24 +192,24 @@ impl<'a> Metric<'a> {
             }
             _ => self.simple(value),
         }
-        .map_err(Broken::text)
+        .map_err(WireError::text)
     }
 
-    /// Names and values of the labels. Errors: invalid text.
+    /// Returns the label names and values. Fails if a label is malformed or is not valid UTF-8.
     pub fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
         labels(self.raw)
     }
 
     /// Whether it is a native histogram. One without any observation is marked by an empty span.
     pub fn is_native(&self) -> bool {
-        let it = &self.native;
-        !it.positive.spans.is_empty()
-            || !it.negative.spans.is_empty()
-            || it.zero_threshold > 0.0
-            || it.zero_count.value() > 0.0
+        let native = &self.native;
+        !native.positive.spans.is_empty()
+            || !native.negative.spans.is_empty()
+            || native.zero_threshold > 0.0
+            || native.zero_count.value() > 0.0
     }
 
-    fn simple(&mut self, raw: &'a [u8]) -> Result<(), Broken> {
+    fn simple(&mut self, raw: &'a [u8]) -> Result<(), WireError> {
         for field in Fields(raw) {
             match field? {
                 (1, value) => self.value = double(value)?,
@@ -222,7 +221,7 @@ impl<'a> Metric<'a> {
         Ok(())
     }
 
-    fn summary(&mut self, raw: &'a [u8]) -> Result<(), Broken> {
+    fn summary(&mut self, raw: &'a [u8]) -> Result<(), WireError> {
         for field in Fields(raw) {
             match field? {
                 (1, value) => self.count = varint(value)? as f64,
@@ -238,7 +237,7 @@ impl<'a> Metric<'a> {
                     }
                     self.steps.push(step);
                 }
-                (3, _) => return Err(Broken::Type),
+                (3, _) => return Err(WireError::Type),
                 (4, Value::Bytes(raw)) => self.began_ms = Some(timestamp(raw)?),
                 _ => {}
             }
@@ -252,7 +251,7 @@ impl<'a> Metric<'a> {
         native.positive.clear();
         native.negative.clear();
         let ([mut count, mut zeros], [mut count_float, mut zeros_float]) = ([0; 2], [0.0; 2]);
-        let mut take = |number, value: Value<'a>| {
+        let mut read_field = |number, value: Value<'a>| {
             match number {
                 1 => count = varint(value)?,
                 2 => self.sum = double(value)?,
@@ -269,11 +268,11 @@ impl<'a> Metric<'a> {
                 13 => deltas(value, &mut native.positive.deltas)?,
                 14 => doubles(value, &mut native.positive.counts)?,
                 15 => {
-                    let Value::Bytes(raw) = value else { return Err(Broken::Type) };
+                    let Value::Bytes(raw) = value else { return Err(WireError::Type) };
                     self.began_ms = Some(timestamp(raw)?);
                 }
                 16 => {
-                    let Value::Bytes(raw) = value else { return Err(Broken::Type) };
+                    let Value::Bytes(raw) = value else { return Err(WireError::Type) };
                     self.exemplars.push(Exemplar::read(raw)?);
                 }
                 _ => {}
@@ -281,8 +280,8 @@ impl<'a> Metric<'a> {
             Ok(())
         };
         for field in Fields(raw) {
-            let (number, value) = field.map_err(Broken::text)?;
-            take(number, value).map_err(Broken::text)?;
+            let (number, value) = field.map_err(WireError::text)?;
+            read_field(number, value).map_err(WireError::text)?;
         }
         // The float count, if there is one, overrides the integer count.
         self.count = if count_float > 0.0 { count_float } else { count as f64 };
@@ -301,7 +300,7 @@ impl<'a> Metric<'a> {
 }
 
 impl<'a> Exemplar<'a> {
-    fn read(raw: &'a [u8]) -> Result<Exemplar<'a>, Broken> {
+    fn read(raw: &'a [u8]) -> Result<Exemplar<'a>, WireError> {
         let mut exemplar = Exemplar { raw, ..Exemplar::default() };
         for field in Fields(raw) {
             match field? {
@@ -313,14 +312,14 @@ impl<'a> Exemplar<'a> {
         Ok(exemplar)
     }
 
-    /// Names and values. Errors: invalid text.
+    /// Returns the label names and values. Fails if a label is malformed or is not valid UTF-8.
     pub fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
         labels(self.raw)
     }
 }
 
-/// A `google.protobuf.Timestamp` as Unix milliseconds.
-fn timestamp(raw: &[u8]) -> Result<i64, Broken> {
+/// Decodes a `google.protobuf.Timestamp` into Unix milliseconds.
+fn timestamp(raw: &[u8]) -> Result<i64, WireError> {
     let mut at_ms = 0i64;
     for field in Fields(raw) {
         match field? {
@@ -332,8 +331,8 @@ fn timestamp(raw: &[u8]) -> Result<i64, Broken> {
     Ok(at_ms)
 }
 
-fn bucket(value: Value<'_>) -> Result<CumulativePoint<'_>, Broken> {
-    let Value::Bytes(raw) = value else { return Err(Broken::Type) };
+fn bucket(value: Value<'_>) -> Result<CumulativePoint<'_>, WireError> {
+    let Value::Bytes(raw) = value else { return Err(WireError::Type) };
     let mut step = CumulativePoint::default();
     let mut float = 0.0;
     for field in Fields(raw) {
@@ -351,18 +350,18 @@ fn bucket(value: Value<'_>) -> Result<CumulativePoint<'_>, Broken> {
     Ok(step)
 }
 
-/// `LabelPair`s, which are field 1 of metrics and of exemplars.
+/// Decodes the `LabelPair`s in field 1 of a metric or exemplar.
 fn labels(raw: &[u8]) -> Result<Vec<Pair<'_>>, &'static str> {
-    let text = |raw| std::str::from_utf8(raw).map_err(|_| "a label is not UTF-8");
+    let text = |raw| std::str::from_utf8(raw).map_err(|_| "a label is not valid UTF-8");
     let mut pairs = Vec::new();
     for field in Fields(raw) {
-        let (1, Value::Bytes(pair)) = field.map_err(Broken::text)? else { continue };
+        let (1, Value::Bytes(pair)) = field.map_err(WireError::text)? else { continue };
         let (mut name, mut value) = ("", "");
         for field in Fields(pair) {
-            match field.map_err(Broken::text)? {
+            match field.map_err(WireError::text)? {
                 (1, Value::Bytes(raw)) => name = text(raw)?,
                 (2, Value::Bytes(raw)) => value = text(raw)?,
-                (1 | 2, _) => return Err(Broken::Type.text()),
+                (1 | 2, _) => return Err(WireError::Type.text()),
                 _ => {}
             }
         }
@@ -374,7 +373,7 @@ fn labels(raw: &[u8]) -> Result<Vec<Pair<'_>>, &'static str> {
     Ok(pairs)
 }
 
-/// The label that distinguishes the parts of a summary or histogram, as OpenMetrics writes numbers.
+/// Formats the value of an `le` or `quantile` label as OpenMetrics does.
 pub fn bound(value: f64) -> Cow<'static, str> {
     number::canonical(value).into()
 }

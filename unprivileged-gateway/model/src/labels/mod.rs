@@ -1,7 +1,7 @@
-//! A label set: sorted names with their values, in one piece of memory.
+//! Label sets, stored as sorted names and values in one string.
 //!
-//! [`Labels`] is immutable: one text and one list of ends. Relabelling works on a [`LabelsBuilder`]. Names are unique, no value is empty (an empty
-//! label is no label), order is by name, byte by byte, as receivers of remote write demand. Lookup is linear.
+//! [`Labels`] is immutable, and relabelling works on a [`LabelsBuilder`]. Names are unique and sorted bytewise, as
+//! remote-write receivers require. A label with an empty value is treated as absent. Lookup in [`Labels`] is linear.
 
 mod text;
 
@@ -10,31 +10,31 @@ pub use text::{Unreadable, is_unseen};
 use std::fmt;
 use xxhash_rust::xxh64::Xxh64;
 
-/// The label that holds a series' name.
+/// The label that holds the metric name.
 pub const NAME: &str = "__name__";
 
-/// A sorted label set. Cheap to hold, expensive to change: see [`LabelsBuilder`].
+/// A compact, immutable, sorted label set. Use [`LabelsBuilder`] to change it.
 #[derive(Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Labels {
     text: Box<str>,
-    /// Where each name and each value ends in `text`, alternating.
+    /// The end offsets in `text`, alternating between names and values.
     ends: Box<[u32]>,
 }
 
 impl Labels {
-    /// Sorts; of a name given twice the last value counts; empty values are left out.
+    /// Sorts the pairs. The last value of a duplicate name wins, and empty values are omitted.
     pub fn new<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Labels {
-        let mut editor = LabelsBuilder::default();
-        pairs.into_iter().for_each(|(name, value)| editor.set(name, value));
-        editor.finish()
+        let mut builder = LabelsBuilder::default();
+        pairs.into_iter().for_each(|(name, value)| builder.set(name, value));
+        builder.finish()
     }
 
-    /// The value; empty if there is no such label.
+    /// Returns the label's value, or an empty string if it is absent.
     pub fn get(&self, name: &str) -> &str {
-        self.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value)
+        self.iter().find(|(label, _)| *label == name).map_or("", |(_, value)| value)
     }
 
-    /// Names and values in order of the names.
+    /// Returns the labels, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         let mut from = 0;
         self.ends.chunks_exact(2).map(move |ends| {
@@ -53,10 +53,11 @@ impl Labels {
         self.ends.is_empty()
     }
 
-    /// xxHash64 over name, 0xFF, value, 0xFF of each label that `counts`: the same on every node and in every version.
-    pub fn hash_of(&self, counts: impl Fn(&str) -> bool) -> u64 {
+    /// Returns the xxHash64 over name, 0xFF, value, 0xFF of each label that `include` accepts. The hash is the same on
+    /// every node and in every version.
+    pub fn hash_of(&self, include: impl Fn(&str) -> bool) -> u64 {
         let mut hash = Xxh64::new(0);
-        for (name, value) in self.iter().filter(|(name, _)| counts(name)) {
+        for (name, value) in self.iter().filter(|(name, _)| include(name)) {
             for text in [name, value] {
                 hash.update(text.as_bytes());
                 hash.update(&[0xff]);
@@ -65,30 +66,30 @@ impl Labels {
         hash.digest()
     }
 
-    /// A builder with the same labels.
+    /// Returns a builder with the same labels.
     pub fn edit(&self) -> LabelsBuilder {
         let mut from = 0;
-        let mut stretch = |to: u32| {
-            let stretch = TextRange { from, to: to as usize };
-            from = stretch.to;
-            stretch
+        let mut next_range = |to: u32| {
+            let range = TextRange { from, to: to as usize };
+            from = range.to;
+            range
         };
-        let pair = |ends: &[u32]| Pair { name: stretch(ends[0]), value: stretch(ends[1]) };
+        let pair = |ends: &[u32]| Pair { name: next_range(ends[0]), value: next_range(ends[1]) };
         LabelsBuilder { text: self.text.to_string(), pairs: self.ends.chunks_exact(2).map(pair).collect(), garbage: 0 }
     }
 }
 
-/// Unused bytes that a builder's text may hold before it is compacted.
+/// The number of unused bytes above which a builder's text may be compacted.
 const GARBAGE_BYTES_MAX: usize = 4096;
 
-/// A label set that is being changed: sorted, unique names, no empty values.
+/// A mutable label set with sorted, unique names and no empty values.
 ///
-/// All texts are in one string, new ones at its end, so that a change costs no allocation of its own. [`LabelsBuilder::clear`] keeps the memory.
+/// Names and values are appended to one string, so that a change needs no allocation of its own.
 #[derive(Clone, Default)]
 pub struct LabelsBuilder {
     text: String,
     pairs: Vec<Pair>,
-    /// Bytes of `text` that no pair points at.
+    /// The number of bytes in `text` that no pair refers to.
     garbage: usize,
 }
 
@@ -116,14 +117,14 @@ impl TextRange {
 }
 
 impl LabelsBuilder {
-    /// The value; empty if there is no such label.
+    /// Returns the label's value, or an empty string if it is absent.
     pub fn get(&self, name: &str) -> &str {
-        self.place(name).map_or("", |at| self.pairs[at].value.of(&self.text))
+        self.search(name).map_or("", |at| self.pairs[at].value.of(&self.text))
     }
 
     /// Sets a label; an empty value removes it.
     pub fn set(&mut self, name: &str, value: &str) {
-        match self.place(name) {
+        match self.search(name) {
             Ok(at) if value.is_empty() => {
                 let pair = self.pairs.remove(at);
                 self.garbage += pair.name.len() + pair.value.len();
@@ -139,7 +140,7 @@ impl LabelsBuilder {
             }
         }
         if self.garbage > GARBAGE_BYTES_MAX && self.garbage > self.text.len() / 2 {
-            self.sweep();
+            self.compact();
         }
     }
 
@@ -164,7 +165,7 @@ impl LabelsBuilder {
         self.garbage = 0;
     }
 
-    /// Names and values in order of the names.
+    /// Returns the labels, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         self.pairs.iter().map(|pair| (pair.name.of(&self.text), pair.value.of(&self.text)))
     }
@@ -177,12 +178,11 @@ impl LabelsBuilder {
         self.pairs.is_empty()
     }
 
-    /// Length of all names and values together.
+    /// Returns the total length of all names and values.
     pub fn bytes(&self) -> usize {
         self.text.len() - self.garbage
     }
 
-    /// The immutable label set.
     pub fn finish(&self) -> Labels {
         let mut text = String::with_capacity(self.text.len() - self.garbage);
         let mut ends = Vec::with_capacity(self.pairs.len() * 2);
@@ -194,7 +194,7 @@ impl LabelsBuilder {
         Labels { text: text.into(), ends: ends.into() }
     }
 
-    fn place(&self, name: &str) -> Result<usize, usize> {
+    fn search(&self, name: &str) -> Result<usize, usize> {
         self.pairs.binary_search_by(|pair| pair.name.of(&self.text).cmp(name))
     }
 
@@ -204,7 +204,7 @@ impl LabelsBuilder {
         TextRange { from, to: self.text.len() }
     }
 
-    fn sweep(&mut self) {
+    fn compact(&mut self) {
         let old = std::mem::take(&mut self.text);
         for at in 0..self.pairs.len() {
             let pair = self.pairs[at];
@@ -239,26 +239,26 @@ mod tests {
             pairs in prop::collection::vec(("[a-c_é]{0,2}", "[xyü]{0,2}"), 0..12)
         ) {
             let labels = Labels::new(pairs.iter().map(|(n, v)| (n.as_str(), v.as_str())));
-            let mut wanted = std::collections::BTreeMap::new();
+            let mut expected = std::collections::BTreeMap::new();
             for (name, value) in &pairs {
-                wanted.insert(name.as_str(), value.as_str());
+                expected.insert(name.as_str(), value.as_str());
             }
-            wanted.retain(|_, value| !value.is_empty());
-            prop_assert_eq!(labels.iter().collect::<Vec<_>>(), wanted.into_iter().collect::<Vec<_>>());
+            expected.retain(|_, value| !value.is_empty());
+            prop_assert_eq!(labels.iter().collect::<Vec<_>>(), expected.into_iter().collect::<Vec<_>>());
             prop_assert_eq!(labels.edit().finish(), labels);
         }
     }
 
     #[test]
     fn repeatedly_overwritten_builder_does_not_grow() {
-        let mut editor = Labels::new([("a", "1"), ("b", "2")]).edit();
+        let mut builder = Labels::new([("a", "1"), ("b", "2")]).edit();
         for round in 0..100_000 {
-            editor.set("b", &format!("{round}"));
-            editor.set("c", "x");
-            editor.remove("c");
+            builder.set("b", &format!("{round}"));
+            builder.set("c", "x");
+            builder.remove("c");
         }
-        assert!(editor.text.len() < 4 * GARBAGE_BYTES_MAX, "{}", editor.text.len());
-        assert_eq!(editor.finish(), Labels::new([("a", "1"), ("b", "99999")]));
+        assert!(builder.text.len() < 4 * GARBAGE_BYTES_MAX, "{}", builder.text.len());
+        assert_eq!(builder.finish(), Labels::new([("a", "1"), ("b", "99999")]));
     }
 
     #[test]
@@ -269,8 +269,8 @@ mod tests {
             bytes.extend_from_slice(text.as_bytes());
             bytes.push(0xff);
         }
-        let own = |name: &str| !name.starts_with("__meta_");
-        assert_eq!(labels.hash_of(own), xxhash_rust::xxh64::xxh64(&bytes, 0));
+        let is_public = |name: &str| !name.starts_with("__meta_");
+        assert_eq!(labels.hash_of(is_public), xxhash_rust::xxh64::xxh64(&bytes, 0));
         assert_eq!(labels.to_string(), r#"{__address__="10.0.0.1:9100", __meta_x="y", job="node"}"#);
     }
 }

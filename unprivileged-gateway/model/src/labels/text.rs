@@ -1,6 +1,6 @@
-//! Label sets as users read and write them: `{a="b", c="d"}`.
+//! Formats and parses label sets in the form `{a="b", c="d"}`.
 //!
-//! Values and UTF-8 names are quoted as Go does, whose quoting Prometheus shows. What is written can be read again; braces may be left out.
+//! Values and UTF-8 names are quoted as in Go and Prometheus. The parser reads this form, with or without braces.
 
 use super::Labels;
 use crate::names::is_legacy_label;
@@ -35,10 +35,10 @@ fn quote(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     for c in text.chars() {
         match c {
             '"' | '\\' => write!(f, "\\{c}")?,
-            _ => match ESCAPES.iter().find(|(_, meant)| *meant == c) {
+            _ => match ESCAPES.iter().find(|(_, unescaped)| *unescaped == c) {
                 Some((letter, _)) => write!(f, "\\{letter}")?,
                 None if c.is_ascii_control() => write!(f, "\\x{:02x}", u32::from(c))?,
-                // Invisible characters: controls, white space other than the blank, direction marks.
+                // Invisible characters are escaped: controls, whitespace other than the space, and direction marks.
                 None if is_unseen(c) => write!(f, "\\u{:04x}", u32::from(c))?,
                 None => f.write_char(c)?,
             },
@@ -47,22 +47,23 @@ fn quote(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_char('"')
 }
 
-/// Whether a character cannot be seen, or looks like a blank without being one.
+/// Whether a character is invisible, or looks like a space but is not one.
 pub fn is_unseen(c: char) -> bool {
     c != ' ' && (c.is_control() || c.is_whitespace())
-        || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
+        || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
+        || matches!(c, '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// Letters after a backslash.
+/// The letters that may follow a backslash, with the characters that they stand for.
 const ESCAPES: [(char, char); 7] =
     [('a', '\x07'), ('b', '\x08'), ('f', '\x0c'), ('n', '\n'), ('r', '\r'), ('t', '\t'), ('v', '\x0b')];
 
-/// A text that is not a label set, with what was expected.
+/// The error for text that is not a valid label set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} at character {at}; write {{name=\"value\", other=\"value\"}}")]
 pub struct Unreadable {
     pub what: &'static str,
-    /// Counts from 1.
+    /// The position of the error in characters, counted from 1.
     pub at: usize,
 }
 
@@ -85,10 +86,10 @@ impl FromStr for Labels {
             }
         }
         if braced && !reader.skip('}') {
-            return reader.fail("a comma or the closing brace is missing");
+            return reader.fail("expected a comma or a closing brace");
         }
         match reader.peek() {
-            Some(_) => reader.fail("there is more than a label set"),
+            Some(_) => reader.fail("unexpected text after the label set"),
             None => Ok(Labels::new(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))),
         }
     }
@@ -100,7 +101,7 @@ impl Reader<'_> {
         self.rest.next()
     }
 
-    /// The next non-blank character.
+    /// Skips whitespace and returns the next character.
     fn peek(&mut self) -> Option<char> {
         while self.rest.next_if(|c| c.is_whitespace()).is_some() {
             self.at += 1;
@@ -108,8 +109,8 @@ impl Reader<'_> {
         self.rest.peek().copied()
     }
 
-    fn skip(&mut self, wanted: char) -> bool {
-        let found = self.peek() == Some(wanted);
+    fn skip(&mut self, expected: char) -> bool {
+        let found = self.peek() == Some(expected);
         if found {
             self.next();
         }
@@ -129,13 +130,13 @@ impl Reader<'_> {
             name.push(c);
         }
         if name.is_empty() {
-            return self.fail("the name of a label is missing");
+            return self.fail("expected a label name");
         }
         if !self.skip('=') {
-            return self.fail("an equals sign is missing");
+            return self.fail("expected an equals sign");
         }
         if !self.skip('"') {
-            return self.fail("a value in double quotes is missing");
+            return self.fail("expected a value in double quotes");
         }
         Ok((name, self.quoted()?))
     }
@@ -148,7 +149,7 @@ impl Reader<'_> {
                 Some('"') => return Ok(value),
                 Some('\\') => value.push(self.escaped()?),
                 Some(c) => value.push(c),
-                None => return self.fail("the closing quote is missing"),
+                None => return self.fail("expected a closing quote"),
             }
         }
     }
@@ -161,17 +162,17 @@ impl Reader<'_> {
             Some('U') => 8,
             other => {
                 let known = ESCAPES.iter().find(|(letter, _)| Some(*letter) == other);
-                return known.map_or_else(|| self.fail("this escape is not known"), |(_, meant)| Ok(*meant));
+                return known.map_or_else(|| self.fail("unknown escape sequence"), |(_, unescaped)| Ok(*unescaped));
             }
         };
         let mut code = 0_u32;
         for _ in 0..digits {
             match self.next().and_then(|c| c.to_digit(16)) {
                 Some(digit) => code = code.wrapping_mul(16) + digit,
-                None => return self.fail("a hexadecimal digit is missing"),
+                None => return self.fail("expected a hexadecimal digit"),
             }
         }
-        char::from_u32(code).map_or_else(|| self.fail("this is no character"), Ok)
+        char::from_u32(code).map_or_else(|| self.fail("invalid Unicode code point"), Ok)
     }
 }
 
@@ -188,7 +189,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in any::<String>(), special in r#"[{}=", a\\xuU0]{0,12}"#) {
+        fn parsing_arbitrary_text_never_panics(text in any::<String>(), special in r#"[{}=", a\\xuU0]{0,12}"#) {
             let _ = (text.parse::<Labels>(), special.parse::<Labels>());
         }
     }
@@ -201,9 +202,9 @@ mod tests {
 
     #[test]
     fn braces_are_optional_and_errors_have_a_position() {
-        let wanted = Labels::new([("a", "b"), ("c", "d")]);
+        let expected = Labels::new([("a", "b"), ("c", "d")]);
         for text in [r#"{a="b",c="d",}"#, r#" a = "b" , c = "d" "#, r#"{ c="d", a="b" }"#] {
-            assert_eq!(text.parse::<Labels>().as_ref(), Ok(&wanted), "{text}");
+            assert_eq!(text.parse::<Labels>().as_ref(), Ok(&expected), "{text}");
         }
         for (text, at) in [(r#"{a="b""#, 7), ("{a=b}", 4), ("{a}", 3), (r#"{a="b"} x"#, 9), (r#"a="\q""#, 6)] {
             assert_eq!(text.parse::<Labels>().map_err(|e| e.at), Err(at), "{text}");

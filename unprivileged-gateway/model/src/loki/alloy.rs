@@ -1,8 +1,8 @@
-//! `line: alloy_json`: lines and labels as Grafana Alloy's `otelcol.exporter.loki` makes them.
+//! Implements `line: alloy_json`, which produces the lines and labels of Grafana Alloy's `otelcol.exporter.loki`.
 //!
-//! For dashboards and alerts that were written against those. Everything is in the line, nothing in structured metadata;
-//! labels are few, and hints (`loki.attribute.labels`, `loki.resource.labels`, `loki.format`) on resource or record choose
-//! more. This is a compatibility mode: each record is decoded and encoded again, at several times the cost of a body line.
+//! This is a compatibility mode for existing dashboards and alerts. All data is in the line, and none in structured
+//! metadata. Hints on the resource or record (`loki.attribute.labels`, `loki.resource.labels`, `loki.format`) add
+//! labels and choose the format. Each record is decoded and encoded again, at several times the cost of a body line.
 
 use super::label::{Labels, label_name};
 use super::label_table::POD_LABELS;
@@ -19,17 +19,17 @@ const RESOURCE_LABELS: &[u8] = b"loki.resource.labels";
 const TENANT: &[u8] = b"loki.tenant";
 const FORMAT: &[u8] = b"loki.format";
 
-/// What Alloy would have pushed for one record.
+/// The entry that Alloy would push for one record.
 pub(super) struct AlloyEntry {
     pub(super) labels: String,
-    pub(super) offence: Option<LimitViolation>,
+    pub(super) violation: Option<LimitViolation>,
     pub(super) line: Vec<u8>,
     pub(super) cut: bool,
-    /// Unix nanoseconds.
+    /// The entry's time in Unix nanoseconds.
     pub(super) timestamp: u64,
 }
 
-/// Everything a line is made of.
+/// The decoded parts from which a line is built.
 pub(super) struct Parts<'a> {
     pub(super) record: entry::Record<'a>,
     pub(super) body: Any<'a>,
@@ -40,7 +40,7 @@ pub(super) struct Parts<'a> {
 }
 
 /// `resource` is an enriched `Resource` without duplicates; `record` and `scope` are as received.
-pub(super) fn make(
+pub(super) fn encode(
     record: &[u8],
     resource: &[u8],
     scope: &[u8],
@@ -53,7 +53,7 @@ pub(super) fn make(
     let limits = &options.limits;
     let raw = labels(&parts, limits)?;
     let mut labels = Labels::default();
-    // Deployments copy these to attributes with the label's name and hint at them; hints win.
+    // Alloy setups copy these to attributes with the label's name and add a hint. Hints take priority.
     for (attribute, label) in POD_LABELS {
         let mut value = Vec::new();
         text(
@@ -64,19 +64,19 @@ pub(super) fn make(
         labels.set(label, &value);
     }
     let format = find(&parts.resource, FORMAT).or(find(&parts.attributes, FORMAT)).unwrap_or(&[]);
-    let mut wanted = Vec::new();
-    text(&mut wanted, Any::parse(format)?, limits.line_bytes)?;
+    let mut format_name = Vec::new();
+    text(&mut format_name, Any::parse(format)?, limits.line_bytes)?;
     for pairs in [&mut parts.attributes, &mut parts.resource] {
         let hint = |key| [ATTRIBUTE_LABELS, RESOURCE_LABELS, TENANT, FORMAT].contains(&key);
         pairs.retain(|&(key, _)| !hint(key) && !raw.contains_key(key));
-        let bytes = 0; // few enough to sort: they are in memory already
+        let bytes = 0; // The pairs are already in memory, so they are always sorted.
         sort_pairs(pairs, bytes);
     }
     let mut line = Vec::new();
-    match &wanted[..] {
+    match &format_name[..] {
         b"logfmt" => logfmt::line(&mut line, &parts, limits.line_bytes)?,
         b"raw" => text(&mut line, parts.body, limits.line_bytes)?,
-        // An unknown format makes Alloy lose the record; the default loses nothing.
+        // Alloy drops a record with an unknown format. Falling back to JSON keeps it.
         _ => json_line(&mut line, &parts, limits.line_bytes)?,
     }
     let cut = entry::cut(&mut line, 0, limits.line_bytes);
@@ -86,9 +86,9 @@ pub(super) fn make(
             labels.set(&name, value);
         }
     }
-    labels.under(&options.external_labels);
-    let (labels, offence) = labels.finish(limits);
-    Ok(AlloyEntry { labels, offence, line, cut, timestamp: parts.record.timestamp(received_at) })
+    labels.add_external(&options.external_labels);
+    let (labels, violation) = labels.finish(limits);
+    Ok(AlloyEntry { labels, violation, line, cut, timestamp: parts.record.timestamp(received_at) })
 }
 
 fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Parts<'a>, EncodeError> {
@@ -113,7 +113,7 @@ fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Par
     Ok(Parts { record: fields, body, attributes, resource: map_pairs(resource)?, scope_name, scope_version })
 }
 
-/// Labels by their raw names; later steps override earlier ones.
+/// Returns the labels by their unsanitised names. Later steps override earlier ones.
 fn labels(parts: &Parts, limits: &Limits) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, EncodeError> {
     let mut labels = BTreeMap::from([(b"exporter".to_vec(), b"OTLP".to_vec())]);
     let string = |pairs: &Pairs, key: &[u8]| -> Result<Vec<u8>, EncodeError> {
@@ -145,7 +145,7 @@ fn labels(parts: &Parts, limits: &Limits) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, 
     Ok(labels)
 }
 
-/// `TRACE`, `TRACE2`, ... `FATAL4`; empty where OTLP has no name for the number.
+/// Returns `TRACE`, `TRACE2`, ... `FATAL4`, or an empty name if OTLP does not define the number.
 fn level_name(number: i32) -> Vec<u8> {
     const NAMES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
     let Some(index) = usize::try_from(number).ok().and_then(|n| n.checked_sub(1)) else { return Vec::new() };
@@ -156,7 +156,7 @@ fn level_name(number: i32) -> Vec<u8> {
     }
 }
 
-/// Makes labels of the attributes that a hint names.
+/// Promotes the attributes that a hint lists to labels.
 fn promote(
     labels: &mut BTreeMap<Vec<u8>, Vec<u8>>,
     hint: &[u8],
@@ -181,7 +181,7 @@ fn promote(
     }
     for name in &names {
         let name = name.trim_ascii();
-        if let Some(any) = reach(pairs, name)? {
+        if let Some(any) = lookup_path(pairs, name)? {
             let mut value = Vec::new();
             text(&mut value, any, NESTED_LABEL_BYTES_MAX)?;
             labels.insert(name.to_vec(), value);
@@ -190,8 +190,8 @@ fn promote(
     Ok(())
 }
 
-/// The attribute of that name, or what its dotted parts lead to through nested maps.
-fn reach<'a>(pairs: &Pairs<'a>, name: &[u8]) -> Result<Option<Any<'a>>, EncodeError> {
+/// Returns the attribute with this name, or else follows the dotted name through nested maps.
+fn lookup_path<'a>(pairs: &Pairs<'a>, name: &[u8]) -> Result<Option<Any<'a>>, EncodeError> {
     if let Some(any) = find(pairs, name) {
         return Ok(Some(Any::parse(any)?));
     }
@@ -207,7 +207,7 @@ fn reach<'a>(pairs: &Pairs<'a>, name: &[u8]) -> Result<Option<Any<'a>>, EncodeEr
     Ok(Some(Any::parse(any)?))
 }
 
-/// The last value under a key.
+/// Returns the last value with this key.
 fn find<'a>(pairs: &Pairs<'a>, key: &[u8]) -> Option<&'a [u8]> {
     pairs.iter().rev().find(|p| p.0 == key).map(|p| p.1)
 }
@@ -266,7 +266,7 @@ fn json_map(out: &mut Vec<u8>, pairs: &Pairs, max: usize) -> Result<(), EncodeEr
     out.push(b'{');
     for (i, (key, any)) in pairs.iter().enumerate() {
         if out.len() > max {
-            break; // the rest would be cut
+            break; // The rest would be truncated.
         }
         if i > 0 {
             out.push(b',');

@@ -1,50 +1,50 @@
 //! The slow path for a record with duplicate fields or names.
 //!
-//! Two attributes with one name (or with names that clean to one), an attribute that the resource has too, or a field that
-//! protobuf wants merged. Here the record is first rewritten so that every singular field is there once, and then its pairs
-//! are sorted out by name: record over scope over resource, the last within a level, the record's own fields over its
-//! attributes.
+//! It handles two attributes whose names are equal after sanitising, an attribute that the resource also has, and a
+//! singular field that occurs twice. The record is first rewritten with merged singular fields, and then its pairs are
+//! deduplicated by name. The record overrides the scope, which overrides the resource. Within a level the last pair
+//! wins, and the record's fields override its attributes.
 
 use super::Limits;
 use super::entry::{
     ENTRY, EncoderCaches, EntrySize, Record, ScopeContext, cut, id_pair, is_set, patch_timestamp, reserve_timestamp,
 };
-use super::metadata::{attribute, plain_pair, strongest};
+use super::metadata::{attribute, merge_levels, plain_pair};
 use super::value::{Any, EncodeError, text};
 use crate::otlp;
 use crate::wire::{Fields, Value, close, open};
 
-/// Appends the entry of one record; same result as [`super::entry::entry`] where that has one.
+/// Appends the entry of one record. The result equals that of [`super::entry::entry`] wherever that succeeds.
 #[cold]
 pub(super) fn entry(
     out: &mut Vec<u8>,
     record: &[u8],
     shared: &ScopeContext,
-    tools: &mut EncoderCaches,
+    caches: &mut EncoderCaches,
     limits: &Limits,
 ) -> Result<EntrySize, EncodeError> {
     let record = otlp::merged_log_record(record)?;
-    let (mut fields, mut body, mut own) = (Record::default(), None, Vec::new());
+    let (mut fields, mut body, mut record_pairs) = (Record::default(), None, Vec::new());
     for field in Fields(&record) {
         match field? {
             (5, Value::Bytes(any)) => body = Some(any),
             (6, Value::Bytes(kv)) => {
-                attribute(&mut own, kv, limits.metadata_bytes)?;
+                attribute(&mut record_pairs, kv, limits.metadata_bytes)?;
             }
             other => fields.take(other)?,
         }
     }
-    own.extend_from_slice(&tools.severities.get(fields.number, fields.text).rendered);
+    record_pairs.extend_from_slice(&caches.severities.get(fields.number, fields.text).rendered);
     for (name, id) in [("trace_id", fields.trace_id), ("span_id", fields.span_id)] {
         if is_set(id) {
-            id_pair(&mut own, name, id);
+            id_pair(&mut record_pairs, name, id);
         }
     }
     if !fields.event_name.is_empty() {
-        plain_pair(&mut own, "event_name", fields.event_name);
+        plain_pair(&mut record_pairs, "event_name", fields.event_name);
     }
-    let pairs = strongest(&[&shared.resource.rendered, &shared.scope.rendered, &own]);
-    let mut weight =
+    let pairs = merge_levels(&[&shared.resource.rendered, &shared.scope.rendered, &record_pairs]);
+    let mut totals =
         EntrySize { entries: pairs.entries(), size: pairs.size, cut: false, at: fields.timestamp(shared.received_at) };
 
     let start = open(out, ENTRY);
@@ -52,11 +52,11 @@ pub(super) fn entry(
     if let Some(any) = body {
         let line = open(out, 2);
         text(out, Any::parse(any)?, limits.line_bytes)?;
-        weight.cut = cut(out, line, limits.line_bytes);
+        totals.cut = cut(out, line, limits.line_bytes);
         close(out, line);
     }
     out.extend_from_slice(&pairs.rendered);
-    patch_timestamp(out, stamp, weight.at);
+    patch_timestamp(out, stamp, totals.at);
     close(out, start);
-    Ok(weight)
+    Ok(totals)
 }

@@ -1,14 +1,14 @@
-//! One log record to one entry, in one forward pass. This is the hottest function of the gateway.
+//! Converts one log record to one entry in a single pass. This is the hottest function of the gateway.
 //!
-//! Fields go out in the order in which they come in, and only the few whose place is elsewhere (times, severity, ids) are remembered as
-//! slices. What all records of a scope share is rendered before and copied. Nothing is owned, and nothing is allocated but the output.
+//! Fields are written in input order. Only those that belong elsewhere (times, severity, IDs) are kept as slices. Data
+//! that all records of a scope share is rendered in advance and copied. Only the output is allocated.
 //!
 //! ```text
 //! Entry { timestamp = 1 { seconds = 1, nanos = 2 }, line = 2, structuredMetadata = 3 { name = 1, value = 2 } }
 //! ```
 //!
-//! Limitation: a record with duplicates cannot be corrected in one pass; it fails with [`EncodeError::DuplicateField`] and
-//! [`super::duplicate_fields`] encodes it again, slowly.
+//! Limitation: duplicates cannot be resolved in one pass. Such a record fails with [`EncodeError::DuplicateField`], and
+//! the slower [`super::duplicate_fields`] encodes it again.
 
 use super::Limits;
 use super::metadata::{Bits, MetadataLevel, NameCache, PAIR, Pair, lone_string, plain_pair};
@@ -16,17 +16,17 @@ use super::severity::{FieldNames, Severities};
 use super::value::{Any, EncodeError, hex, text};
 use crate::wire::{Fields, Value, WireError, close, len_key, open, put_bytes, put_varint, varint_len};
 
-/// Appended to a truncated line.
+/// The marker that is appended to a truncated line.
 pub const CUT_MARKER: &[u8] = b"...[cut]";
 
-/// Field of a stream that holds its entries.
+/// The number of the stream field that holds the entries.
 pub(super) const ENTRY: u8 = 2;
-/// Most names of a record that are compared one by one; with more, the slow path is faster.
+/// The maximum number of names in a record that are compared linearly. Above it, the slow path is faster.
 const NAMES_MAX: usize = 256;
 
-/// What all records of a scope have in common.
+/// The data that all records of a scope share.
 pub(super) struct ScopeContext<'a> {
-    /// Without what the scope overrides.
+    /// The resource's metadata, without the names that the scope overrides.
     pub(super) resource: &'a MetadataLevel,
     pub(super) scope: &'a MetadataLevel,
     bits: Bits,
@@ -49,18 +49,18 @@ pub(super) struct EncoderCaches {
     pub(super) severities: Severities,
     pub(super) fields: FieldNames,
     names: NameCache,
-    /// Hashes of the names of this record's attributes.
+    /// The hashes of the current record's attribute names.
     seen: Vec<u64>,
 }
 
 /// The size of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct EntrySize {
-    /// Pairs of structured metadata, and the bytes of their names and values.
+    /// The number of structured metadata pairs; `size` is the total length of their names and values.
     pub(super) entries: usize,
     pub(super) size: usize,
     pub(super) cut: bool,
-    /// Its time, unix nanoseconds.
+    /// The entry's time in Unix nanoseconds.
     pub(super) at: u64,
 }
 
@@ -78,7 +78,7 @@ pub(super) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Takes a field that is not written immediately. Errors: a known field with a wire type that is not its own.
+    /// Stores a field that is written later. Fails if a known field has the wrong wire type.
     #[inline(always)]
     pub(super) fn take(&mut self, field: (u32, Value<'a>)) -> Result<(), WireError> {
         match field {
@@ -96,7 +96,7 @@ impl<'a> Record<'a> {
         Ok(())
     }
 
-    /// Unix nanoseconds: the event time, else the observed time, else the receive time.
+    /// Returns the event time, or else the observed time, or else the receive time, in Unix nanoseconds.
     #[inline(always)]
     pub(super) fn timestamp(&self, received_at: u64) -> u64 {
         match (self.time, self.observed) {
@@ -107,7 +107,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// An id of zeros is an id that was not set.
+/// An all-zero ID counts as unset.
 #[inline(always)]
 pub(super) fn is_set(id: &[u8]) -> bool {
     id.iter().any(|&b| b != 0)
@@ -115,23 +115,23 @@ pub(super) fn is_set(id: &[u8]) -> bool {
 
 /// Appends the entry of one record.
 ///
-/// Errors: what was appended so far must be truncated by the caller; [`EncodeError::DuplicateField`] sends the record to the slow path.
+/// On error, the caller must truncate the partial output. [`EncodeError::DuplicateField`] calls for the slow path.
 #[inline]
 pub(super) fn entry(
     out: &mut Vec<u8>,
     record: &[u8],
     shared: &ScopeContext,
-    tools: &mut EncoderCaches,
+    caches: &mut EncoderCaches,
     limits: &Limits,
 ) -> Result<EntrySize, EncodeError> {
     let mut fields = Record::default();
-    let mut weight = EntrySize {
+    let mut totals = EntrySize {
         entries: shared.resource.entries() + shared.scope.entries(),
         size: shared.resource.size + shared.scope.size,
         cut: false,
         at: 0,
     };
-    let mut names = MetadataNames { bits: shared.bits, shared, own: &mut tools.seen };
+    let mut names = MetadataNames { bits: shared.bits, shared, own: &mut caches.seen };
     names.own.clear();
     let mut body = false;
     let start = open(out, ENTRY);
@@ -143,27 +143,27 @@ pub(super) fn entry(
                 if std::mem::replace(&mut body, true) {
                     return Err(EncodeError::DuplicateField);
                 }
-                weight.cut = line(out, any, limits.line_bytes)?;
+                totals.cut = line(out, any, limits.line_bytes)?;
             }
             (6, Value::Bytes(kv)) => {
-                let Pair { hash, size } = tools.names.attribute(out, kv, limits.metadata_bytes)?;
+                let Pair { hash, size } = caches.names.attribute(out, kv, limits.metadata_bytes)?;
                 names.add(hash)?;
-                weight.entries += 1;
-                weight.size += size;
+                totals.entries += 1;
+                totals.size += size;
             }
             other => fields.take(other)?,
         }
     }
     out.extend_from_slice(&shared.resource.rendered);
     out.extend_from_slice(&shared.scope.rendered);
-    own_fields(out, &fields, &mut names, (&mut tools.severities, &tools.fields), &mut weight)?;
-    weight.at = fields.timestamp(shared.received_at);
-    patch_timestamp(out, stamp, weight.at);
+    field_metadata(out, &fields, &mut names, (&mut caches.severities, &caches.fields), &mut totals)?;
+    totals.at = fields.timestamp(shared.received_at);
+    patch_timestamp(out, stamp, totals.at);
     close(out, start);
-    Ok(weight)
+    Ok(totals)
 }
 
-/// Names seen so far: those that came with the scope, and the record's own.
+/// The metadata names seen so far, from the resource, the scope and the record.
 struct MetadataNames<'a> {
     bits: Bits,
     shared: &'a ScopeContext<'a>,
@@ -173,48 +173,49 @@ struct MetadataNames<'a> {
 impl MetadataNames<'_> {
     #[inline(always)]
     fn add(&mut self, hash: u64) -> Result<(), EncodeError> {
-        if self.bits.set(hash) && self.holds(hash) || self.own.len() >= NAMES_MAX {
+        if self.bits.set(hash) && self.contains(hash) || self.own.len() >= NAMES_MAX {
             return Err(EncodeError::DuplicateField);
         }
         self.own.push(hash);
         Ok(())
     }
 
-    fn holds(&self, hash: u64) -> bool {
+    fn contains(&self, hash: u64) -> bool {
         let levels = [&self.shared.resource.names.hashes, &self.shared.scope.names.hashes, &*self.own];
         levels.into_iter().any(|hashes| hashes.contains(&hash))
     }
 }
 
-/// Appends what the record has in fields rather than attributes.
+/// Appends the metadata that comes from the record's fields: severity, IDs and event name.
 #[inline(always)]
-fn own_fields(
+fn field_metadata(
     out: &mut Vec<u8>,
     fields: &Record,
     names: &mut MetadataNames,
-    (severities, known): (&mut Severities, &FieldNames),
-    weight: &mut EntrySize,
+    (severities, field_names): (&mut Severities, &FieldNames),
+    totals: &mut EntrySize,
 ) -> Result<(), EncodeError> {
     let severity = severities.get(fields.number, fields.text);
     for &name in severity.names.iter().take(severity.entries) {
         names.add(name)?;
     }
     out.extend_from_slice(&severity.rendered);
-    weight.entries += severity.entries;
-    weight.size += severity.size;
-    for (name, hash, id) in [("trace_id", known.trace_id, fields.trace_id), ("span_id", known.span_id, fields.span_id)]
+    totals.entries += severity.entries;
+    totals.size += severity.size;
+    for (name, hash, id) in
+        [("trace_id", field_names.trace_id, fields.trace_id), ("span_id", field_names.span_id, fields.span_id)]
     {
         if is_set(id) {
             names.add(hash)?;
             id_pair(out, name, id);
-            weight.entries += 1;
-            weight.size += name.len() + 2 * id.len();
+            totals.entries += 1;
+            totals.size += name.len() + 2 * id.len();
         }
     }
     if !fields.event_name.is_empty() {
-        names.add(known.event_name)?;
-        weight.entries += 1;
-        weight.size += plain_pair(out, "event_name", fields.event_name).size;
+        names.add(field_names.event_name)?;
+        totals.entries += 1;
+        totals.size += plain_pair(out, "event_name", fields.event_name).size;
     }
     Ok(())
 }
@@ -230,7 +231,7 @@ pub(super) fn id_pair(out: &mut Vec<u8>, name: &str, id: &[u8]) {
     hex(out, id);
 }
 
-/// Appends the line; true if it had to be cut.
+/// Appends the line, and returns whether it was truncated.
 #[inline(always)]
 fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, EncodeError> {
     if let Some(line) = lone_string(any)
@@ -252,7 +253,7 @@ fn long_line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, EncodeEr
     Ok(cut)
 }
 
-/// Cuts what was written since `start` to `max` bytes, marker included, never inside a character.
+/// Truncates the output after `start` to `max` bytes including the marker, at a character boundary.
 pub(super) fn cut(out: &mut Vec<u8>, start: usize, max: usize) -> bool {
     if out.len() - start <= max {
         return false;
@@ -260,14 +261,14 @@ pub(super) fn cut(out: &mut Vec<u8>, start: usize, max: usize) -> bool {
     let marker = if max > CUT_MARKER.len() { CUT_MARKER } else { b"" };
     let mut end = start + max - marker.len();
     while end > start && out[end] & 0xc0 == 0x80 {
-        end -= 1; // the byte that would go first is the middle of a character
+        end -= 1; // `end` is inside a character.
     }
     out.truncate(end);
     out.extend_from_slice(marker);
     true
 }
 
-/// Two five-byte varints, padded, so that their place can be reserved. Returns where they begin.
+/// Reserves space for a timestamp as two padded five-byte varints, and returns its offset.
 #[inline(always)]
 pub(super) fn reserve_timestamp(out: &mut Vec<u8>) -> usize {
     const SECONDS: u8 = 1 << 3;
@@ -280,17 +281,17 @@ pub(super) fn reserve_timestamp(out: &mut Vec<u8>) -> usize {
 pub(super) fn patch_timestamp(out: &mut [u8], at: usize, nanoseconds: u64) {
     const SECOND_NS: u64 = 1_000_000_000;
     // Five groups of seven bits hold 35 bits; u64 nanoseconds are at most 18,446,744,073 seconds.
-    five(&mut out[at + 3..at + 8], nanoseconds / SECOND_NS);
-    five(&mut out[at + 9..at + 14], nanoseconds % SECOND_NS);
+    put_padded_varint(&mut out[at + 3..at + 8], nanoseconds / SECOND_NS);
+    put_padded_varint(&mut out[at + 9..at + 14], nanoseconds % SECOND_NS);
 }
 
 #[inline(always)]
-fn five(slot: &mut [u8], v: u64) {
+fn put_padded_varint(slot: &mut [u8], v: u64) {
     let groups = (0..5).fold(0x8080_8080, |groups, i| groups | (v << i & 0x7f << (8 * i)));
     slot.copy_from_slice(&u64::to_le_bytes(groups)[..5]);
 }
 
-/// The line of an entry that was just written; empty if it was not finished.
+/// Returns the line of an entry that was just written, or an empty line if the entry is incomplete.
 #[cold]
 pub(super) fn line_of(entry: &[u8]) -> Vec<u8> {
     let Some(Ok((_, Value::Bytes(fields)))) = Fields(entry).next() else { return Vec::new() };
@@ -301,7 +302,7 @@ pub(super) fn line_of(entry: &[u8]) -> Vec<u8> {
     line.unwrap_or_default()
 }
 
-/// Appends an entry that is a line and nothing else.
+/// Appends an entry without structured metadata.
 pub(super) fn line_entry(out: &mut Vec<u8>, line: &[u8], timestamp: u64) {
     let start = open(out, ENTRY);
     let stamp = reserve_timestamp(out);

@@ -1,6 +1,6 @@
-//! Metadata over a limit of Loki: cut until the entry fits, so that its line is stored.
+//! Trims structured metadata that exceeds Loki's limits, so that the line is still stored.
 //!
-//! The record's own fields are kept first, then the shorter pairs; long values are truncated. The order of the pairs stays.
+//! The record's own fields have priority, then the shorter pairs. Long values are truncated, and the order is kept.
 
 use super::Limits;
 use super::entry::{CUT_MARKER, ENTRY};
@@ -8,11 +8,11 @@ use super::metadata::{PAIR, pairs};
 use crate::wire::{Fields, Value, put_bytes, put_varint};
 use std::cmp::Reverse;
 
-/// Names that the record's own fields are written under.
-const OWN: [&[u8]; 6] =
+/// The metadata names of the record's own fields.
+const RECORD_FIELDS: [&[u8]; 6] =
     [b"trace_id", b"span_id", b"detected_level", b"event_name", b"severity_text", b"severity_number"];
 
-/// Writes the entry that begins at `start` again with metadata that fits.
+/// Rewrites the entry that begins at `start` with metadata that fits the limits.
 #[cold]
 pub(super) fn fit(out: &mut Vec<u8>, start: usize, limits: &Limits) {
     let Some(Ok((_, Value::Bytes(content)))) = Fields(&out[start..]).next() else { return };
@@ -36,32 +36,32 @@ pub(super) fn fit(out: &mut Vec<u8>, start: usize, limits: &Limits) {
     out.extend_from_slice(&fitted);
 }
 
-/// The pairs that stay, and their values.
+/// Returns the pairs that are kept, with their values truncated where necessary.
 pub(super) fn fitting<'a>(pairs: Vec<(&'a [u8], &'a [u8])>, limits: &Limits) -> Vec<(&'a [u8], Vec<u8>)> {
-    let mut by_worth: Vec<usize> = (0..pairs.len()).collect();
-    by_worth.sort_by_key(|i| {
+    let mut kept: Vec<usize> = (0..pairs.len()).collect();
+    kept.sort_by_key(|i| {
         let (name, value) = pairs[*i];
         // A nested value is rendered only as far as the limit, so any length beyond it must not matter.
-        (Reverse(OWN.contains(&name)), name.len() + value.len().min(limits.metadata_bytes), name)
+        (Reverse(RECORD_FIELDS.contains(&name)), name.len() + value.len().min(limits.metadata_bytes), name)
     });
-    by_worth.truncate(limits.metadata_entries);
+    kept.truncate(limits.metadata_entries);
     // At least the names must fit.
     let mut names = 0;
-    by_worth.retain(|i| {
+    kept.retain(|i| {
         let fits = names + pairs[*i].0.len() <= limits.metadata_bytes;
         names += if fits { pairs[*i].0.len() } else { 0 };
         fits
     });
-    by_worth.sort_unstable();
+    kept.sort_unstable();
     let space = limits.metadata_bytes - names;
-    let needed = |longest: usize| by_worth.iter().map(|i| pairs[*i].1.len().min(longest)).sum::<usize>();
-    // The greatest length of a value with which all fit together.
-    let (mut fits, mut over) = (0, by_worth.iter().map(|i| pairs[*i].1.len()).max().unwrap_or(0) + 1);
+    let needed = |longest: usize| kept.iter().map(|i| pairs[*i].1.len().min(longest)).sum::<usize>();
+    // Binary search for the maximum value length at which all pairs fit.
+    let (mut fits, mut over) = (0, kept.iter().map(|i| pairs[*i].1.len()).max().unwrap_or(0) + 1);
     while over - fits > 1 {
         let middle = fits + (over - fits) / 2;
         if needed(middle) <= space { fits = middle } else { over = middle }
     }
-    by_worth.into_iter().map(|i| (pairs[i].0, shortened(pairs[i].1, fits))).collect()
+    kept.into_iter().map(|i| (pairs[i].0, shortened(pairs[i].1, fits))).collect()
 }
 
 fn shortened(value: &[u8], longest: usize) -> Vec<u8> {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_pairs_own_fields_and_short_ones_stay() {
+    fn record_fields_and_short_pairs_are_kept_if_there_are_too_many() {
         let pairs = [("long", "a long value"), ("trace_id", "0123456789abcdef"), ("a", "1"), ("b", "2")];
         let names: Vec<String> = fitted(&pairs, 2, 1_000).into_iter().map(|(name, _)| name).collect();
         assert_eq!(names, ["trace_id", "a"]);

@@ -1,12 +1,12 @@
-//! Label sets as Loki reads them, and names as it accepts them.
+//! Renders label sets and sanitises names for Loki.
 //!
-//! A stream's labels are text: `{exporter="OTLP", job="shop/cart"}`, names sorted, values quoted as Go quotes. Equal sets
-//! must be equal text, since streams are looked up and sharded by it, and Loki's responses name them by it.
+//! A stream's labels are text, such as `{exporter="OTLP", job="shop/cart"}`, with sorted names and values quoted as in
+//! Go. Equal sets must have equal text, because it identifies the stream in lookups and in Loki's responses.
 
 use super::{LimitViolation, Limits};
 use std::collections::BTreeMap;
 
-/// A label set before it is rendered: sorted, unique names, no empty value (an empty label is no label).
+/// A label set before rendering, with sorted, unique names and no empty values.
 #[derive(Default)]
 pub(super) struct Labels(BTreeMap<String, String>);
 
@@ -18,19 +18,19 @@ impl Labels {
     }
 
     /// Adds the destination's labels; those of the entry override them.
-    pub(super) fn under(&mut self, external: &[(String, String)]) {
+    pub(super) fn add_external(&mut self, external: &[(String, String)]) {
         for (name, value) in external {
             let name = label_name(name);
-            // Loki's clients take labels that start with two underscores for internal ones and leave them out.
+            // Loki's clients treat labels that start with two underscores as internal, and omit them.
             if !value.is_empty() && !name.starts_with("__") {
                 self.0.entry(name).or_insert_with(|| value.clone());
             }
         }
     }
 
-    /// The text, and the first limit it breaks.
+    /// Returns the rendered labels and the first limit that they violate.
     pub(super) fn finish(self, limits: &Limits) -> (String, Option<LimitViolation>) {
-        let offence = self.offence(limits);
+        let violation = self.violation(limits);
         let mut text = String::from("{");
         for (name, value) in &self.0 {
             if text.len() > 1 {
@@ -41,11 +41,11 @@ impl Labels {
             quote(&mut text, value);
         }
         text.push('}');
-        (text, offence)
+        (text, violation)
     }
 
-    fn offence(&self, limits: &Limits) -> Option<LimitViolation> {
-        // Loki adds this one where it is missing, and so does not count it.
+    fn violation(&self, limits: &Limits) -> Option<LimitViolation> {
+        // Loki adds this label if it is missing, and therefore does not count it.
         let counted = self.0.keys().filter(|name| *name != "service_name").count();
         if counted > limits.label_names {
             let detail = format!("{counted} labels, the limit is {}", limits.label_names);
@@ -65,7 +65,8 @@ impl Labels {
     }
 }
 
-/// A label name as Alloy cleans it: other characters become `_`, a digit in front gets `key_`, one `_` in front `key`.
+/// Sanitises a label name as Alloy does. Invalid characters become `_`. A leading digit gets the prefix `key_`, and a
+/// single leading `_` gets the prefix `key`.
 pub(super) fn label_name(name: &str) -> String {
     let clean: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
     match clean.as_bytes() {
@@ -77,7 +78,7 @@ pub(super) fn label_name(name: &str) -> String {
     }
 }
 
-/// Quotes as Go's `strconv.Quote`: what can be printed stays, the rest is escaped.
+/// Quotes like Go's `strconv.Quote`, which keeps printable characters and escapes the rest.
 fn quote(out: &mut String, value: &str) {
     out.push('"');
     for c in value.chars() {
@@ -93,7 +94,7 @@ fn quote(out: &mut String, value: &str) {
             '\u{b}' => out.push_str("\\v"),
             ' '..='~' => out.push(c),
             c if (c as u32) < 0x80 => out.push_str(&format!("\\x{:02x}", c as u32)),
-            c if prints(c) => out.push(c),
+            c if is_printable(c) => out.push(c),
             c if (c as u32) < 0x1_0000 => out.push_str(&format!("\\u{:04x}", c as u32)),
             c => out.push_str(&format!("\\U{:08x}", c as u32)),
         }
@@ -101,33 +102,34 @@ fn quote(out: &mut String, value: &str) {
     out.push('"');
 }
 
-/// Whether a character is a letter, mark, number, punctuation or symbol. The standard library exposes this table only through `escape_debug`; a
-/// letter in front keeps a lone combining mark from being escaped.
-fn prints(c: char) -> bool {
+/// Whether a character is a letter, mark, number, punctuation or symbol. The standard library exposes this table only
+/// through `escape_debug`; a letter in front keeps a lone combining mark from being escaped.
+fn is_printable(c: char) -> bool {
     let mut pair = String::from('a');
     pair.push(c);
     pair.escape_debug().eq(pair.chars())
 }
 
-/// Cleans a name for structured metadata in place. False: it has wide characters, or none that stays, and needs [`metadata_name`].
+/// Sanitises a structured metadata name in place. Returns `false` if the name has non-ASCII characters or no
+/// alphanumeric one; it then needs [`metadata_name`].
 ///
-/// Every character outside `[A-Za-z0-9_]` becomes `_`. Branch-free, so that the compiler can do sixteen bytes at a time.
+/// Every byte outside `[A-Za-z0-9_]` becomes `_`. The loop is branch-free, so that the compiler vectorises it.
 #[inline]
 pub(super) fn clean(name: &mut [u8]) -> bool {
-    let (mut all, mut stays) = (0, false);
+    let (mut all, mut has_alphanumeric) = (0, false);
     for b in name {
         all |= *b;
         let keep = b.is_ascii_alphanumeric();
-        stays |= keep;
+        has_alphanumeric |= keep;
         *b = if keep { *b } else { b'_' };
     }
-    all < 0x80 && stays
+    all < 0x80 && has_alphanumeric
 }
 
-/// Any name as structured metadata: one `_` for each character that cannot stay, not for each of its bytes.
+/// Sanitises any name for structured metadata. Each invalid character becomes one `_`, regardless of its length.
 ///
-/// Loki answers 500 to a name of underscores alone and stores nothing of the push. A name with no character that stays is written with the
-/// code points of the others (`日本` as `key_65e5_672c`), so that two such names remain two.
+/// If a name consists only of underscores, Loki responds with 500 and stores nothing of the push. A name without any
+/// valid character is therefore written as code points (`日本` as `key_65e5_672c`), which also keeps such names distinct.
 #[cold]
 pub fn metadata_name(name: &[u8]) -> Vec<u8> {
     let mut clean: Vec<u8> = name.iter().copied().filter(|b| b & 0xc0 != 0x80).collect();
@@ -210,17 +212,17 @@ mod tests {
         let mut labels = Labels::default();
         ["a", "b", "service_name"].into_iter().for_each(|name| labels.set(name, b"x"));
         let limits = |label_names| Limits { label_names, ..Limits::default() };
-        assert_eq!(labels.offence(&limits(2)), None);
-        assert!(labels.offence(&limits(1)).is_some());
+        assert_eq!(labels.violation(&limits(2)), None);
+        assert!(labels.violation(&limits(1)).is_some());
     }
 
     #[test]
-    fn external_labels_yield_to_the_entry_and_internal_ones_are_left_out() {
+    fn entry_labels_override_external_ones_and_internal_ones_are_omitted() {
         let mut labels = Labels::default();
         labels.set("job", b"a");
         labels.set("empty", b"");
         let external = [("job", "b"), ("cluster", "c1"), ("__tenant_id__", "t"), ("none", "")];
-        labels.under(&external.map(|(n, v)| (n.to_owned(), v.to_owned())));
+        labels.add_external(&external.map(|(n, v)| (n.to_owned(), v.to_owned())));
         assert_eq!(labels.finish(&Limits::default()), (r#"{cluster="c1", job="a"}"#.to_owned(), None));
     }
 }

@@ -1,11 +1,11 @@
 //! Decides which attributes of a resource become labels of its stream, for Loki and for the local view alike.
 //!
-//! A source that converts its records to OTLP names its labels in the frame ([`IntakeMetadata::labels`]). Other frames
-//! get the labels of OTLP.
+//! A source that converts its records to OTLP lists its labels in the frame ([`IntakeMetadata::labels`]). Other frames
+//! get the default OTLP labels.
 //!
 //! [`IntakeMetadata::labels`]: crate::envelope::IntakeMetadata::labels
 
-/// The attributes that name a pod, with the labels that lines of its log files have.
+/// The attributes that identify a pod, with the corresponding labels of its log files.
 pub(super) const POD_LABELS: [(&str, &str); 4] = [
     ("k8s.namespace.name", "namespace"),
     ("k8s.pod.name", "pod"),
@@ -31,20 +31,20 @@ pub const JOURNAL_LABELS: [(&str, &str); 5] =
 
 /// The labels of one resource.
 pub struct LabelTable<'a> {
-    /// Each attribute with its label. An attribute whose label is empty is not sent at all.
+    /// Pairs of an attribute and its label. An attribute with an empty label is not sent at all.
     pub rows: Vec<(&'a str, &'a str)>,
     /// Whether the stream also gets the labels `exporter` and `job` of OTLP.
     pub is_otlp: bool,
 }
 
 impl<'a> LabelTable<'a> {
-    /// `named` holds the labels that the frame names, and `has_attribute` looks at the resource.
+    /// `named` holds the labels that the frame lists. `has_attribute` tests whether the resource has an attribute.
     pub fn of(named: &'a [(String, String)], has_attribute: impl FnOnce(&str) -> bool) -> LabelTable<'a> {
         if !named.is_empty() {
             let rows = named.iter().map(|(attribute, label)| (attribute.as_str(), label.as_str())).collect();
             return LabelTable { rows, is_otlp: false };
         }
-        // Frames of earlier releases name no labels, nor do journal entries that another gateway forwards as OTLP.
+        // Frames of earlier releases list no labels, nor do journal entries that another gateway forwards as OTLP.
         match has_attribute(JOURNAL) {
             true => LabelTable { rows: JOURNAL_LABELS.to_vec(), is_otlp: false },
             false => LabelTable { rows: OTLP_LABELS.to_vec(), is_otlp: true },

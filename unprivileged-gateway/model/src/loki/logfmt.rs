@@ -1,14 +1,14 @@
-//! `loki.format: logfmt`: a line of `key=value`, as Alloy's exporter writes it.
+//! Implements `loki.format: logfmt`, which writes `key=value` lines as Alloy's exporter does.
 //!
-//! A string body that is logfmt itself goes in as it is; any other is `msg`. Nested values are flattened, their keys joined
-//! with `_`. Pairs without a value (`key=`) are what words of a plain sentence become, since a lone word is legal logfmt.
+//! A string body that is valid logfmt is inlined, and any other string becomes `msg`. Nested values are flattened, with
+//! their keys joined by `_`. The words of a plain sentence become keys without values (`key=`), because a single word
+//! is valid logfmt.
 
 use super::alloy::Parts;
 use super::entry::is_set;
 use super::value::{Any, EncodeError, Pairs, hex, int, json_string, map_pairs, text};
 use crate::wire::{Fields, NESTING_MAX, Value, WireError};
 
-/// Keys and values, in order.
 type Keyvals = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Appends the line; stops soon after `max` bytes.
@@ -68,7 +68,7 @@ fn set(keyvals: &mut Keyvals, key: &str, value: Vec<u8>) {
     }
 }
 
-/// `space`: bytes that may still be written; nested keys repeat their prefix, so a small input could become large.
+/// `space` is the remaining output budget in bytes. Nested keys repeat their prefix, so small input can expand greatly.
 fn flatten(keyvals: &mut Keyvals, key: &[u8], any: Any, levels: u32, space: &mut usize) -> Result<(), EncodeError> {
     let levels = levels.checked_sub(1).ok_or(WireError::Depth)?;
     let inner = |name: &[u8]| if key.is_empty() { name.to_vec() } else { [key, b"_", name].concat() };
@@ -117,12 +117,12 @@ fn write(out: &mut Vec<u8>, keyvals: &Keyvals) {
     }
 }
 
-/// Bytes that a key, or a value without quotes, may hold.
+/// Whether a byte is allowed in a key or an unquoted value.
 fn is_key(b: u8) -> bool {
     b > b' ' && b != b'=' && b != b'"'
 }
 
-/// Reads a line of logfmt. None: it is not.
+/// Parses a line, or returns `None` if it is not valid logfmt.
 fn parse(line: &[u8]) -> Option<Keyvals> {
     let mut keyvals = Keyvals::new();
     let mut rest = line.split(|&b| b == b'\n').next().unwrap_or_default();
@@ -134,7 +134,7 @@ fn parse(line: &[u8]) -> Option<Keyvals> {
         let end = rest.iter().position(|&b| !is_key(b)).unwrap_or(rest.len());
         let (key, tail) = rest.split_at(end);
         if key.is_empty() {
-            return None; // a value without a key
+            return None; // The value has no key.
         }
         rest = tail;
         let mut value = Vec::new();
@@ -142,7 +142,7 @@ fn parse(line: &[u8]) -> Option<Keyvals> {
             (value, rest) = if tail.first() == Some(&b'"') { quoted(tail)? } else { bare(tail)? };
         }
         if rest.first().is_some_and(|&b| b > b' ') {
-            return None; // quote or equals sign where neither belongs
+            return None; // A quote or an equals sign is misplaced.
         }
         keyvals.push((key.to_vec(), value));
     }
@@ -191,14 +191,14 @@ fn quoted(tail: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 mod tests {
     use super::*;
 
-    fn round(line: &str) -> Option<String> {
+    fn round_trip(line: &str) -> Option<String> {
         let mut out = Vec::new();
         write(&mut out, &parse(line.as_bytes())?);
         Some(String::from_utf8(out).unwrap())
     }
 
     #[test]
-    fn logfmt_round_trips_and_other_text_is_refused() {
+    fn logfmt_round_trips_and_other_text_is_rejected() {
         let table = [
             ("a=1 b=\"x y\" c", Some("a=1 b=\"x y\" c=")),
             ("plain words", Some("plain= words=")),
@@ -211,7 +211,7 @@ mod tests {
             ("a=\"x\"y", None),
         ];
         for (line, expected) in table {
-            assert_eq!(round(line).as_deref(), expected, "{line}");
+            assert_eq!(round_trip(line).as_deref(), expected, "{line}");
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Structured metadata: the name-value pairs that accompany a line.
 //!
-//! It has three levels, resource, scope and record; the inner one overrides the outer. Names are compared by hash while records are encoded: a
-//! level's names are a [`Names`] (a bitmap that decides nearly always, backed by the hashes). A hit sends the record to the slow path, which compares
-//! the names themselves. Limitation: an application that sets the same name on resource and record pays the slow path for every record.
+//! There are three levels: resource, scope and record. An inner level overrides an outer one. While records are
+//! encoded, names are compared by hash, using a bitmap that is backed by a list of hashes ([`Names`]). On a match the
+//! record takes the slow path, which compares the actual names. Limitation: if an application sets the same name on the
+//! resource and on its records, every record takes the slow path.
 
 use super::label::{clean, metadata_name};
 use super::value::{Any, EncodeError, key_value, text};
@@ -11,14 +12,14 @@ use crate::wire::{Fields, Value, close, len_key, only_bytes, only_varint, open, 
 use std::collections::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Field of an entry that holds its pairs; inside a pair, name is 1 and value 2.
+/// The number of the entry field that holds the pairs. In a pair, the name is field 1 and the value is field 2.
 pub(super) const PAIR: u8 = 3;
 
-/// What a pair adds to an entry.
+/// The hash and size of a pair that was appended to an entry.
 pub(super) struct Pair {
-    /// Of the cleaned name.
+    /// The hash of the sanitised name.
     pub(super) hash: u64,
-    /// Bytes of name and value, which is what Loki's limit counts.
+    /// The total length of name and value, which Loki's limit counts.
     pub(super) size: usize,
 }
 
@@ -27,7 +28,7 @@ pub(super) fn name_hash(clean: &[u8]) -> u64 {
     xxh3_64(clean)
 }
 
-/// Appends a pair whose name needs no cleaning.
+/// Appends a pair whose name needs no sanitising.
 pub(super) fn plain_pair(out: &mut Vec<u8>, name: &str, value: &[u8]) -> Pair {
     let fields = 2 + name.len() + 1 + varint_len(value.len() as u64) + value.len();
     out.push(len_key(PAIR));
@@ -37,11 +38,11 @@ pub(super) fn plain_pair(out: &mut Vec<u8>, name: &str, value: &[u8]) -> Pair {
     Pair { hash: name_hash(name.as_bytes()), size: name.len() + value.len() }
 }
 
-/// Appends the pair of one attribute. `max`: bytes after which nested values may stop.
+/// Appends the pair for one attribute. A nested value may be cut short after `max` bytes.
 #[inline]
 pub(super) fn attribute(out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair, EncodeError> {
     let (name, any) = key_value(kv)?;
-    // A string alone in its AnyValue is nearly all there is. Its length is known, so nothing needs patching.
+    // Nearly all values are plain strings. Their length is known in advance, so nothing has to be patched.
     if let Some(value) = lone_string(any)
         && (1..128).contains(&name.len())
     {
@@ -63,13 +64,13 @@ pub(super) fn attribute(out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair
 
 const NAME_SLOTS: usize = 256;
 
-/// Recent names of attributes, cleaned and hashed. A name replaces the one in its slot.
+/// A direct-mapped cache of sanitised and hashed attribute names.
 pub(super) struct NameCache(Box<[CachedName; NAME_SLOTS]>);
 
 #[derive(Default)]
 struct CachedName {
     name: Vec<u8>,
-    /// The name's field of a pair, and the key of the value's.
+    /// The encoded name field of a pair, followed by the key of the value field.
     rendered: Vec<u8>,
     hash: u64,
     size: usize,
@@ -131,13 +132,13 @@ fn any_attribute(out: &mut Vec<u8>, name: &[u8], any: &[u8], max: usize) -> Resu
     Ok(Pair { hash: name_hash(&name), size })
 }
 
-/// The string of an AnyValue that holds nothing else.
+/// Returns the string of an `AnyValue` that holds nothing else.
 #[inline(always)]
 pub(super) fn lone_string(any: &[u8]) -> Option<&[u8]> {
     only_bytes(any, 1)
 }
 
-/// Name and value of a rendered pair.
+/// Returns the name and value of a rendered pair.
 pub(super) fn read_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
     for field in Fields(pair) {
@@ -150,7 +151,7 @@ pub(super) fn read_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((name, value))
 }
 
-/// Size of the bitmap that is checked before the hashes.
+/// The size of the bitmap that is checked before the hashes.
 const BITS: usize = 512;
 
 /// The names of a level, by hash.
@@ -181,17 +182,17 @@ impl Bits {
 }
 
 impl Names {
-    /// Adds a name and returns whether it was there.
+    /// Adds a name and returns whether it was already present.
     pub(super) fn add(&mut self, hash: u64) -> bool {
-        let there = self.bits.set(hash) && self.hashes.contains(&hash);
-        if !there {
+        let is_present = self.bits.set(hash) && self.hashes.contains(&hash);
+        if !is_present {
             self.hashes.push(hash);
         }
-        there
+        is_present
     }
 }
 
-/// Capacity that a cleared level keeps.
+/// The capacity that a cleared level keeps.
 const KEPT_BYTES: usize = 64 << 10;
 
 /// A level's pairs, rendered once and copied into every record below it.
@@ -200,8 +201,8 @@ pub(super) struct MetadataLevel {
     pub(super) rendered: Vec<u8>,
     pub(super) names: Names,
     pub(super) size: usize,
-    /// Names that appeared twice within the level: rendered twice for now.
-    twice: bool,
+    /// Whether a name occurs more than once. The duplicates remain until [`MetadataLevel::deduplicate`] is called.
+    has_duplicates: bool,
 }
 
 impl MetadataLevel {
@@ -218,37 +219,37 @@ impl MetadataLevel {
 
     fn count(&mut self, Pair { hash, size }: Pair) {
         self.size += size;
-        self.twice |= self.names.add(hash);
+        self.has_duplicates |= self.names.add(hash);
     }
 
     pub(super) fn entries(&self) -> usize {
         self.names.hashes.len()
     }
 
-    /// Of pairs with one name the last one stays. To be called when the level is complete.
-    pub(super) fn settle(&mut self) {
-        if self.twice {
-            *self = strongest(&[&self.rendered]);
+    /// Keeps only the last pair of each name. Call this when the level is complete.
+    pub(super) fn deduplicate(&mut self) {
+        if self.has_duplicates {
+            *self = merge_levels(&[&self.rendered]);
         }
     }
 
-    /// Whether `stronger` has a name of this level.
+    /// Whether `inner` has any name that this level has.
     #[inline]
-    pub(super) fn overridden_by(&self, stronger: &MetadataLevel) -> bool {
+    pub(super) fn overridden_by(&self, inner: &MetadataLevel) -> bool {
         let mut bits = self.names.bits;
-        stronger.names.hashes.iter().any(|&hash| bits.set(hash) && self.names.hashes.contains(&hash))
+        inner.names.hashes.iter().any(|&hash| bits.set(hash) && self.names.hashes.contains(&hash))
     }
 
-    /// This level without what `stronger` overrides.
+    /// Returns this level without the pairs that `inner` overrides.
     #[cold]
-    pub(super) fn without(&self, stronger: &MetadataLevel) -> MetadataLevel {
-        let theirs: HashSet<&[u8]> = pairs(&stronger.rendered).map(|(name, _, _)| name).collect();
-        let mut left = MetadataLevel::default();
-        for (name, value, whole) in pairs(&self.rendered).filter(|(name, _, _)| !theirs.contains(name)) {
-            put_bytes(&mut left.rendered, PAIR, whole);
-            left.count(Pair { hash: name_hash(name), size: name.len() + value.len() });
+    pub(super) fn without(&self, inner: &MetadataLevel) -> MetadataLevel {
+        let overridden: HashSet<&[u8]> = pairs(&inner.rendered).map(|(name, _, _)| name).collect();
+        let mut kept = MetadataLevel::default();
+        for (name, value, whole) in pairs(&self.rendered).filter(|(name, _, _)| !overridden.contains(name)) {
+            put_bytes(&mut kept.rendered, PAIR, whole);
+            kept.count(Pair { hash: name_hash(name), size: name.len() + value.len() });
         }
-        left
+        kept
     }
 
     pub(super) fn clear(&mut self) {
@@ -256,12 +257,12 @@ impl MetadataLevel {
         self.rendered.shrink_to(KEPT_BYTES);
         self.names.bits = Bits::default();
         self.names.hashes.clear();
-        (self.size, self.twice) = (0, false);
+        (self.size, self.has_duplicates) = (0, false);
     }
 }
 
-/// Puts levels of rendered pairs together, weakest first; of pairs with one name the last one stays.
-pub(super) fn strongest(levels: &[&[u8]]) -> MetadataLevel {
+/// Merges levels of rendered pairs, outermost first. The last pair of each name wins.
+pub(super) fn merge_levels(levels: &[&[u8]]) -> MetadataLevel {
     let pairs = || levels.iter().flat_map(|level| pairs(level));
     let mut last = HashMap::new();
     for (i, (name, _, _)) in pairs().enumerate() {
@@ -277,7 +278,7 @@ pub(super) fn strongest(levels: &[&[u8]]) -> MetadataLevel {
     merged
 }
 
-/// Name, value and bytes of each rendered pair.
+/// Returns the name, value and encoded bytes of each rendered pair.
 pub(super) fn pairs(rendered: &[u8]) -> impl Iterator<Item = (&[u8], &[u8], &[u8])> {
     Fields(rendered).filter_map(|field| match field {
         Ok((_, Value::Bytes(whole))) => read_pair(whole).map(|(name, value)| (name, value, whole)),

@@ -1,11 +1,11 @@
 //! Transcodes OTLP log requests to Loki pushes without decoding them into structs.
 //!
-//! [`Encoder::add`] walks a request forward (`entry.rs`), with what belongs to a resource rendered once (`resource.rs`) and each stream compressed
-//! while it fills (`stream.rs`); [`Encoder::finish`] concatenates the streams, sharded by label set. The output is a function of the input alone: not
-//! of time, not of what was seen before, not of the cache.
+//! [`Encoder::add`] walks a request in one pass (`entry.rs`). Each resource is rendered once (`resource.rs`), and each
+//! stream is compressed while it fills (`stream.rs`). [`Encoder::finish`] concatenates the streams into pushes. The
+//! output depends only on the input, not on time, earlier requests or the cache.
 //!
-//! Limitation: a record can become much larger than it was, since its resource is sent with each one. So a push is bounded by its output size, not by
-//! its input: use [`Encoder::add_from`].
+//! Limitation: a record can grow a lot, because its resource's attributes are sent with it. A push must therefore be
+//! limited by its output size, with [`Encoder::add_from`].
 
 pub mod push_response;
 
@@ -37,30 +37,28 @@ pub use label::metadata_name;
 pub use label_table::{JOURNAL, JOURNAL_LABELS, LabelTable};
 pub use resource::is_on_lines;
 
-/// What a line looks like.
+/// The format of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Line {
-    /// The body, with the attributes as structured metadata.
+    /// The line is the body, and the attributes are structured metadata.
     #[default]
     Body,
-    /// Everything in the line as JSON (or as the record's `loki.format` specifies), labels as Alloy's exporter chose them.
+    /// The line holds the whole record as JSON, or in its `loki.format`. The labels are those of Alloy's exporter.
     AlloyJson,
 }
 
-/// What the backend accepts. Defaults are Loki's own.
+/// The limits of the backend. The defaults are Loki's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Longer lines are cut to this, marker included. Unit: bytes.
+    /// Longer lines are truncated to this length, including the marker.
     pub line_bytes: usize,
-    /// Labels of a stream.
+    /// The maximum number of labels of a stream.
     pub label_names: usize,
-    /// Unit: bytes.
     pub label_name_bytes: usize,
-    /// Unit: bytes.
     pub label_value_bytes: usize,
-    /// Names and values of a line's structured metadata together; what is over it is cut. Unit: bytes.
+    /// The maximum total size of a line's structured metadata. Larger metadata is truncated.
     pub metadata_bytes: usize,
-    /// Pairs of structured metadata of a line; 0: this backend stores none.
+    /// The maximum number of structured metadata pairs of a line; 0 means that the backend stores none.
     pub metadata_entries: usize,
 }
 
@@ -80,48 +78,48 @@ impl Default for Limits {
 /// The settings of one destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Added to every stream that does not have a label of that name.
+    /// These labels are added to every stream that has no label with the same name.
     pub external_labels: Vec<(String, String)>,
     pub line: Line,
     pub limits: Limits,
-    /// Labels of lines of files.
+    /// The labels for lines from files.
     pub files: Arc<FileLabels>,
 }
 
-/// A limit that a record breaks.
+/// A limit that a record exceeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LimitViolation {
-    /// Loki's name for it, as in `loki_discarded_samples_total{reason}`.
+    /// Loki's name for the limit, as in `loki_discarded_samples_total{reason}`.
     reason: &'static str,
     detail: String,
 }
 
-/// A record that the backend would not take. It is in no push; it belongs in quarantine.
+/// A record that the backend would reject. It is not in any push and must be quarantined.
 #[derive(Clone, Debug)]
 pub struct RejectedRecord {
-    /// Of the frame it came in.
+    /// The sequence number of the record's frame.
     pub seq: u64,
-    /// Loki's name of the limit (`structured_metadata_too_large`, ...) or `malformed`.
+    /// Loki's name for the limit, such as `label_value_too_long`, or `malformed`.
     pub reason: &'static str,
-    /// Which one, how much and what the limit is.
+    /// A description of the violation, with the actual value and the limit.
     pub detail: String,
-    /// Stream labels as they would have been.
+    /// The labels that the record's stream would have had.
     pub labels: Arc<str>,
-    /// Line as it would have been, cut where needed. Empty if the record could not be read.
+    /// The line that would have been sent, or an empty line if the record could not be parsed.
     pub line: Vec<u8>,
-    known: Arc<EncodedResource>,
+    encoded: Arc<EncodedResource>,
     scope: Arc<[u8]>,
     record: Vec<u8>,
 }
 
 impl RejectedRecord {
-    /// An `ExportLogsServiceRequest` that holds this record alone, under its scope as received and its enriched resource. It can be sent again once
-    /// the limit is raised.
+    /// Returns an `ExportLogsServiceRequest` with only this record, its scope and its enriched resource. It can be sent
+    /// again once the limit is raised.
     pub fn request(&self) -> Vec<u8> {
         let (mut scope_logs, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
         put_bytes(&mut scope_logs, 1, &self.scope);
         put_bytes(&mut scope_logs, 2, &self.record);
-        put_bytes(&mut resource_logs, 1, &[&self.known.bytes[..], &self.known.tied].concat());
+        put_bytes(&mut resource_logs, 1, &[&self.encoded.bytes[..], &self.encoded.pod_attributes].concat());
         put_bytes(&mut resource_logs, 2, &scope_logs);
         put_bytes(&mut request, 1, &resource_logs);
         request
@@ -132,40 +130,40 @@ impl RejectedRecord {
     }
 }
 
-/// Where in a request to continue. Opaque; the default is its beginning.
+/// An opaque position in a request. The default is the start of the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint {
-    /// How many `ResourceLogs` are before it.
+    /// The number of preceding `ResourceLogs`.
     nth: usize,
-    /// Offsets: of the `ResourceLogs` in the request, of the `ScopeLogs` in that, of the record in that.
+    /// The offsets of the `ResourceLogs`, the `ScopeLogs` and the record, each within its parent.
     resource: usize,
     scope: usize,
     record: usize,
 }
 
-/// What became of a request. Every record is counted once: in `entries` or in `offenders`.
+/// The result of adding a request. Every record is counted once, either in `entries` or in `offenders`.
 #[derive(Debug, Default)]
 pub struct EncodeResult {
-    /// Records that are in the push.
+    /// The number of records in the push.
     pub entries: u32,
-    /// How many of those have a line that was cut.
+    /// The number of entries that were truncated.
     pub cut: u32,
-    /// Records over a limit, in order.
+    /// The rejected records, in order.
     pub offenders: Vec<RejectedRecord>,
-    /// The request could not be read beyond some point; what came before it is counted above and stays.
+    /// The error at which parsing stopped. The records before it are counted above and stay in the push.
     pub malformed: Option<Malformed>,
-    /// Set if the push was full before the request ended: finish it, then call [`Encoder::add_from`] from here.
+    /// Set if the push filled up before the request ended. Finish the push, then pass this to [`Encoder::add_from`].
     pub next: Option<ResumePoint>,
 }
 
 /// One body for Loki's push endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Push {
-    /// Snappy block of a `PushRequest`.
+    /// The snappy-compressed `PushRequest`.
     pub body: Vec<u8>,
     pub entries: u32,
-    /// Size of the `PushRequest` before compression.
+    /// The size of the `PushRequest` before compression.
     pub raw_bytes: usize,
-    /// Label text of each stream in it.
+    /// The rendered labels of each stream.
     pub streams: Vec<String>,
 }

@@ -1,17 +1,18 @@
 //! Finds the entries that Loki's response to a push refers to, so that only they are sent again or quarantined.
 //!
-//! Loki's text is untrusted: it is searched for known phrases and label sets, never assumed to have a shape, and cut at
-//! [`TEXT_BYTES_MAX`]. A text with neither a known phrase nor a stream of the push refers to no entry, because a proxy
-//! may have written it.
+//! The response is untrusted. It is truncated to [`TEXT_BYTES_MAX`] and searched for known phrases and label sets,
+//! without assuming a structure. A response with neither a known phrase nor a stream of the push refers to no entry,
+//! because it may come from a proxy.
 //!
-//! Limitation: Loki reports only the result of the last stream that each ingester stored. A stream that may be limited needs a push of its own.
+//! Limitation: Loki reports only the result of the last stream that each ingester stored. A stream that may be
+//! rate-limited therefore needs a separate push.
 
 use super::pushed::{Entry, Pushed};
 use std::collections::BTreeSet;
 
-/// Bytes of a response's text that are searched and kept.
+/// The maximum number of bytes of a response that are searched and kept.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
-/// Most streams that are taken from one response.
+/// The maximum number of streams that are extracted from one response.
 pub const STREAMS_MAX: usize = 1_024;
 
 fn bounded(body: &str) -> &str {
@@ -21,61 +22,62 @@ fn bounded(body: &str) -> &str {
 /// Entries of a push that were not stored, for one reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejected {
-    /// Loki's name of it, as in `loki_discarded_samples_total{reason}`; `refused` where the text is not known.
+    /// Loki's name for the reason, as in `loki_discarded_samples_total{reason}`, or `refused` for an unknown message.
     pub reason: &'static str,
-    /// The part of the response that is about them.
+    /// The part of the response that refers to these entries.
     pub text: String,
-    /// Their numbers in the push, ascending.
+    /// The indices of the entries in the push.
     pub entries: BTreeSet<usize>,
 }
 
-/// The reason of entries that are older than what their stream takes. Under another label set they are stored.
+/// The reason for entries that are older than their stream accepts. Loki would store them under another label set.
 pub const TOO_FAR_BEHIND: &str = "too_far_behind";
-/// The reason of entries that came too fast for their stream.
+/// The reason for entries that exceeded the rate limit of their stream.
 pub const STREAM_RATE: &str = "per_stream_rate_limit";
-/// The reason where the limit of active streams is reached.
+/// The reason for entries that would exceed the limit of active streams.
 pub const STREAM_LIMIT: &str = "stream_limit";
-/// The reason where this Loki stores no structured metadata at all.
+/// The reason for entries with structured metadata, if this Loki stores none.
 pub const NO_METADATA: &str = "disallowed_structured_metadata";
 
-/// How the entries that a phrase is about are found in their stream.
+/// Selects the entries of a stream that a phrase refers to.
 #[derive(Clone, Copy)]
-enum Find {
-    /// All of the stream.
+enum Selector {
+    /// All entries of the stream.
     Stream,
-    /// Those with metadata.
+    /// The entries that have structured metadata.
     WithMetadata,
-    /// Those whose time is in the second that follows this marker.
+    /// The entries whose timestamp is within the second that follows this marker.
     Second(&'static str),
-    /// Those whose line length, metadata bytes or metadata count equals the number that follows this marker.
+    /// The entries whose line length, metadata size or metadata count equals the number that follows this marker.
     Line(&'static str),
     PairsBytes(&'static str),
     Pairs(&'static str),
-    /// As many as are counted in the text, the oldest ones.
+    /// The oldest entries, as many as the message counts.
     Oldest,
-    /// From the first listed entry on: all to the end, or as many as are counted where none of them was stored. Loki refills the limit while it
-    /// checks entries, so some after the first may be stored; sent again, they are dropped as duplicates.
+    /// The entries from the first listed one to the end, or as many as the message counts if none was stored. Loki
+    /// refills the rate limit while it checks entries, so some later ones may be stored. Loki drops those as duplicates
+    /// when they are sent again.
     FromListed,
 }
 
-/// Phrases of Loki's validation, and what they are called in its metrics. The first one found counts.
-const PHRASES: [(&str, &str, Find); 16] = [
-    ("has timestamp too old", "greater_than_max_sample_age", Find::Second("too old: ")),
-    ("has timestamp too new", "too_far_in_future", Find::Second("too new: ")),
-    ("max entry size", "line_too_long", Find::Line("with length '")),
-    ("includes structured metadata, but this feature is disallowed", NO_METADATA, Find::WithMetadata),
-    ("has structured metadata too large", "structured_metadata_too_large", Find::PairsBytes("too large: '")),
-    ("has too many structured metadata labels", "structured_metadata_too_many", Find::Pairs("labels: '")),
-    ("label names; limit", "max_label_names_per_series", Find::Stream),
-    ("has label name too long", "label_name_too_long", Find::Stream),
-    ("has label value too long", "label_value_too_long", Find::Stream),
-    ("has duplicate label name", "duplicate_label_names", Find::Stream),
-    ("error parsing labels", "invalid_labels", Find::Stream),
-    ("missing required labels", "missing_enforced_labels", Find::Stream),
-    ("er stream rate limit exceeded", STREAM_RATE, Find::FromListed),
-    ("aximum active stream limit exceeded", STREAM_LIMIT, Find::Stream),
-    ("too far behind", TOO_FAR_BEHIND, Find::Oldest),
-    ("out of order", "out_of_order", Find::Oldest),
+/// The phrases of Loki's validation errors, with the reasons in its metrics. The first match is used.
+const PHRASES: [(&str, &str, Selector); 16] = [
+    ("has timestamp too old", "greater_than_max_sample_age", Selector::Second("too old: ")),
+    ("has timestamp too new", "too_far_in_future", Selector::Second("too new: ")),
+    ("max entry size", "line_too_long", Selector::Line("with length '")),
+    ("includes structured metadata, but this feature is disallowed", NO_METADATA, Selector::WithMetadata),
+    ("has structured metadata too large", "structured_metadata_too_large", Selector::PairsBytes("too large: '")),
+    ("has too many structured metadata labels", "structured_metadata_too_many", Selector::Pairs("labels: '")),
+    ("label names; limit", "max_label_names_per_series", Selector::Stream),
+    ("has label name too long", "label_name_too_long", Selector::Stream),
+    ("has label value too long", "label_value_too_long", Selector::Stream),
+    ("has duplicate label name", "duplicate_label_names", Selector::Stream),
+    ("error parsing labels", "invalid_labels", Selector::Stream),
+    ("missing required labels", "missing_enforced_labels", Selector::Stream),
+    ("er stream rate limit exceeded", STREAM_RATE, Selector::FromListed),
+    ("aximum active stream limit exceeded", STREAM_LIMIT, Selector::Stream),
+    ("too far behind", TOO_FAR_BEHIND, Selector::Oldest),
+    ("out of order", "out_of_order", Selector::Oldest),
 ];
 
 /// Returns the entries that Loki reports it did not store, by reason. If there are any, the others are stored.
@@ -85,32 +87,31 @@ pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
     if !names_stream && !PHRASES.iter().any(|(phrase, ..)| reported.contains(phrase)) {
         return Vec::new();
     }
-    let (mut all, mut taken): (Vec<Rejected>, BTreeSet<usize>) = (Vec::new(), BTreeSet::new());
+    let (mut all, mut assigned): (Vec<Rejected>, BTreeSet<usize>) = (Vec::new(), BTreeSet::new());
     for (count, text) in statements(reported) {
-        let (_, reason, find) =
-            PHRASES.into_iter().find(|(phrase, ..)| text.contains(phrase)).unwrap_or(("", "refused", Find::Stream));
-        // Without a number all of the stream is meant.
-        let ignored =
-            number_behind(text, "total ignored: ").and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
+        let (_, reason, selector) =
+            PHRASES.into_iter().find(|(phrase, ..)| text.contains(phrase)).unwrap_or(("", "refused", Selector::Stream));
+        // A message without a count refers to the whole stream.
+        let ignored = number_after(text, "total ignored: ").and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
         let mut entries = BTreeSet::new();
-        for (first, stream) in meant(push, text) {
-            let left = |number: &usize| !taken.contains(&(first + number));
-            let found = found(
+        for (first, stream) in affected_streams(push, text) {
+            let is_unassigned = |number: &usize| !assigned.contains(&(first + number));
+            let indices = select_entries(
                 stream,
                 text,
-                find,
-                if matches!(find, Find::Oldest | Find::FromListed) { ignored } else { count },
-                &left,
+                selector,
+                if matches!(selector, Selector::Oldest | Selector::FromListed) { ignored } else { count },
+                &is_unassigned,
             );
-            entries.extend(found.into_iter().map(|number| first + number));
+            entries.extend(indices.into_iter().map(|number| first + number));
         }
         if entries.is_empty() {
-            // The text matches no entry: reject all remaining ones rather than none.
-            entries = (0..push.entries()).filter(|number| !taken.contains(number)).collect();
+            // If the message matches no entry, all remaining entries are rejected.
+            entries = (0..push.entries()).filter(|number| !assigned.contains(number)).collect();
         }
-        taken.extend(&entries);
-        match all.iter_mut().find(|known| known.reason == reason) {
-            Some(known) => known.entries.extend(entries),
+        assigned.extend(&entries);
+        match all.iter_mut().find(|existing| existing.reason == reason) {
+            Some(existing) => existing.entries.extend(entries),
             None if entries.is_empty() => {}
             None => all.push(Rejected { reason, text: text.to_owned(), entries }),
         }
@@ -118,51 +119,66 @@ pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
     all
 }
 
-/// The streams that a text names, each with the number of its first entry; all of them if it names none that is in the push.
-fn meant<'a>(push: &'a Pushed, text: &str) -> Vec<(usize, &'a [Entry])> {
+/// Returns the streams that a message names, each with the index of its first entry. Returns all streams if it names
+/// none that is in the push.
+fn affected_streams<'a>(push: &'a Pushed, text: &str) -> Vec<(usize, &'a [Entry])> {
     let named = streams(text);
     let all = || push.streams().map(|(labels, first, entries)| (labels, (first, entries)));
-    let meant: Vec<_> = all().filter(|(labels, _)| named.iter().any(|name| name == labels)).map(|(_, s)| s).collect();
-    if meant.is_empty() { all().map(|(_, stream)| stream).collect() } else { meant }
+    let affected_streams: Vec<_> =
+        all().filter(|(labels, _)| named.iter().any(|name| name == labels)).map(|(_, s)| s).collect();
+    if affected_streams.is_empty() { all().map(|(_, stream)| stream).collect() } else { affected_streams }
 }
 
-/// Numbers in their stream of the entries that a text is about, at most `count` where it counts them.
-fn found(entries: &[Entry], text: &str, find: Find, count: usize, left: &dyn Fn(&usize) -> bool) -> Vec<usize> {
+/// Returns the stream's entries that a message refers to, by index. Some selectors stop after `count`.
+fn select_entries(
+    entries: &[Entry],
+    text: &str,
+    selector: Selector,
+    count: usize,
+    is_unassigned: &dyn Fn(&usize) -> bool,
+) -> Vec<usize> {
     let with = |test: &dyn Fn(&Entry) -> bool| {
-        entries.iter().enumerate().filter(|(_, e)| test(e)).map(|(i, _)| i).filter(left).take(count).collect::<Vec<_>>()
+        entries
+            .iter()
+            .enumerate()
+            .filter(|(_, e)| test(e))
+            .map(|(i, _)| i)
+            .filter(is_unassigned)
+            .take(count)
+            .collect::<Vec<_>>()
     };
     let counted = |marker: &str, of: &dyn Fn(&Entry) -> usize| {
-        let number = number_behind(text, marker).and_then(|n| usize::try_from(n).ok());
+        let number = number_after(text, marker).and_then(|n| usize::try_from(n).ok());
         number.map_or(Vec::new(), |number| with(&|entry| of(entry) == number))
     };
-    match find {
-        Find::Stream => (0..entries.len()).filter(left).collect(),
-        Find::WithMetadata => (0..entries.len()).filter(|i| entries[*i].pairs > 0).filter(left).collect(),
-        Find::Second(marker) => {
+    match selector {
+        Selector::Stream => (0..entries.len()).filter(is_unassigned).collect(),
+        Selector::WithMetadata => (0..entries.len()).filter(|i| entries[*i].pairs > 0).filter(is_unassigned).collect(),
+        Selector::Second(marker) => {
             let second = text.split_once(marker).and_then(|(_, time)| seconds(time));
             second.map_or(Vec::new(), |second| with(&|entry| entry.at / 1_000_000_000 == second))
         }
-        Find::Line(marker) => counted(marker, &|entry| entry.line_bytes),
-        Find::PairsBytes(marker) => counted(marker, &|entry| entry.pairs_bytes),
-        Find::Pairs(marker) => counted(marker, &|entry| entry.pairs),
-        Find::Oldest => {
+        Selector::Line(marker) => counted(marker, &|entry| entry.line_bytes),
+        Selector::PairsBytes(marker) => counted(marker, &|entry| entry.pairs_bytes),
+        Selector::Pairs(marker) => counted(marker, &|entry| entry.pairs),
+        Selector::Oldest => {
             let mut by_time: Vec<usize> = (0..entries.len()).collect();
             by_time.sort_by_key(|i| entries[*i].at);
             by_time.truncate(count);
             by_time
         }
-        Find::FromListed => {
+        Selector::FromListed => {
             let listed = text.split_once("entry with timestamp ").and_then(|(_, time)| nanoseconds(time));
             let Some(first) = entries.iter().position(|entry| Some(entry.at) == listed) else {
                 return (0..entries.len()).collect();
             };
-            let is_all = number_behind(text, " out of ").is_some_and(|all| all == count as u64);
+            let is_all = number_after(text, " out of ").is_some_and(|all| all == count as u64);
             (first..entries.len()).take(if is_all { count } else { usize::MAX }).collect()
         }
     }
 }
 
-/// The statements of a text, each with its number of entries: `2 errors like: ...; 1 errors like: ...`, or one alone.
+/// Splits a response such as `2 errors like: ...; 1 errors like: ...` into messages with their entry counts.
 fn statements(text: &str) -> Vec<(usize, &str)> {
     const LIKE: &str = " errors like: ";
     let counted = |part: &str| {
@@ -182,24 +198,24 @@ fn statements(text: &str) -> Vec<(usize, &str)> {
         .collect()
 }
 
-fn number_behind(text: &str, marker: &str) -> Option<u64> {
+fn number_after(text: &str, marker: &str) -> Option<u64> {
     let (_, rest) = text.split_once(marker)?;
     let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
     rest.get(..digits)?.parse().ok()
 }
 
-/// Unix seconds of `2026-12-23T10:13:11Z` at the beginning of a text.
+/// Parses a leading timestamp such as `2026-12-23T10:13:11Z` into Unix seconds.
 fn seconds(text: &str) -> Option<u64> {
     let part = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
     let (year, month, day) = (part(0, 4)?, part(5, 7)?, part(8, 10)?);
     let (hour, minute, second) = (part(11, 13)?, part(14, 16)?, part(17, 19)?);
-    // Days since 1970 of a year that begins in March, so that a leap day is its last.
+    // The year is taken to begin in March, so that a leap day is its last day.
     let (y, m) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = 365 * y + y / 4 - y / 100 + y / 400 + (153 * m + 2) / 5 + day - 1 - 719_468;
     u64::try_from(((days * 24 + hour) * 60 + minute) * 60 + second).ok()
 }
 
-/// Unix nanoseconds of `2026-12-23 10:13:11.05 +0000 UTC` at the beginning of a text.
+/// Parses a leading timestamp such as `2026-12-23 10:13:11.05 +0000 UTC` into Unix nanoseconds.
 fn nanoseconds(text: &str) -> Option<u64> {
     let fraction = text.get(19..)?.strip_prefix('.').unwrap_or_default();
     let digits = fraction.bytes().take_while(u8::is_ascii_digit).take(9);
@@ -208,7 +224,7 @@ fn nanoseconds(text: &str) -> Option<u64> {
     Some(seconds(text)?.checked_mul(1_000_000_000)? + value * 10_u64.pow(9 - length))
 }
 
-/// Bytes a second that Loki allows one stream, as the text of a 429 states it: `(limit: 100KB/sec)`. None: it states none.
+/// Returns the per-stream limit in bytes per second, if a 429 response states it as in `(limit: 100KB/sec)`.
 pub fn stream_rate(body: &str) -> Option<u64> {
     let (_, rest) = body.split_once("er stream rate limit exceeded (limit: ")?;
     let (size, _) = rest.split_once("/sec")?;
@@ -223,13 +239,13 @@ pub fn stream_rate(body: &str) -> Option<u64> {
     size.get(..digits)?.parse::<f64>().ok().map(|size| (size * unit) as u64)
 }
 
-/// Labels that Loki adds to a stream and names it with.
+/// The labels that Loki adds to a stream and includes in its messages.
 const ADDED: [&str; 2] = ["service_name=", "__stream_shard__="];
 
-/// Every label set in a text, in order of first appearance.
+/// Returns every label set in a response, in order of first appearance.
 ///
-/// Loki adds `service_name` to streams that have none, and a number where it divides a busy stream, and names them with it. Such a stream
-/// is listed with and without `service_name`, so that one of them is the text that was pushed.
+/// Loki adds `service_name` to streams that have none, and a shard label when it splits a busy stream. The shard label
+/// is removed, and each stream is listed with and without `service_name`, so that one form matches the pushed labels.
 fn streams(body: &str) -> Vec<String> {
     let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
     let mut rest = body;
@@ -239,10 +255,10 @@ fn streams(body: &str) -> Vec<String> {
         rest = &rest[start + 1..];
         let Some((labels, tail)) = label_set(rest) else { continue };
         rest = tail;
-        let but = |added: &[&str]| -> Vec<&str> {
+        let without = |added: &[&str]| -> Vec<&str> {
             labels.iter().copied().filter(|l| !added.iter().any(|name| l.starts_with(name))).collect()
         };
-        for set in [but(&ADDED[1..]), but(&ADDED)] {
+        for set in [without(&ADDED[1..]), without(&ADDED)] {
             let text = format!("{{{}}}", set.join(", "));
             if !set.is_empty() && seen.insert(text.clone()) {
                 found.push(text);
@@ -252,7 +268,7 @@ fn streams(body: &str) -> Vec<String> {
     found
 }
 
-/// Reads `name="value", ...}`: each pair unchanged, and what follows.
+/// Parses `name="value", ...}`, and returns the verbatim pairs and the remaining text.
 pub(super) fn label_set(text: &str) -> Option<(Vec<&str>, &str)> {
     let (mut labels, mut rest) = (Vec::new(), text);
     loop {
@@ -268,7 +284,7 @@ pub(super) fn label_set(text: &str) -> Option<(Vec<&str>, &str)> {
     }
 }
 
-/// Where the quote is that ends a Go string.
+/// Returns the position of the quote that ends a Go string.
 fn closing_quote(value: &str) -> Option<usize> {
     let mut escaped = false;
     value.bytes().position(|b| {
@@ -283,11 +299,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const PER_STREAM: &str = "entry with timestamp 2026-03-01 14:42:46.119119015 +0000 UTC ignored, reason: 'Per stream rate \
-        limit exceeded (limit: 3MB/sec) while attempting to ingest for stream '{app=\"a\\\"}b\", job=\"x\", \
-        service_name=\"x\"}' totaling 8238B, consider splitting a stream via additional labels or contact your Loki \
-        administrator to see if the limit can be increased',\nuser 'fake', total ignored: 1 out of 2 for stream: \
-        {app=\"a\\\"}b\", job=\"x\", service_name=\"x\"}";
+    const PER_STREAM: &str = "entry with timestamp 2026-03-01 14:42:46.119119015 +0000 UTC ignored, reason: 'Per \
+        stream rate limit exceeded (limit: 3MB/sec) while attempting to ingest for stream '{app=\"a\\\"}b\", \
+        job=\"x\", service_name=\"x\"}' totaling 8238B, consider splitting a stream via additional labels or contact \
+        your Loki administrator to see if the limit can be increased',\n\
+        user 'fake', total ignored: 1 out of 2 for stream: {app=\"a\\\"}b\", job=\"x\", service_name=\"x\"}";
 
     #[test]
     fn a_stream_is_listed_with_and_without_the_service_name_that_loki_adds() {
@@ -304,55 +320,55 @@ mod tests {
 
     const SECOND: u64 = 1_798_020_791; // 2026-12-23T10:13:11Z
 
-    /// Reason and numbers of the entries that a text is about, in a push of two streams with five and two entries.
-    fn about(reported: &str) -> Vec<(&'static str, Vec<usize>)> {
+    /// Returns the reasons and entry indices that a response refers to, in a push with streams of 5 and 2 entries.
+    fn classify(reported: &str) -> Vec<(&'static str, Vec<usize>)> {
         let a = [(SECOND + 9, "new"), (SECOND, "old"), (SECOND + 1, "older"), (SECOND, "old too"), (SECOND + 99, "x")];
         let body = super::super::pushed::tests::push(&[("a", &a), ("b", &[(SECOND, "one"), (SECOND + 5, "two")])]);
-        let push = Pushed::read(&body).expect("a push");
+        let push = Pushed::read(&body).expect("the push is valid");
         rejected(&push, reported).into_iter().map(|r| (r.reason, r.entries.into_iter().collect())).collect()
     }
 
     #[test]
     fn only_the_entries_that_loki_names_are_rejected() {
-        let old = "entry for stream '{app=\"a\", service_name=\"a\"}' has timestamp too old: 2026-12-23T10:13:11Z, oldest \
-            acceptable timestamp is: 2026-12-23T16:13:14Z";
+        let old = "entry for stream '{app=\"a\", service_name=\"a\"}' has timestamp too old: 2026-12-23T10:13:11Z, \
+            oldest acceptable timestamp is: 2026-12-23T16:13:14Z";
         let age = "greater_than_max_sample_age";
-        assert_eq!(about(old), [(age, vec![1])]);
-        assert_eq!(about(&format!("2 errors like: {old}")), [(age, vec![1, 3])]);
+        assert_eq!(classify(old), [(age, vec![1])]);
+        assert_eq!(classify(&format!("2 errors like: {old}")), [(age, vec![1, 3])]);
         let long =
             "max entry size '2' bytes exceeded for stream '{app=\"b\"}' while adding an entry with length '3' bytes";
         let both = format!("1 errors like: {old}; 2 errors like: {long}");
-        assert_eq!(about(&both), [(age, vec![1]), ("line_too_long", vec![5, 6])]);
+        assert_eq!(classify(&both), [(age, vec![1]), ("line_too_long", vec![5, 6])]);
         let labels = "entry for stream '{app=\"b\", service_name=\"b\"}' has 6 label names; limit 5";
-        assert_eq!(about(labels), [("max_label_names_per_series", vec![5, 6])]);
-        assert_eq!(about("unsupported path requested"), []);
-        assert_eq!(about("ingestion rate limit exceeded for user {a=\"b\"}"), []);
-        assert_eq!(about("something new about {app=\"b\"}"), [("refused", vec![5, 6])]);
+        assert_eq!(classify(labels), [("max_label_names_per_series", vec![5, 6])]);
+        assert_eq!(classify("unsupported path requested"), []);
+        assert_eq!(classify("ingestion rate limit exceeded for user {a=\"b\"}"), []);
+        assert_eq!(classify("something new about {app=\"b\"}"), [("refused", vec![5, 6])]);
     }
 
     #[test]
     fn ingester_message_counts_entries_that_it_does_not_list() {
-        let behind = "entry with timestamp 2026-12-23 10:13:11 +0000 UTC ignored, reason: 'entry too far behind, entry timestamp is: \
-            2026-12-23T10:13:11Z, oldest acceptable timestamp is: 2026-12-23T10:13:12Z',\nuser 'fake', total ignored: 3 out of 5 for \
-            stream: {app=\"a\", service_name=\"a\"}";
-        assert_eq!(about(behind), [(TOO_FAR_BEHIND, vec![1, 2, 3])]);
+        let behind = "entry with timestamp 2026-12-23 10:13:11 +0000 UTC ignored, reason: 'entry too far behind, \
+            entry timestamp is: 2026-12-23T10:13:11Z, oldest acceptable timestamp is: 2026-12-23T10:13:12Z',\n\
+            user 'fake', total ignored: 3 out of 5 for stream: {app=\"a\", service_name=\"a\"}";
+        assert_eq!(classify(behind), [(TOO_FAR_BEHIND, vec![1, 2, 3])]);
         let limited = format!(
             "{PER_STREAM_START}user 'fake', total ignored: 2 out of 5 for stream: {{__stream_shard__=\"1\", app=\"a\"}}"
         );
-        assert_eq!(about(&limited), [(STREAM_RATE, vec![2, 3, 4])], "some behind the first were stored");
+        assert_eq!(classify(&limited), [(STREAM_RATE, vec![2, 3, 4])], "some entries after the first were stored");
         assert_eq!(
-            about(&limited.replace("out of 5", "out of 2")),
+            classify(&limited.replace("out of 5", "out of 2")),
             [(STREAM_RATE, vec![2, 3])],
-            "a part of a divided stream"
+            "the message refers to one shard of the stream"
         );
-        assert_eq!(about(&limited.replace("10:13:12", "10:13:30")), [(STREAM_RATE, (0..5).collect())]);
+        assert_eq!(classify(&limited.replace("10:13:12", "10:13:30")), [(STREAM_RATE, (0..5).collect())]);
         assert_eq!(stream_rate(&limited), Some(100 << 10));
         assert_eq!(stream_rate("ingestion rate limit exceeded (limit: 5 bytes/sec)"), None);
     }
 
-    const PER_STREAM_START: &str = "entry with timestamp 2026-12-23 10:13:12 +0000 UTC ignored, reason: 'Per stream rate limit \
-        exceeded (limit: 100KB/sec) while attempting to ingest for stream '{__stream_shard__=\"1\", app=\"a\"}' totaling 202B, consider \
-        splitting a stream',\n";
+    const PER_STREAM_START: &str = "entry with timestamp 2026-12-23 10:13:12 +0000 UTC ignored, reason: 'Per stream \
+        rate limit exceeded (limit: 100KB/sec) while attempting to ingest for stream '{__stream_shard__=\"1\", \
+        app=\"a\"}' totaling 202B, consider splitting a stream',\n";
 
     #[test]
     fn times_are_read_as_seconds() {
@@ -371,8 +387,8 @@ mod tests {
         fn invalid_response_is_classified_without_panic(
             text in "([a-z{}=\",\\\\ '\u{e9}]|stream \\{a=\"|Per stream rate limit exceeded|too far behind){0,60}",
         ) {
-            about(&text);
-            about(&format!("{text}; 7 errors like: {text}"));
+            classify(&text);
+            classify(&format!("{text}; 7 errors like: {text}"));
             stream_rate(&text);
         }
 

@@ -1,12 +1,12 @@
-//! A push that was sent, read again: to divide it, or to take out the entries that Loki rejected.
+//! Parses a push that was sent, in order to split it or to remove the entries that Loki rejected.
 //!
-//! Only pushes that failed come here. Entries keep their order and their bytes, so a part holds exactly what the push held of it.
+//! This is only used for failed pushes. Entries keep their order and their exact bytes.
 
 use super::Push;
 use crate::wire::{Fields, Value, WireError, put_bytes};
 use std::ops::Range;
 
-/// Largest push that is read; ours are smaller. Unit: bytes before compression.
+/// The maximum uncompressed size of a push that is parsed. The gateway's own pushes are smaller.
 const RAW_BYTES_MAX: usize = 64 << 20;
 
 /// The entries of a push, numbered from 0 across its streams.
@@ -25,12 +25,12 @@ struct PushedStream {
 /// One entry of a push, with the fields by which a response can identify it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// Its message in the push.
+    /// The position of the encoded entry in the push.
     content: Range<usize>,
-    /// Unix nanoseconds.
+    /// The entry's time in Unix nanoseconds.
     pub at: u64,
     pub line_bytes: usize,
-    /// Pairs of structured metadata, and the bytes of their names and values.
+    /// The number of structured metadata pairs; `pairs_bytes` is the total length of their names and values.
     pub pairs: usize,
     pub pairs_bytes: usize,
 }
@@ -38,13 +38,13 @@ pub struct Entry {
 /// The changes to the selected entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Change<'a> {
-    /// A label that their streams get, name and value.
+    /// The name and value of a label to add to their streams.
     pub label: Option<(&'a str, &'a str)>,
     pub without_metadata: bool,
 }
 
 impl Pushed {
-    /// Reads a snappy block that holds a `PushRequest`. None: it holds none.
+    /// Parses a snappy-compressed `PushRequest`. Returns `None` if it is invalid or has no entries.
     pub fn read(body: &[u8]) -> Option<Pushed> {
         snap::raw::decompress_len(body).ok().filter(|length| *length <= RAW_BYTES_MAX)?;
         let raw = snap::raw::Decoder::new().decompress_vec(body).ok()?;
@@ -56,7 +56,7 @@ impl Pushed {
         self.raw.len()
     }
 
-    /// Label text and entries of each stream, with the number of its first entry.
+    /// Returns the labels, the index of the first entry, and the entries of each stream.
     pub fn streams(&self) -> impl Iterator<Item = (&str, usize, &[Entry])> {
         let mut first = 0;
         self.streams.iter().map(move |stream| {
@@ -70,7 +70,7 @@ impl Pushed {
         self.streams.iter().map(|stream| stream.entries.len()).sum()
     }
 
-    /// A push of the entries that `chosen` accepts by their number. None: there are none.
+    /// Builds a push of the entries whose index `chosen` accepts, or returns `None` if there are none.
     pub fn select(&self, change: Change<'_>, chosen: impl Fn(usize) -> bool) -> Option<Push> {
         let (mut out, mut entries, mut labels) = (Vec::new(), 0, Vec::new());
         for (text, first, all) in self.streams() {
@@ -100,7 +100,7 @@ impl Pushed {
 }
 
 fn read(raw: &[u8]) -> Result<Vec<PushedStream>, WireError> {
-    let place = |part: &[u8]| {
+    let range_of = |part: &[u8]| {
         let start = part.as_ptr() as usize - raw.as_ptr() as usize;
         start..start + part.len()
     };
@@ -110,8 +110,10 @@ fn read(raw: &[u8]) -> Result<Vec<PushedStream>, WireError> {
         let mut stream = PushedStream::default();
         for field in Fields(content) {
             match field? {
-                (1, Value::Bytes(labels)) => stream.labels = place(labels),
-                (2, Value::Bytes(entry)) => stream.entries.push(Entry { content: place(entry), ..read_entry(entry)? }),
+                (1, Value::Bytes(labels)) => stream.labels = range_of(labels),
+                (2, Value::Bytes(entry)) => {
+                    stream.entries.push(Entry { content: range_of(entry), ..read_entry(entry)? })
+                }
                 _ => {}
             }
         }
@@ -159,7 +161,7 @@ fn without_metadata(content: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Label text with one label more, names sorted. A label of that name stays as it is.
+/// Adds a label to a rendered label set, keeping it sorted. An existing label with that name is not changed.
 fn with_label(labels: &str, name: &str, value: &str) -> String {
     let mut set: Vec<&str> =
         super::push_response::label_set(labels.get(1..).unwrap_or_default()).map_or(Vec::new(), |s| s.0);
@@ -178,7 +180,7 @@ pub(super) mod tests {
     use super::*;
     use crate::wire::put_varint;
 
-    /// A push of streams, each with lines at a second.
+    /// Builds a push from streams, each given as an app name and pairs of Unix seconds and line.
     pub(in crate::loki) fn push(streams: &[(&str, &[(u64, &str)])]) -> Vec<u8> {
         let mut raw = Vec::new();
         for (app, lines) in streams {
@@ -198,34 +200,34 @@ pub(super) mod tests {
             }
             put_bytes(&mut raw, 1, &stream);
         }
-        snap::raw::Encoder::new().compress_vec(&raw).expect("a small message")
+        snap::raw::Encoder::new().compress_vec(&raw).expect("the push is below snappy's size limit")
     }
 
     #[test]
     fn a_selection_holds_its_entries_in_order() {
         let body =
             push(&[("a", &[(1, "one"), (2, "two")]), ("b", &[(3, "three"), (4, "a much longer line than others")])]);
-        let whole = Pushed::read(&body).expect("a push");
+        let whole = Pushed::read(&body).expect("the push is valid");
         assert_eq!((whole.entries(), whole.streams().count()), (4, 2));
         let part = |numbers: Range<usize>| whole.select(Change::default(), |number| numbers.contains(&number));
-        let [first, second] = [0..3, 3..4].map(|numbers| part(numbers).expect("entries"));
+        let [first, second] = [0..3, 3..4].map(|numbers| part(numbers).expect("the selection is not empty"));
         assert_eq!((first.entries, second.entries), (3, 1));
         assert_eq!(first.streams, [r#"{app="a"}"#, r#"{app="b"}"#]);
         let times = |push: &Push| {
-            let read = Pushed::read(&push.body).expect("a push");
+            let read = Pushed::read(&push.body).expect("the push is valid");
             read.streams().flat_map(|(_, _, entries)| entries.iter().map(|e| e.at / 1_000_000_000)).collect::<Vec<_>>()
         };
         assert_eq!([times(&first), times(&second)].concat(), [1, 2, 3, 4]);
     }
 
     #[test]
-    fn entries_go_out_under_one_more_label_or_without_metadata() {
-        let whole = Pushed::read(&push(&[("b", &[(1, "one"), (2, "two")])])).expect("a push");
+    fn selection_can_add_a_label_and_remove_metadata() {
+        let whole = Pushed::read(&push(&[("b", &[(1, "one"), (2, "two")])])).expect("the push is valid");
         let change = Change { label: Some(("late", "node \"1\"")), without_metadata: true };
-        let push = whole.select(change, |number| number == 1).expect("an entry");
+        let push = whole.select(change, |number| number == 1).expect("the selection is not empty");
         assert_eq!(push.streams, [r#"{app="b", late="node \"1\""}"#]);
-        let read = Pushed::read(&push.body).expect("a push");
-        let (_, _, entries) = read.streams().next().expect("a stream");
+        let read = Pushed::read(&push.body).expect("the push is valid");
+        let (_, _, entries) = read.streams().next().expect("the push has a stream");
         assert_eq!((entries[0].at, entries[0].line_bytes, entries[0].pairs), (2_000_000_000, 3, 0));
         assert!(whole.select(change, |_| false).is_none());
     }

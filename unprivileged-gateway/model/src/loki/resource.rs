@@ -1,11 +1,11 @@
-//! Resources, rendered once.
+//! Caches the rendered labels and metadata of resources.
 //!
-//! A process sends the same resource with every request. So labels and metadata are rendered when its bytes are first seen
-//! and found by their hash afterwards (13 ns instead of 400, performance notes 2); the bytes are compared as well, since
-//! a hash is a hint. What the gateway knew at receipt is part of the key: the same bytes from two pods are two streams.
+//! A process sends the same resource with every request. Labels and metadata are therefore rendered once and then
+//! looked up by hash, which takes 13 ns instead of 400. The bytes are compared as well, to rule out collisions. The
+//! enrichment is part of the key, so the same bytes from two pods give two streams.
 //!
-//! Memory is bounded by bytes, in two generations: an entry that was not used while one filled is evicted when the next is full. Limitation: a sender
-//! that puts a fresh id into every resource makes the cache useless, though never large.
+//! The cache has two generations of limited size. An entry that is not used for a whole generation is evicted.
+//! Limitation: a sender that puts a new ID into every resource makes the cache useless, but does not make it grow.
 
 use super::label::{Labels, label_name};
 use super::label_table::{LabelTable, POD_LABELS};
@@ -20,25 +20,25 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Bytes that one of the two generations of known resources may hold.
+/// The maximum size of each of the two cache generations.
 const GENERATION_BYTES: usize = 2 << 20;
-/// Generous overhead of a cached resource.
-const KNOWN_OVERHEAD_BYTES: usize = 512;
-/// A larger resource is rendered each time rather than kept.
+/// A generous estimate of the fixed memory cost of a cached resource.
+const ENTRY_OVERHEAD_BYTES: usize = 512;
+/// A larger resource is rendered each time instead of being cached.
 const KEPT_RESOURCE_BYTES: usize = GENERATION_BYTES / 8;
 
-/// Whether lines carry an attribute that the gateway added: the labels, the node and the deployment. Each further pair
-/// would cost its bytes on every line, and the rest can be found by the pod's name.
+/// Whether an attribute that the gateway added is sent with lines. Only the labels, the node and the deployment are,
+/// because each further pair adds to every line, and the rest can be found by the pod's name.
 pub fn is_on_lines(added: &str, promoted: &[String]) -> bool {
     promoted.iter().any(|name| name == added)
         || ["k8s.deployment.name", "k8s.node.name"].contains(&added)
         || POD_LABELS.iter().any(|(name, _)| *name == added)
 }
 
-/// JSON of a nested value that would be a label stops soon after this; no backend takes a label half as long.
+/// The JSON of a nested label value is cut short after this size, which is far above any backend's label limit.
 pub(super) const NESTED_LABEL_BYTES_MAX: usize = 64 << 10;
 
-/// The key is a hash already.
+/// A hasher for keys that are already hashes.
 #[derive(Default)]
 pub(crate) struct PassthroughHasher(u64);
 
@@ -59,51 +59,51 @@ pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<PassthroughHasher
 /// The enrichment of a resource at receipt.
 #[derive(Clone, Copy)]
 pub(super) struct ResourceEnrichment<'a> {
-    /// Of the whole frame.
+    /// The enrichment of the whole frame.
     pub(super) enrichment: &'a [(String, String)],
     /// See [`IntakeMetadata::promoted`].
     pub(super) promoted: &'a [String],
     /// See [`IntakeMetadata::labels`].
     pub(super) named: &'a [(String, String)],
-    /// Of the resource: attributes that it does not have itself.
-    pub(super) tied: &'a [u8],
+    /// The attributes that the gateway added to this resource.
+    pub(super) pod_attributes: &'a [u8],
 }
 
 /// A resource with its rendered labels and metadata.
 #[derive(Debug)]
 pub(super) struct EncodedResource {
-    /// As received.
+    /// The resource as it was received.
     pub(super) bytes: Box<[u8]>,
     enrichment: Vec<(String, String)>,
     promoted: Vec<String>,
     named: Vec<(String, String)>,
-    pub(super) tied: Box<[u8]>,
+    pub(super) pod_attributes: Box<[u8]>,
     pub(super) labels: Arc<str>,
     pub(super) labels_hash: u64,
-    /// Attributes that are not labels.
+    /// The attributes that are not labels.
     pub(super) metadata: MetadataLevel,
-    /// A `Resource` with the enrichment first and without duplicates; empty unless lines need it.
+    /// A `Resource` with the enrichment first and merged singular fields. It is only set for [`Line::AlloyJson`].
     pub(super) enriched: Box<[u8]>,
-    /// A limit that every record of this resource breaks.
-    pub(super) offence: Option<LimitViolation>,
+    /// A limit that every record of this resource exceeds.
+    pub(super) violation: Option<LimitViolation>,
 }
 
 impl EncodedResource {
-    fn is(&self, bytes: &[u8], known: ResourceEnrichment<'_>) -> bool {
+    fn is(&self, bytes: &[u8], at_receipt: ResourceEnrichment<'_>) -> bool {
         *self.bytes == *bytes
-            && *self.tied == *known.tied
-            && self.enrichment == known.enrichment
-            && self.promoted == known.promoted
-            && self.named == known.named
+            && *self.pod_attributes == *at_receipt.pod_attributes
+            && self.enrichment == at_receipt.enrichment
+            && self.promoted == at_receipt.promoted
+            && self.named == at_receipt.named
     }
 
     fn weight(&self) -> usize {
         let pairs = self.enrichment.iter().chain(&self.named);
         let enrichment: usize = pairs.map(|(name, value)| name.len() + value.len() + 48).sum();
         let names = 8 * self.metadata.names.hashes.len();
-        KNOWN_OVERHEAD_BYTES
+        ENTRY_OVERHEAD_BYTES
             + self.bytes.len()
-            + self.tied.len()
+            + self.pod_attributes.len()
             + enrichment
             + self.promoted.iter().map(|name| name.len() + 24).sum::<usize>()
             + self.labels.len()
@@ -113,7 +113,7 @@ impl EncodedResource {
     }
 }
 
-/// Resources seen lately.
+/// The recently seen resources.
 #[derive(Default)]
 pub(super) struct Cache {
     young: ByHash<Arc<EncodedResource>>,
@@ -121,7 +121,7 @@ pub(super) struct Cache {
     young_bytes: usize,
 }
 
-/// Hash of the frame's enrichment; once per request.
+/// Hashes the frame's enrichment. It is called once per request.
 pub(super) fn enrichment_seed(intake_meta: &IntakeMetadata) -> u64 {
     let promoted = intake_meta.promoted.iter().fold(0, |seed, name| xxh3_64_with_seed(name.as_bytes(), seed));
     intake_meta.enrichment.iter().chain(&intake_meta.labels).fold(promoted, |seed, (name, value)| {
@@ -139,24 +139,28 @@ impl Cache {
         seed: u64,
         options: &Options,
     ) -> Result<Arc<EncodedResource>, EncodeError> {
-        let seed = if at_receipt.tied.is_empty() { seed } else { xxh3_64_with_seed(at_receipt.tied, seed) };
-        let key = xxh3_64_with_seed(bytes, seed);
-        if let Some(known) = self.young.get(&key)
-            && known.is(bytes, at_receipt)
-        {
-            return Ok(known.clone());
-        }
-        let known = match self.old.remove(&key) {
-            Some(known) if known.is(bytes, at_receipt) => known,
-            _ => Arc::new(learn(bytes, at_receipt, options)?),
+        let seed = if at_receipt.pod_attributes.is_empty() {
+            seed
+        } else {
+            xxh3_64_with_seed(at_receipt.pod_attributes, seed)
         };
-        self.keep(key, known.clone());
-        Ok(known)
+        let key = xxh3_64_with_seed(bytes, seed);
+        if let Some(encoded) = self.young.get(&key)
+            && encoded.is(bytes, at_receipt)
+        {
+            return Ok(encoded.clone());
+        }
+        let encoded = match self.old.remove(&key) {
+            Some(encoded) if encoded.is(bytes, at_receipt) => encoded,
+            _ => Arc::new(render(bytes, at_receipt, options)?),
+        };
+        self.keep(key, encoded.clone());
+        Ok(encoded)
     }
 
     #[cold]
-    fn keep(&mut self, key: u64, known: Arc<EncodedResource>) {
-        let weight = known.weight();
+    fn keep(&mut self, key: u64, encoded: Arc<EncodedResource>) {
+        let weight = encoded.weight();
         if weight > KEPT_RESOURCE_BYTES {
             return;
         }
@@ -165,7 +169,7 @@ impl Cache {
             self.young_bytes = 0;
         }
         self.young_bytes += weight;
-        if let Some(replaced) = self.young.insert(key, known) {
+        if let Some(replaced) = self.young.insert(key, encoded) {
             self.young_bytes -= replaced.weight();
         }
     }
@@ -176,15 +180,15 @@ impl Cache {
     }
 }
 
-/// Renders labels and metadata of a resource not seen before.
+/// Renders the labels and metadata of a resource that is not cached.
 #[cold]
-fn learn(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -> Result<EncodedResource, EncodeError> {
+fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -> Result<EncodedResource, EncodeError> {
     let limits = &options.limits;
     let resource = otlp::merged_resource(bytes)?;
     let mut metadata = MetadataLevel::default();
     let mut attributes: Vec<&[u8]> = Vec::new();
     // The enrichment comes first, so the resource's own attributes override it, in labels and in metadata.
-    for field in Fields(at_receipt.tied) {
+    for field in Fields(at_receipt.pod_attributes) {
         if let (1, Value::Bytes(kv)) = field?
             && (options.line == Line::AlloyJson
                 || str::from_utf8(key_value(kv)?.0).is_ok_and(|name| is_on_lines(name, at_receipt.promoted)))
@@ -217,7 +221,7 @@ fn learn(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) ->
             },
         }
     }
-    metadata.settle();
+    metadata.deduplicate();
     let mut labels = Labels::default();
     for ((_, label), value) in table.iter().zip(&values).filter(|((_, label), _)| !label.is_empty()) {
         labels.set(label, value.as_deref().unwrap_or_default());
@@ -228,28 +232,28 @@ fn learn(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) ->
         labels.set("job", &job(namespace, name));
     }
     promoted.iter().for_each(|(name, value)| labels.set(name, value));
-    labels.under(&options.external_labels);
-    let (labels, offence) = labels.finish(limits);
+    labels.add_external(&options.external_labels);
+    let (labels, violation) = labels.finish(limits);
     Ok(EncodedResource {
         bytes: bytes.into(),
         enrichment: at_receipt.enrichment.to_vec(),
         promoted: at_receipt.promoted.to_vec(),
         named: at_receipt.named.to_vec(),
-        tied: at_receipt.tied.into(),
+        pod_attributes: at_receipt.pod_attributes.into(),
         labels_hash: labels_hash(&labels),
         labels: labels.into(),
         metadata,
         enriched: enriched.into(),
-        offence,
+        violation,
     })
 }
 
-/// The hash by which a stream is looked up and sharded.
+/// Returns the hash by which a stream is looked up.
 pub(super) fn labels_hash(labels: &str) -> u64 {
     xxh3_64(labels.as_bytes())
 }
 
-/// `service.namespace/service.name`, the name alone, or nothing without a name.
+/// Returns `service.namespace/service.name`, only the name if there is no namespace, or nothing if there is no name.
 pub(crate) fn job(namespace: &[u8], name: &[u8]) -> Vec<u8> {
     match (namespace.is_empty(), name.is_empty()) {
         (_, true) => Vec::new(),
@@ -267,7 +271,7 @@ fn label_value(any: &[u8]) -> Result<Vec<u8>, EncodeError> {
     Ok(value)
 }
 
-/// A `KeyValue` with a string.
+/// Encodes a `KeyValue` with a string value.
 pub(super) fn encode(name: &str, value: &str) -> Vec<u8> {
     let (mut any, mut kv) = (Vec::new(), Vec::new());
     put_bytes(&mut any, 1, value.as_bytes());

@@ -1,20 +1,20 @@
 //! Renders a record's severity in as few bytes as possible.
 //!
-//! OTLP has it twice (a number and a text), Loki wants it a third way (`detected_level`). Sent together they are 70 bytes of every line, so:
-//! `detected_level` always where there is a severity; `severity_text` only where its lower case differs; `severity_number` only where it is not the
-//! first of its level's four.
+//! OTLP has a severity number and a severity text, and Loki expects `detected_level`. All three would add 70 bytes to
+//! every line. So `detected_level` is sent for every record with a severity, `severity_text` only if it differs from
+//! that in more than case, and `severity_number` only if it is not the lowest of its level's four numbers.
 //!
-//! A sender uses a handful of severities, so each is rendered once and copied from then on.
+//! A sender uses few severities, so each is rendered once and then copied.
 
 use super::metadata::{Pair, name_hash, plain_pair};
 
 const LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
-/// Severities that are kept rendered: one slot per number, the unset one included.
+/// The number of cached severities. There is one slot per severity number, including 0 for unset.
 const SLOTS: usize = 32;
-/// Longer texts than this are rendered again each time rather than kept.
+/// Longer severity texts share one extra slot, which is cleared after each push.
 const KEPT_TEXT_BYTES: usize = 64;
-/// Pairs that a severity renders to at most.
+/// The maximum number of pairs that a severity produces.
 const PAIRS: usize = 3;
 
 /// The severity of a record as structured metadata.
@@ -23,13 +23,13 @@ pub(super) struct Severity {
     number: i32,
     text: Vec<u8>,
     pub(super) rendered: Vec<u8>,
-    /// Hashes of the names in `rendered`; 0 where there is none.
+    /// The hashes of the names in `rendered`. Unused elements are 0.
     pub(super) names: [u64; PAIRS],
     pub(super) entries: usize,
     pub(super) size: usize,
 }
 
-/// Rendered severities, found by number and text.
+/// A cache of rendered severities, keyed by number and text.
 pub(super) struct Severities {
     slots: Vec<Severity>,
 }
@@ -42,7 +42,7 @@ impl Default for Severities {
 }
 
 impl Severities {
-    /// `number` and `text` as in the record, 0 and empty where unset.
+    /// `number` and `text` come from the record, and are 0 and empty if unset.
     #[inline]
     pub(super) fn get(&mut self, number: i32, text: &[u8]) -> &Severity {
         let kept = text.len() <= KEPT_TEXT_BYTES;
@@ -56,7 +56,7 @@ impl Severities {
 
 impl Severities {
     /// Releases a text that was too long to keep.
-    pub(super) fn forget_long(&mut self) {
+    pub(super) fn release_oversized(&mut self) {
         self.slots[SLOTS] = Severity::default();
     }
 }
@@ -84,7 +84,7 @@ fn render(slot: &mut Severity, number: i32, text: &[u8]) {
     add("detected_level", level.as_bytes());
 }
 
-/// Loki's name of the level: by the number where it has one, else by the words that Loki itself knows.
+/// Returns Loki's name for the level, from the number if it is valid, or else from the texts that Loki recognises.
 pub(crate) fn level(number: i32, text: &[u8]) -> &'static str {
     if let 1..=24 = number {
         return LEVELS[(number as usize - 1) / 4];
@@ -101,7 +101,7 @@ pub(crate) fn level(number: i32, text: &[u8]) -> &'static str {
     }
 }
 
-/// Names that the record's own fields use, hashed once.
+/// The precomputed hashes of the metadata names of the record's own fields.
 pub(super) struct FieldNames {
     pub(super) trace_id: u64,
     pub(super) span_id: u64,

@@ -1,7 +1,8 @@
 //! The streams of a push, compressed as they fill.
 //!
-//! A stream's entries are compressed block by block ([`crate::snappy`]) while they are still in the CPU cache, and concatenated at the end under one
-//! length: buffered entries take a quarter of their size, and the whole body is never in memory uncompressed (ADR 0008).
+//! A stream's entries are compressed block by block ([`crate::snappy`]) while they are still in the CPU cache, and the
+//! blocks are concatenated at the end. Buffered entries then take a quarter of their size, and the whole body is never
+//! in memory uncompressed (ADR 0008).
 
 use crate::snappy::{BLOCK, Snappy};
 use crate::wire::{put_varint, varint_len};
@@ -10,18 +11,18 @@ use std::sync::Arc;
 /// Capacity that a stream's buffers may keep between pushes, so that one huge line does not hold its memory forever.
 const KEPT_BYTES: usize = 2 * BLOCK;
 
-/// One stream of a push: labels, and entries as `Stream.entries` fields.
+/// One stream of a push, with its labels and its encoded `Stream.entries` fields.
 pub(super) struct Stream {
     pub(super) labels: Arc<str>,
     pub(super) hash: u64,
     pub(super) count: u32,
-    /// Time of the oldest entry, unix nanoseconds; `u64::MAX` without one.
+    /// The time of the oldest entry in Unix nanoseconds, or `u64::MAX` if there is none.
     pub(super) oldest: u64,
-    /// Not yet compressed.
+    /// The entries that are not yet compressed.
     pub(super) entries: Vec<u8>,
     packed: Vec<u8>,
-    /// Bytes that went into `packed`.
-    packed_from: usize,
+    /// The uncompressed size of `packed`.
+    packed_raw_bytes: usize,
 }
 
 impl Default for Stream {
@@ -33,20 +34,20 @@ impl Default for Stream {
             oldest: u64::MAX,
             entries: Vec::new(),
             packed: Vec::new(),
-            packed_from: 0,
+            packed_raw_bytes: 0,
         }
     }
 }
 
 impl Stream {
-    /// One more entry, with its time.
+    /// Counts an entry that was appended with the time `at`.
     #[inline]
     pub(super) fn added(&mut self, at: u64) {
         self.count += 1;
         self.oldest = self.oldest.min(at);
     }
 
-    /// Compresses what fills whole blocks.
+    /// Compresses all complete blocks.
     #[inline]
     pub(super) fn pack(&mut self, snappy: &mut Snappy) {
         if self.entries.len() >= BLOCK {
@@ -57,15 +58,15 @@ impl Stream {
     fn pack_blocks(&mut self, snappy: &mut Snappy) {
         let whole = self.entries.len() / BLOCK * BLOCK;
         snappy.blocks(&self.entries[..whole], &mut self.packed);
-        self.packed_from += whole;
+        self.packed_raw_bytes += whole;
         self.entries.drain(..whole);
     }
 
-    /// Key, length and labels of this stream as a field of `PushRequest`.
+    /// Encodes the key, length and labels of this stream as a field of `PushRequest`.
     pub(super) fn head(&self) -> Vec<u8> {
         const STREAM: u8 = 1;
         let labels = self.labels.as_bytes();
-        let fields = 1 + varint_len(labels.len() as u64) + labels.len() + self.packed_from + self.entries.len();
+        let fields = 1 + varint_len(labels.len() as u64) + labels.len() + self.packed_raw_bytes + self.entries.len();
         let mut head = Vec::with_capacity(labels.len() + 24);
         head.push(crate::wire::len_key(STREAM));
         put_varint(&mut head, fields as u64);
@@ -74,7 +75,7 @@ impl Stream {
     }
 
     pub(super) fn raw_bytes(&self) -> usize {
-        self.packed_from + self.entries.len()
+        self.packed_raw_bytes + self.entries.len()
     }
 
     /// Appends the compressed entries to `body`.
@@ -83,12 +84,12 @@ impl Stream {
         snappy.blocks(&self.entries, body);
     }
 
-    /// Ready for another label set; buffers stay.
+    /// Resets the stream for another label set, and keeps its buffers.
     pub(super) fn clear(&mut self) {
         for buffer in [&mut self.entries, &mut self.packed] {
             buffer.clear();
             buffer.shrink_to(KEPT_BYTES);
         }
-        (self.count, self.oldest, self.packed_from, self.labels) = (0, u64::MAX, 0, Arc::default());
+        (self.count, self.oldest, self.packed_raw_bytes, self.labels) = (0, u64::MAX, 0, Arc::default());
     }
 }

@@ -1,29 +1,30 @@
-//! An OTLP value as text.
+//! Formats an OTLP value as text.
 //!
-//! A string is itself, a number is written as Go's and JavaScript's JSON would write it, bytes are base64 (as in OTLP/JSON and in the collector's
-//! string form), lists and maps are compact JSON with sorted keys. The walk follows the nesting of the input, which [`crate::otlp::check`] bounds,
-//! and stops early once the output exceeds the limit.
+//! Strings are unchanged, numbers are formatted as in Go's and JavaScript's JSON, and bytes are base64, as in OTLP/JSON
+//! and the Collector. Lists and maps are compact JSON with sorted keys. The recursion depth follows the input, which
+//! [`crate::otlp::check`] limits. Formatting stops early once the output exceeds the limit.
 //!
-//! Limitation: protobuf allows a singular field to appear twice, and then the two are merged. No encoder does it; here
-//! it is only noticed ([`EncodeError::DuplicateField`]) and the caller takes the slow path, which merges first.
+//! Limitation: protobuf allows a singular field to appear twice, and merges the occurrences. No known encoder does
+//! that. This module only detects it ([`EncodeError::DuplicateField`]), and the caller takes the slow path, which
+//! merges first.
 
 use crate::wire::{Fields, NESTING_MAX, Value, WireError};
 use std::io::Write;
 
-/// Why the fast path gave up on a record.
+/// The reason why the fast path cannot encode a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EncodeError {
     Fault(WireError),
-    /// Legal but rare: something appears twice and has to be merged by the slow path.
+    /// A field or name appears twice. This is valid but rare, and the slow path handles it.
     DuplicateField,
 }
 
 impl EncodeError {
-    /// For users.
+    /// Returns the message for users.
     pub(crate) fn text(self) -> &'static str {
         match self {
             EncodeError::Fault(fault) => fault.text(),
-            EncodeError::DuplicateField => "a value is there twice",
+            EncodeError::DuplicateField => "a singular field appears twice",
         }
     }
 }
@@ -60,7 +61,7 @@ impl<'a> Any<'a> {
                 (5, Value::Bytes(b)) => Any::List(b),
                 (6, Value::Bytes(b)) => Any::Map(b),
                 (7, Value::Bytes(b)) => Any::Bytes(b),
-                // An index into a dictionary that only profiles carry: there is nothing it could mean here.
+                // This is an index into a dictionary that only profiles have, so it has no meaning here.
                 (8, Value::Varint(_)) => Any::Empty,
                 (1..=8, _) => return Err(WireError::Type.into()),
                 _ => continue,
@@ -73,7 +74,7 @@ impl<'a> Any<'a> {
     }
 }
 
-/// Key and value of a `KeyValue`.
+/// Returns the key and the encoded value of a `KeyValue`.
 #[inline]
 pub(crate) fn key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), EncodeError> {
     let (mut key, mut value): (&[u8], Option<&[u8]>) = (&[], None);
@@ -103,20 +104,20 @@ pub(crate) fn text(out: &mut Vec<u8>, any: Any, max: usize) -> Result<(), Encode
     Ok(())
 }
 
-/// Appends compact JSON. `html`: also escape `<`, `>` and `&`, as Go's `json.Marshal` does.
+/// Appends compact JSON. If `html` is set, `<`, `>` and `&` are escaped too, as by Go's `json.Marshal`.
 ///
-/// Once more than `max` bytes are written, the rest is left out; the caller cuts there anyway.
+/// The output stops soon after `max` bytes, where the caller truncates it anyway.
 pub(crate) fn json(out: &mut Vec<u8>, any: Any, max: usize, html: bool) -> Result<(), EncodeError> {
     let stop_at = out.len().saturating_add(max);
     Json { out, stop_at, html }.value(any, NESTING_MAX)
 }
 
-/// A JSON string with its quotes.
+/// Appends a quoted JSON string.
 pub(crate) fn json_string(out: &mut Vec<u8>, s: &[u8], html: bool) {
     Json { out, stop_at: usize::MAX, html }.string(s);
 }
 
-/// Maps larger than this are written in the sender's order, since sorting them would cost more memory than they do.
+/// Larger maps are written in the sender's order, because sorting them would need too much memory.
 const SORT_BYTES_MAX: usize = 1 << 20;
 
 struct Json<'o> {
@@ -206,10 +207,10 @@ impl Json<'_> {
         self.out.push(b'"');
     }
 
-    /// Writes the character at the start of `tail`, which may need escaping; returns how many bytes it was.
+    /// Writes the character at the start of `tail`, escaped if necessary, and returns the number of bytes consumed.
     fn escape(&mut self, tail: &[u8]) -> usize {
         match tail {
-            // Line and paragraph separators end a line in JavaScript; Go escapes them always.
+            // Go always escapes the line and paragraph separators, which end a line in JavaScript.
             [0xe2, 0x80, last @ (0xa8 | 0xa9), ..] => {
                 self.out.extend_from_slice(if *last == 0xa8 { b"\\u2028" } else { b"\\u2029" });
                 return 3;
@@ -232,10 +233,10 @@ impl Json<'_> {
     }
 }
 
-/// Keys, and values as `AnyValue`.
+/// Keys with their encoded `AnyValue`s.
 pub(crate) type Pairs<'a> = Vec<(&'a [u8], &'a [u8])>;
 
-/// Keys and values of a `KeyValueList`, in the sender's order.
+/// Returns the keys and values of a `KeyValueList`, in the sender's order.
 pub(crate) fn map_pairs(map: &[u8]) -> Result<Pairs<'_>, EncodeError> {
     let mut pairs = Vec::new();
     for field in Fields(map) {
@@ -246,11 +247,11 @@ pub(crate) fn map_pairs(map: &[u8]) -> Result<Pairs<'_>, EncodeError> {
     Ok(pairs)
 }
 
-/// Sorts by key; of several equal keys the last one stays.
+/// Sorts by key, and keeps the last of several equal keys.
 pub(crate) fn sort_pairs(pairs: &mut Pairs, bytes: usize) {
     if pairs.len() > 1 && bytes <= SORT_BYTES_MAX {
         pairs.reverse();
-        pairs.sort_by_key(|p| p.0); // stable: of equal keys the last sent now comes first
+        pairs.sort_by_key(|p| p.0); // The sort is stable, so the last of equal keys now comes first.
         pairs.dedup_by_key(|p| p.0);
     }
 }
@@ -259,7 +260,7 @@ pub(crate) fn int(out: &mut Vec<u8>, v: i64) {
     out.extend_from_slice(itoa::Buffer::new().format(v).as_bytes());
 }
 
-/// The shortest digits that read back as the same number; an exponent below 1e-6 and from 1e21 on, as in JSON.
+/// Appends the shortest digits that round-trip. As in JSON, an exponent is used below 1e-6 and from 1e21 upwards.
 pub(crate) fn double(out: &mut Vec<u8>, v: f64) {
     let size = v.abs();
     let _ = if v.is_nan() {
@@ -293,7 +294,7 @@ pub(crate) fn hex(out: &mut Vec<u8>, b: &[u8]) {
     out.extend(b.iter().flat_map(|&b| HEX[usize::from(b)]));
 }
 
-/// Standard alphabet, padded.
+/// Appends base64 with the standard alphabet and padding.
 pub(crate) fn base64(out: &mut Vec<u8>, b: &[u8]) {
     out.extend_from_slice(crate::base64::encode(b).as_bytes());
 }

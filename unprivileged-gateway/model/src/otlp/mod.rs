@@ -1,13 +1,13 @@
 //! Validates an OTLP request without decoding it.
 //!
-//! Each message of OTLP is a row in a table (number, type of each field); [`check`] walks the bytes along these rows and gives the same
-//! verdict as prost's decoder of the `opentelemetry-proto` types: wire types of known fields, UTF-8 of text, lengths, varints, groups
-//! and the nesting limit.
+//! Each OTLP message has a table with the number and type of its fields. [`check`] walks the bytes using these tables,
+//! and accepts the same input as prost's decoder for the `opentelemetry-proto` types. It checks wire types of known
+//! fields, UTF-8, lengths, varints, groups and the nesting limit.
 //!
-//! Nesting: prost follows 100 message levels, which is what makes 32 nested maps (or 48 nested lists) in a log body, the
-//! limit the outside contract names. No other limit is applied, so that nothing legal is refused.
+//! prost allows 100 message levels, which gives the documented limit of 32 nested maps or 48 nested lists in a log
+//! body. No other limit is applied, so that no valid request is rejected.
 //!
-//! Limitation: the tables are written by hand. A test decodes tens of thousands of damaged requests both ways.
+//! Limitation: the tables are not generated. A test compares them with prost on tens of thousands of damaged requests.
 
 mod repair;
 mod shape;
@@ -26,18 +26,18 @@ pub enum RequestKind {
     Metrics,
 }
 
-/// What is in a request. Unit of `items`: log records, spans or data points.
+/// A summary of a request. `items` counts log records, spans or data points.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub items: u32,
-    /// Trace or span ids have another length than OTLP's, or a span has none: see [`repaired`].
+    /// Whether a trace or span ID has an invalid length, or a span has no ID; see [`repaired`].
     pub odd_ids: bool,
 }
 
 /// Checks a whole `Export{Logs,Trace,Metrics}ServiceRequest` and counts its items. Allocates nothing.
 ///
-/// Errors: [`Malformed`] where prost would refuse too; the sender should learn that the request is invalid and must not be sent again. Never panics.
-/// Source: opentelemetry-proto 1.x, prost 0.14 `encoding.rs`.
+/// Returns [`Malformed`] for exactly the input that prost rejects; the sender must not retry such a request. Never
+/// panics. The rules follow opentelemetry-proto 1.x and `encoding.rs` of prost 0.14.
 pub fn check(kind: RequestKind, bytes: &[u8]) -> Result<Counts, Malformed> {
     check_message(kind.shape(), bytes, NESTING_MAX)
 }
@@ -56,23 +56,23 @@ fn check_message(shape: &'static MessageSchema, bytes: &[u8], levels: u32) -> Re
     let mut walk = Walk { stopped: None, odd_ids: false, ids: 0 };
     match walk.message(bytes, shape, levels) {
         Ok(items) => Ok(Counts { items, odd_ids: walk.odd_ids }),
-        Err(fault) => {
+        Err(error) => {
             let (part, address) = walk.stopped.unwrap_or((shape.name, bytes.as_ptr() as usize));
-            Err(Malformed { part, what: fault.text(), at: address.saturating_sub(bytes.as_ptr() as usize) })
+            Err(Malformed { part, what: error.text(), at: address.saturating_sub(bytes.as_ptr() as usize) })
         }
     }
 }
 
 struct Walk {
-    /// Where the innermost message failed: its name and the address of the first byte not read.
+    /// The name of the innermost message that failed, and the address of its first unread byte.
     stopped: Option<(&'static str, usize)>,
     odd_ids: bool,
-    /// Bit n: field n of the span that is being read is an id that is set.
+    /// Bit n is set if field n of the current span holds a non-zero ID.
     ids: u32,
 }
 
 impl Walk {
-    /// Walks one message. `levels` is prost's `recurse_count`: messages and unknown fields need one, known scalars none.
+    /// Walks one message. `levels` is prost's `recurse_count`. Only messages and unknown fields use a level.
     fn message(&mut self, mut b: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<u32, WireError> {
         let mut items = u32::from(shape.item);
         let mut chosen = 0;
@@ -85,9 +85,9 @@ impl Walk {
                 // A oneof keeps the last variant: the count of an earlier one is discarded.
                 Ok((number, n)) if shape.oneof && number != chosen => (chosen, items) = (number, n),
                 Ok((_, n)) => items = items.saturating_add(n),
-                Err(fault) => {
+                Err(error) => {
                     self.stopped.get_or_insert((shape.name, b.as_ptr() as usize));
-                    return Err(fault);
+                    return Err(error);
                 }
             }
         }
@@ -101,8 +101,8 @@ impl Walk {
     fn field(&mut self, b: &mut &[u8], shape: &'static MessageSchema, levels: u32) -> Result<(u32, u32), WireError> {
         let (number, wire) = wire::key(b)?;
         let mut items = 0;
-        match (shape.fields.get(number as usize).unwrap_or(&Type::Unknown), wire) {
-            (Type::Message(inner), LEN) => {
+        match (shape.fields.get(number as usize).unwrap_or(&FieldType::Unknown), wire) {
+            (FieldType::Message(inner), LEN) => {
                 if levels == 0 {
                     return Err(WireError::Depth);
                 }
@@ -112,37 +112,37 @@ impl Walk {
                     items = self.message(content, inner, levels - 1).inspect_err(|_| *b = start)?;
                 }
             }
-            (Type::Text, LEN) => is_text(wire::bytes(b)?).then_some(()).ok_or(WireError::Text)?,
-            (Type::Bytes, LEN) => drop(wire::bytes(b)?),
-            (Type::Id(length), LEN) => {
+            (FieldType::Text, LEN) => is_text(wire::bytes(b)?).then_some(()).ok_or(WireError::Text)?,
+            (FieldType::Bytes, LEN) => drop(wire::bytes(b)?),
+            (FieldType::Id(length), LEN) => {
                 let id = wire::bytes(b)?;
                 self.odd_ids |= !id.is_empty() && id.len() != usize::from(*length);
                 if shape.ids > 0 && id.iter().any(|byte| *byte != 0) {
                     self.ids |= 1 << number;
                 }
             }
-            (Type::Varint | Type::Varints, VARINT) => drop(wire::varint(b)?),
-            (Type::Fixed64 | Type::Fixed64s, FIXED64) => drop(wire::fixed64(b)?),
-            (Type::Fixed32, FIXED32) => drop(wire::fixed32(b)?),
-            (Type::Varints, LEN) => {
+            (FieldType::Varint | FieldType::Varints, VARINT) => drop(wire::varint(b)?),
+            (FieldType::Fixed64 | FieldType::Fixed64s, FIXED64) => drop(wire::fixed64(b)?),
+            (FieldType::Fixed32, FIXED32) => drop(wire::fixed32(b)?),
+            (FieldType::Varints, LEN) => {
                 let mut packed = wire::bytes(b)?;
                 while !packed.is_empty() {
                     wire::varint(&mut packed)?;
                 }
             }
-            (Type::Fixed64s, LEN) => {
+            (FieldType::Fixed64s, LEN) => {
                 if !wire::bytes(b)?.len().is_multiple_of(8) {
                     return Err(WireError::Short);
                 }
             }
-            (Type::Unknown, _) => wire::on_copy(b, |b| wire::skip(b, number, wire, levels))?,
-            _ => return Err(WireError::Type),
+            (FieldType::Unknown, _) => wire::on_copy(b, |b| wire::skip(b, number, wire, levels))?,
+            _ => return Err(WireError::FieldType),
         }
         Ok((number, items))
     }
 }
 
-/// Whether it is a valid attribute or value in the form that encoders give to text and integers. Most messages are, and need no table.
+/// Whether this is a valid string or integer attribute or value in the usual encoding, which needs no table lookup.
 #[inline(always)]
 fn is_plain(message: &[u8], shape: &MessageSchema) -> bool {
     if std::ptr::eq(shape, &KEY_VALUE) {
@@ -160,7 +160,7 @@ fn is_plain_value(any: &[u8]) -> bool {
     }
 }
 
-/// Key and value of a `KeyValue` that holds just these, in this order, with a key shorter than 128 bytes.
+/// Returns the key and value of a `KeyValue` that holds only these, in this order, with a key shorter than 128 bytes.
 #[inline(always)]
 pub(crate) fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
     const KEY: u8 = wire::len_key(1);
@@ -169,18 +169,18 @@ pub(crate) fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((key, wire::only_bytes(rest, 2)?))
 }
 
-/// The type of a field, as far as a verdict needs it.
+/// The type of a field, in as much detail as validation needs.
 #[derive(Clone, Copy)]
-enum Type {
+enum FieldType {
     Unknown,
     Varint,
     Fixed64,
     Fixed32,
     Text,
     Bytes,
-    /// Bytes of this length, or none.
+    /// An ID that has this length or is empty.
     Id(u8),
-    /// Repeated numbers, packed or one by one.
+    /// Repeated numbers, packed or unpacked.
     Varints,
     Fixed64s,
     Message(&'static MessageSchema),
@@ -189,29 +189,29 @@ enum Type {
 /// The highest field number of any OTLP message below (`Span.flags`).
 const NUMBER_MAX: usize = 16;
 
-/// One message: its fields by number, and whether it is what [`Counts`] counts.
+/// The fields of one message by number. `item` is set for the messages that [`Counts`] counts.
 struct MessageSchema {
     name: &'static str,
-    fields: [Type; NUMBER_MAX + 1],
+    fields: [FieldType; NUMBER_MAX + 1],
     item: bool,
-    /// Variants of a oneof hold items: those of a variant that is replaced do not count.
+    /// The items are inside a oneof, so those of a replaced variant do not count.
     oneof: bool,
-    /// Bit n: field n is a message that is there once, so that a second one is merged into it.
+    /// Bit n is set if field n is a singular message, whose occurrences are merged.
     singular: u32,
     /// All fields are variants of one oneof.
     choice: bool,
-    /// Bit n: field n is an id that must be set.
+    /// Bit n is set if field n is a required ID.
     ids: u32,
 }
 
 impl MessageSchema {
     fn knows(&self, number: u32) -> bool {
-        !matches!(self.fields.get(number as usize), None | Some(Type::Unknown))
+        !matches!(self.fields.get(number as usize), None | Some(FieldType::Unknown))
     }
 }
 
-const fn shape(name: &'static str, fields: &[(usize, Type)]) -> MessageSchema {
-    let mut by_number = [Type::Unknown; NUMBER_MAX + 1];
+const fn shape(name: &'static str, fields: &[(usize, FieldType)]) -> MessageSchema {
+    let mut by_number = [FieldType::Unknown; NUMBER_MAX + 1];
     let mut i = 0;
     while i < fields.len() {
         by_number[fields[i].0] = fields[i].1;
@@ -235,7 +235,7 @@ const fn singular(mut shape: MessageSchema, number: u32) -> MessageSchema {
     shape
 }
 
-const fn identified(mut shape: MessageSchema, ids: u32) -> MessageSchema {
+const fn required_ids(mut shape: MessageSchema, ids: u32) -> MessageSchema {
     shape.ids = ids;
     shape
 }
@@ -245,7 +245,7 @@ const fn choice(mut shape: MessageSchema) -> MessageSchema {
     shape
 }
 
-use Type::{Bytes, Fixed32 as F32, Fixed64 as F64, Fixed64s as F64s, Id, Message as M, Text, Varint, Varints};
+use FieldType::{Bytes, Fixed32 as F32, Fixed64 as F64, Fixed64s as F64s, Id, Message as M, Text, Varint, Varints};
 
 // opentelemetry.proto.common.v1 and resource.v1
 static ANY_VALUE: MessageSchema = choice(singular(
@@ -302,7 +302,7 @@ static LOG_RECORD: MessageSchema = item(singular(
 static TRACES_REQUEST: MessageSchema = shape("ExportTraceServiceRequest", &[(1, M(&RESOURCE_SPANS))]);
 static RESOURCE_SPANS: MessageSchema = shape("ResourceSpans", &[(1, M(&RESOURCE)), (2, M(&SCOPE_SPANS)), (3, Text)]);
 static SCOPE_SPANS: MessageSchema = shape("ScopeSpans", &[(1, M(&SCOPE)), (2, M(&SPAN)), (3, Text)]);
-static SPAN: MessageSchema = identified(
+static SPAN: MessageSchema = required_ids(
     item(shape(
         "Span",
         &[
@@ -403,34 +403,34 @@ static QUANTILE: MessageSchema = shape("ValueAtQuantile", &[(1, F64), (2, F64)])
 static EXEMPLAR: MessageSchema =
     shape("Exemplar", &[(2, F64), (3, F64), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
 
-/// A log record in which every singular field occurs once, merged as protobuf specifies. Slow; no known encoder needs it.
+/// Merges the duplicate singular fields of a log record. This is slow, but no known encoder produces such fields.
 pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &LOG_RECORD, NESTING_MAX)
 }
 
-/// The same for a resource.
+/// Merges the duplicate singular fields of a resource.
 pub(crate) fn merged_resource(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &RESOURCE, NESTING_MAX)
 }
 
-/// The same for an instrumentation scope.
+/// Merges the duplicate singular fields of an instrumentation scope.
 pub(crate) fn merged_scope(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &SCOPE, NESTING_MAX)
 }
 
-/// The same for an attribute.
+/// Merges the duplicate singular fields of an attribute.
 pub(crate) fn merged_attribute(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &KEY_VALUE, NESTING_MAX)
 }
 
-/// The same for an `AnyValue`.
+/// Merges the duplicate singular fields of an `AnyValue`.
 pub(crate) fn merged_value(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &ANY_VALUE, NESTING_MAX)
 }
 
-/// Copies a message and merges repeated singular fields: concatenated encodings of one message are that message merged.
+/// Copies a message and merges its duplicate singular fields. In protobuf, concatenating encodings merges them.
 ///
-/// Of a oneof only what came last stays, together with the run of the same variant before it.
+/// In a oneof only the last variant is kept, merged with the occurrences of that variant directly before it.
 fn merged(bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<Vec<u8>, WireError> {
     let levels = levels.checked_sub(1).ok_or(WireError::Depth)?;
     let mut fields = Vec::new();
@@ -457,12 +457,12 @@ fn merged(bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<Ve
     }
     let mut out = Vec::with_capacity(bytes.len());
     for (i, &(number, wire, content, whole)) in fields.iter().enumerate() {
-        let Some(Type::Message(inner)) = shape.fields.get(number as usize) else {
+        let Some(FieldType::Message(inner)) = shape.fields.get(number as usize) else {
             out.extend_from_slice(whole);
             continue;
         };
         if wire != LEN {
-            return Err(WireError::Type);
+            return Err(WireError::FieldType);
         }
         let content = match shape.singular >> number & 1 {
             0 => merged(content, inner, levels)?,

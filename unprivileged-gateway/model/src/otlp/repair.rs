@@ -1,17 +1,17 @@
-//! Copies a request so that one bad record does not cost its batch.
+//! Repairs a request, so that one invalid record does not cause the whole batch to be rejected.
 //!
-//! Invalid UTF-8 becomes U+FFFD and ids get OTLP's length ([`crate::ids`]). A record that cannot be decoded, and a span without a usable id,
-//! is left out and counted. Damage outside of a record cannot be repaired.
+//! Invalid UTF-8 becomes U+FFFD, and IDs are converted to OTLP's lengths ([`crate::ids`]). Records that cannot be
+//! decoded and spans without a usable ID are dropped and counted. Damage outside a record cannot be repaired.
 
-use super::{MessageSchema, RequestKind, Type, check_message};
+use super::{FieldType, MessageSchema, RequestKind, check_message};
 use crate::wire::{self, LEN, NESTING_MAX, Value, WireError};
 
-/// The records that a repair left out.
+/// Counts the records that a repair dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repair {
     pub without_id: u32,
     pub malformed: u32,
-    /// What was wrong with the first malformed one.
+    /// The error of the first malformed record.
     pub first_error: String,
 }
 
@@ -24,7 +24,8 @@ impl Repair {
     }
 }
 
-/// The request, repaired; what it lacks is added to `repair`. None: it cannot be repaired, or would grow by more than `growth_max` bytes.
+/// Returns the repaired request, and counts dropped records in `repair`. Returns `None` if the request cannot be
+/// repaired or would grow by more than `growth_max` bytes.
 pub fn repaired(kind: RequestKind, request: &[u8], growth_max: usize, repair: &mut Repair) -> Option<Vec<u8>> {
     let mut copy =
         Copier { out: Vec::with_capacity(request.len() + 64), max: request.len().saturating_add(growth_max), repair };
@@ -38,24 +39,24 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    /// False: the message lacks an id that it needs.
+    /// Copies a message. Returns `false` if it lacks a required ID.
     fn message(&mut self, bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<bool, WireError> {
         let (mut fields, mut ids) = (wire::Fields(bytes), 0);
         loop {
             let (before, start) = (fields.0, self.out.len());
             let Some((number, value)) = fields.next().transpose()? else { return Ok(ids & shape.ids == shape.ids) };
             match (shape.fields.get(number as usize), value) {
-                (Some(Type::Message(inner)), Value::Bytes(content)) => {
+                (Some(FieldType::Message(inner)), Value::Bytes(content)) => {
                     match self.inner(content, inner, levels.checked_sub(1).ok_or(WireError::Depth)?)? {
                         true => self.close(number, start),
                         false => self.out.truncate(start),
                     }
                 }
-                (Some(Type::Text), Value::Bytes(text)) => {
+                (Some(FieldType::Text), Value::Bytes(text)) => {
                     self.text(text)?;
                     self.close(number, start);
                 }
-                (Some(Type::Id(length)), Value::Bytes(id)) => {
+                (Some(FieldType::Id(length)), Value::Bytes(id)) => {
                     let id = crate::ids::id(id, usize::from(*length));
                     ids |= u32::from(id.iter().any(|byte| *byte != 0)) << number;
                     if !id.is_empty() {
@@ -70,12 +71,12 @@ impl Copier<'_> {
         }
     }
 
-    /// False: it is a record that is left out.
+    /// Copies a nested message. Returns `false` if it is a record that must be dropped.
     fn inner(&mut self, bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<bool, WireError> {
         let start = self.out.len();
         match self.message(bytes, shape, levels) {
             copied if !shape.item => return copied,
-            Err(fault) => self.repair.add_malformed(fault.text()),
+            Err(error) => self.repair.add_malformed(error.text()),
             Ok(has_ids) => match check_message(shape, &self.out[start..], levels) {
                 Ok(_) if has_ids => return Ok(true),
                 Ok(_) => self.repair.without_id += 1,
@@ -98,7 +99,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Makes the output from `start` on the content of a field.
+    /// Turns the output after `start` into a length-delimited field.
     fn close(&mut self, number: u32, start: usize) {
         let end = self.out.len();
         wire::put_varint(&mut self.out, u64::from(number << 3 | u32::from(LEN)));

@@ -1,9 +1,9 @@
 //! Bounds the memory that a generated decoder needs for an OTLP message.
 //!
-//! Two encoded bytes can become a struct of some hundred bytes, so the length of a message says little about its size
-//! once it is decoded. A [`Shape`] estimates that size beforehand, and can shorten a message to a given size.
+//! Two encoded bytes can become a struct of several hundred bytes, so the encoded length is a poor estimate of the
+//! decoded size. A [`Shape`] estimates that size in advance, and can shorten a message to a given size.
 
-use super::{MessageSchema, RequestKind, Type};
+use super::{FieldType, MessageSchema, RequestKind};
 use crate::wire::{self, Fields, NESTING_MAX, Value, WireError};
 
 /// The estimated size of one decoded field, without the bytes of its text.
@@ -15,12 +15,12 @@ const GROWTH_MAX: usize = FIELD_BYTES;
 #[derive(Clone, Copy)]
 pub struct Shape(&'static MessageSchema);
 
-/// What [`Shape::prune`] keeps of each field of a message.
+/// The limits that [`Shape::prune`] applies to each field of a message.
 #[derive(Clone, Copy)]
 pub struct FieldLimit {
     /// The estimated decoded size of all occurrences of one field, with everything nested in them.
     pub bytes: usize,
-    /// A longer text counts with this length, because the caller shortens it.
+    /// Longer strings are counted with this length, because the caller truncates them.
     pub text_bytes: usize,
 }
 
@@ -39,7 +39,7 @@ impl Shape {
     /// Returns the type of the field with this number, if that field is a message.
     pub fn child(self, number: u32) -> Option<Shape> {
         match self.0.fields.get(number as usize) {
-            Some(Type::Message(inner)) => Some(Shape(inner)),
+            Some(FieldType::Message(inner)) => Some(Shape(inner)),
             _ => None,
         }
     }
@@ -47,15 +47,17 @@ impl Shape {
     /// Estimates the decoded size of a message that [`super::check`] has accepted, without the bytes of its texts.
     pub fn decoded_bytes(self, message: &[u8]) -> usize {
         let size = |(number, value): (u32, Value<'_>)| match (self.0.fields.get(number as usize), value) {
-            (Some(Type::Message(inner)), Value::Bytes(content)) => FIELD_BYTES + Shape(inner).decoded_bytes(content),
-            (Some(Type::Varints), Value::Bytes(packed)) => size_of::<u64>() * packed.len(),
+            (Some(FieldType::Message(inner)), Value::Bytes(content)) => {
+                FIELD_BYTES + Shape(inner).decoded_bytes(content)
+            }
+            (Some(FieldType::Varints), Value::Bytes(packed)) => size_of::<u64>() * packed.len(),
             _ => FIELD_BYTES,
         };
         Fields(message).flatten().map(size).sum()
     }
 
     /// Copies a message and shortens its lists, so that each field stays near the limit. Returns the copy and whether
-    /// anything was left out. Several parts are merged into one message, as protobuf specifies.
+    /// anything was omitted. Several parts are merged into one message, as protobuf specifies.
     ///
     /// Beyond the limit only the first occurrence of a field in a message is copied, so singular fields are never lost.
     pub fn prune<'a>(
@@ -122,7 +124,7 @@ fn put_key(out: &mut Vec<u8>, number: u32, wire_type: u8) {
     wire::put_varint(out, u64::from(number) << 3 | u64::from(wire_type));
 }
 
-/// Encodes a field as [`Fields`] has read it. A group is left out.
+/// Encodes a field as [`Fields`] has read it. A group is omitted.
 pub fn put_field(out: &mut Vec<u8>, number: u32, value: Value<'_>) {
     match value {
         Value::Varint(value) => {
@@ -146,13 +148,13 @@ pub fn put_field(out: &mut Vec<u8>, number: u32, value: Value<'_>) {
     }
 }
 
-/// Iterates over the occurrences of a field that is a message or a text. It ends with the first error.
+/// Iterates over the occurrences of a field that is a message or a text. It stops after the first error.
 pub fn occurrences(message: &[u8], number: u32) -> impl Iterator<Item = Result<&[u8], WireError>> + Clone {
     Fields(message).filter_map(move |field| match field {
         Ok((found, Value::Bytes(content))) if found == number => Some(Ok(content)),
-        Ok((found, _)) if found == number => Some(Err(WireError::Type)),
+        Ok((found, _)) if found == number => Some(Err(WireError::FieldType)),
         Ok(_) => None,
-        Err(fault) => Some(Err(fault)),
+        Err(error) => Some(Err(error)),
     })
 }
 
@@ -180,10 +182,14 @@ mod tests {
     }
 
     fn pruned(span: &Span) -> (Span, bool) {
-        let shape = [1, 2, 2].into_iter().try_fold(Shape::of(RequestKind::Traces), Shape::child).expect("a span");
-        let (bytes, is_pruned) = shape.prune([&span.encode_to_vec()[..]].into_iter(), LIMIT).expect("valid");
+        let shape = [1, 2, 2]
+            .into_iter()
+            .try_fold(Shape::of(RequestKind::Traces), Shape::child)
+            .expect("fields 1, 2 and 2 lead to a span");
+        let (bytes, is_pruned) =
+            shape.prune([&span.encode_to_vec()[..]].into_iter(), LIMIT).expect("the span is valid");
         assert!(shape.decoded_bytes(&bytes) < 2 * LIMIT.bytes);
-        (Span::decode(&bytes[..]).expect("still valid"), is_pruned)
+        (Span::decode(&bytes[..]).expect("the pruned span is valid"), is_pruned)
     }
 
     #[test]

@@ -1,38 +1,38 @@
-//! Folded stacks to pprof.
+//! Encodes folded stacks as pprof.
 
 use super::{END, Kind, OFF_CPU, PID, PROCESS, TRUNCATED, UNKNOWN};
 use crate::Malformed;
 use crate::wire::{put_bytes, put_varint, varint_len};
 use std::collections::HashMap;
 
-/// A mapped file of a process, or of several.
+/// A file that is mapped into one or more processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mapping {
     pub start: u64,
     pub limit: u64,
     pub offset: u64,
-    /// Its path, an index into the strings.
+    /// The string index of the file's path.
     pub file: u32,
-    /// Hexadecimal, an index into the strings.
+    /// The string index of the hexadecimal build ID.
     pub build_id: u32,
 }
 
-/// A place in code.
+/// A code location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
     pub address: u64,
-    /// 1 + an index into the mappings; 0: none.
+    /// The index of the mapping plus one, or 0 if there is none.
     pub mapping: u32,
-    /// Its name, an index into the strings; 0: unknown.
+    /// The string index of the function name, or 0 if it is unknown.
     pub function: u32,
-    /// Source file, an index into the strings; 0: unknown.
+    /// The string index of the source file, or 0 if it is unknown.
     pub file: u32,
-    /// Line in it; 0: unknown.
+    /// The line number, or 0 if it is unknown.
     pub line: u32,
     pub kind: Kind,
 }
 
-/// What the stacks point into. String 0 is empty.
+/// The tables that stacks refer to. String 0 is the empty string.
 #[derive(Clone, Copy, Debug)]
 pub struct Tables<'a> {
     pub strings: &'a [&'a str],
@@ -45,43 +45,43 @@ pub struct Tables<'a> {
 pub struct Stack<'a> {
     pub pid: u32,
     pub count: u64,
-    /// How it ended, in the writer's own numbers; 0 (complete) is not written.
+    /// The caller's code for how unwinding ended. 0 means a complete stack, and is not written.
     pub end: u32,
     /// Indices into the locations, innermost first.
     pub locations: &'a [u32],
 }
 
-/// The values for the whole window.
+/// The properties of the whole profiling window.
 #[derive(Clone, Debug, Default)]
 pub struct ProfileHeader<'a> {
-    /// Unix nanoseconds.
+    /// The profile's time in Unix nanoseconds.
     pub time_ns: u64,
     pub duration_ns: u64,
     /// See [`super::period_ns`].
     pub period_ns: u64,
-    /// The values are time asleep, not time on a processor.
+    /// Whether the values measure off-CPU time instead of CPU time.
     pub off_cpu: bool,
-    /// Number and name of each process.
+    /// The PID and name of each process.
     pub processes: Vec<(u32, &'a str)>,
 }
 
-/// What one profile may hold.
+/// The size limits of one profile.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Distinct stacks.
+    /// The maximum number of distinct stacks.
     pub samples: usize,
-    /// Size before compression. A single larger stack gives a larger profile.
+    /// The maximum size before compression. A single stack may exceed it.
     pub bytes: usize,
 }
 
 impl Default for Limits {
-    /// What Pyroscope takes by default: 16,000 samples and 4 MiB.
+    /// Returns Pyroscope's default limits.
     fn default() -> Limits {
         Limits { samples: 16_000, bytes: 4 << 20 }
     }
 }
 
-/// One pprof, not compressed.
+/// One uncompressed pprof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedProfile {
     pub pprof: Vec<u8>,
@@ -89,48 +89,48 @@ pub struct EncodedProfile {
     pub samples: u64,
 }
 
-/// What a string takes beyond its bytes: key and length.
+/// The encoded size of a string's key and length.
 const STRING_OVERHEAD_BYTES: usize = 6;
-/// The most that a location takes with its line, its function and its mapping, without names. Unit: bytes.
+/// The maximum encoded size of a location with its line, function and mapping, excluding names.
 const LOCATION_BYTES_MAX: usize = 128;
-/// The most that a sample takes beyond its list of locations. Unit: bytes.
+/// The maximum encoded size of a sample, excluding its list of locations.
 const SAMPLE_BYTES_MAX: usize = 64;
-/// A location's number in a sample. Unit: bytes.
+/// The maximum encoded size of a location ID in a sample.
 const LOCATION_ID_BYTES_MAX: usize = 5;
 
-/// The stacks of one window as pprofs: normally one, more where one would be too large; none if there is no stack.
+/// Encodes the stacks of one window as pprof, split into several profiles if they exceed the limits.
 ///
-/// One sample per stack, in the order given; sample and period type `cpu`/`nanoseconds`, value = count x period. Errors: an index is out of range, or
-/// the period is 0: a bug in the caller.
+/// Each stack becomes one sample, in the given order. The sample and period type is `cpu`/`nanoseconds`, and the value
+/// is the count times the period. Fails if an index is out of range or the period is 0, which is a bug in the caller.
 pub fn build<'a>(
-    shape: &ProfileHeader<'_>,
+    header: &ProfileHeader<'_>,
     tables: Tables<'_>,
     stacks: impl IntoIterator<Item = Stack<'a>>,
     limits: Limits,
 ) -> Result<Vec<EncodedProfile>, Malformed> {
-    if shape.period_ns == 0 {
-        return Err(bad("the period is 0", 0));
+    if header.period_ns == 0 {
+        return Err(malformed("the period is 0", 0));
     }
-    let mut pieces = Vec::new();
-    let mut open = ProfileBuilder::new(shape, tables);
+    let mut profiles = Vec::new();
+    let mut open = ProfileBuilder::new(header, tables);
     for (at, stack) in stacks.into_iter().enumerate() {
         let full = open.stacks >= limits.samples || open.bytes() + open.cost(&stack, at)? > limits.bytes;
         if full && open.stacks > 0 {
-            pieces.push(std::mem::replace(&mut open, ProfileBuilder::new(shape, tables)).close());
+            profiles.push(std::mem::replace(&mut open, ProfileBuilder::new(header, tables)).close());
         }
         open.add(&stack, at)?;
     }
     if open.stacks > 0 {
-        pieces.push(open.close());
+        profiles.push(open.close());
     }
-    Ok(pieces)
+    Ok(profiles)
 }
 
-fn bad(what: &'static str, at: usize) -> Malformed {
+fn malformed(what: &'static str, at: usize) -> Malformed {
     Malformed { part: "stacks", what, at }
 }
 
-/// One pprof while it is written: one buffer per section, because new names occur in the middle of a sample.
+/// Builds one pprof. Each section has its own buffer, because new names occur in the middle of a sample.
 struct ProfileBuilder<'a> {
     tables: Tables<'a>,
     period_ns: u64,
@@ -143,27 +143,27 @@ struct ProfileBuilder<'a> {
     next_string: u64,
     next_mapping: u64,
     next_location: u64,
-    /// Number in this pprof by index in the tables; 0: not written yet.
+    /// These map an index in the tables to an ID in this pprof, or to 0 if the entry is not written yet.
     string_ids: Vec<u64>,
     mapping_ids: Vec<u64>,
     location_ids: Vec<u64>,
     function_ids: HashMap<(u64, u64), u64>,
-    /// Names that are ours, not the tables'.
-    own: HashMap<&'static str, u64>,
-    /// Mappings that are ours: `[kernel]`, `[python]`.
-    own_mappings: HashMap<&'static str, u64>,
+    /// The IDs of built-in names, which are not in the tables.
+    builtin_strings: HashMap<&'static str, u64>,
+    /// The IDs of synthetic mappings such as `[kernel]` and `[python]`.
+    builtin_mappings: HashMap<&'static str, u64>,
     pid: u64,
     end: u64,
     stacks: usize,
-    hits: u64,
+    total_count: u64,
     scratch: Vec<u8>,
 }
 
 impl<'a> ProfileBuilder<'a> {
-    fn new(shape: &ProfileHeader<'_>, tables: Tables<'a>) -> ProfileBuilder<'a> {
-        let mut it = ProfileBuilder {
+    fn new(header: &ProfileHeader<'_>, tables: Tables<'a>) -> ProfileBuilder<'a> {
+        let mut builder = ProfileBuilder {
             tables,
-            period_ns: shape.period_ns,
+            period_ns: header.period_ns,
             head: Vec::new(),
             samples: Vec::new(),
             mappings: Vec::new(),
@@ -177,31 +177,31 @@ impl<'a> ProfileBuilder<'a> {
             mapping_ids: vec![0; tables.mappings.len()],
             location_ids: vec![0; tables.locations.len()],
             function_ids: HashMap::new(),
-            own: HashMap::new(),
-            own_mappings: HashMap::new(),
+            builtin_strings: HashMap::new(),
+            builtin_mappings: HashMap::new(),
             pid: 0,
             end: 0,
             stacks: 0,
-            hits: 0,
+            total_count: 0,
             scratch: Vec::new(),
         };
-        it.put_string("");
+        builder.put_string("");
         let (cpu, nanoseconds) =
-            (it.put_string(if shape.off_cpu { OFF_CPU } else { "cpu" }), it.put_string("nanoseconds"));
-        (it.pid, it.end) = (it.put_string(PID), it.put_string(END));
+            (builder.put_string(if header.off_cpu { OFF_CPU } else { "cpu" }), builder.put_string("nanoseconds"));
+        (builder.pid, builder.end) = (builder.put_string(PID), builder.put_string(END));
         let mut value_type = Vec::new();
         number(&mut value_type, 1, cpu);
         number(&mut value_type, 2, nanoseconds);
-        put_bytes(&mut it.head, 1, &value_type);
-        number(&mut it.head, 9, shape.time_ns);
-        number(&mut it.head, 10, shape.duration_ns);
-        put_bytes(&mut it.head, 11, &value_type);
-        number(&mut it.head, 12, shape.period_ns);
-        for (pid, comm) in &shape.processes {
-            let comment = it.put_string(&format!("{PROCESS}{pid} {comm}"));
-            number(&mut it.head, 13, comment);
+        put_bytes(&mut builder.head, 1, &value_type);
+        number(&mut builder.head, 9, header.time_ns);
+        number(&mut builder.head, 10, header.duration_ns);
+        put_bytes(&mut builder.head, 11, &value_type);
+        number(&mut builder.head, 12, header.period_ns);
+        for (pid, comm) in &header.processes {
+            let comment = builder.put_string(&format!("{PROCESS}{pid} {comm}"));
+            number(&mut builder.head, 13, comment);
         }
-        it
+        builder
     }
 
     fn bytes(&self) -> usize {
@@ -209,11 +209,11 @@ impl<'a> ProfileBuilder<'a> {
         sections.iter().map(|s| s.len()).sum()
     }
 
-    /// Upper bound of the bytes that a stack would add.
+    /// Returns an upper bound of the bytes that a stack would add.
     fn cost(&self, stack: &Stack<'_>, at: usize) -> Result<usize, Malformed> {
         let mut bytes = SAMPLE_BYTES_MAX;
         for &i in stack.locations {
-            let id = self.location_ids.get(i as usize).ok_or(bad("a stack names a location that is not there", at))?;
+            let id = self.location_ids.get(i as usize).ok_or(malformed("a stack refers to a missing location", at))?;
             bytes += LOCATION_ID_BYTES_MAX;
             if *id == 0 {
                 bytes += LOCATION_BYTES_MAX + self.names(&self.tables.locations[i as usize], i as usize)?;
@@ -222,17 +222,17 @@ impl<'a> ProfileBuilder<'a> {
         Ok(bytes)
     }
 
-    /// Bytes of the names that a new location may bring.
+    /// Returns an upper bound of the size of the names that a new location would add.
     fn names(&self, location: &Location, at: usize) -> Result<usize, Malformed> {
         let mut indices = vec![location.function, location.file];
         if location.mapping > 0 {
             let mapping = self.mapping(location, at)?;
             indices.extend([mapping.file, mapping.build_id]);
         }
-        let own =
+        let builtin_bytes =
             location.kind.mapping().map_or(0, str::len) + UNKNOWN.len() + TRUNCATED.len() + 4 * STRING_OVERHEAD_BYTES;
-        indices.into_iter().try_fold(own, |sum, i| {
-            let text = self.tables.strings.get(i as usize).ok_or(bad("a name is not in the strings", at))?;
+        indices.into_iter().try_fold(builtin_bytes, |sum, i| {
+            let text = self.tables.strings.get(i as usize).ok_or(malformed("a string index is out of range", at))?;
             let new = self.string_ids[i as usize] == 0;
             Ok(sum + if new { text.len() + STRING_OVERHEAD_BYTES } else { 0 })
         })
@@ -241,7 +241,7 @@ impl<'a> ProfileBuilder<'a> {
     fn mapping(&self, location: &Location, at: usize) -> Result<&'a Mapping, Malformed> {
         let mappings = self.tables.mappings;
         let i = (location.mapping as usize).checked_sub(1);
-        i.and_then(|i| mappings.get(i)).ok_or(bad("a location names a mapping that is not there", at))
+        i.and_then(|i| mappings.get(i)).ok_or(malformed("a location refers to a missing mapping", at))
     }
 
     fn add(&mut self, stack: &Stack<'_>, at: usize) -> Result<(), Malformed> {
@@ -264,12 +264,12 @@ impl<'a> ProfileBuilder<'a> {
         put_bytes(&mut self.samples, 2, &sample);
         self.scratch = ids;
         self.stacks += 1;
-        self.hits = self.hits.saturating_add(stack.count);
+        self.total_count = self.total_count.saturating_add(stack.count);
         Ok(())
     }
 
     fn location(&mut self, i: usize, at: usize) -> Result<u64, Malformed> {
-        let missing = bad("a stack names a location that is not there", at);
+        let missing = malformed("a stack refers to a missing location", at);
         match self.location_ids.get(i) {
             None => return Err(missing),
             Some(&id) if id > 0 => return Ok(id),
@@ -277,13 +277,13 @@ impl<'a> ProfileBuilder<'a> {
         }
         let location = *self.tables.locations.get(i).ok_or(missing)?;
         let mapping = match location.kind.mapping() {
-            Some(name) => self.own_mapping(name),
+            Some(name) => self.builtin_mapping(name),
             None if location.kind == Kind::User && location.mapping > 0 => self.given_mapping(&location, i)?,
             None => 0,
         };
         let name = match (location.function, location.kind) {
-            (0, Kind::Truncated) => self.own_string("[truncated: unknown]"),
-            (0, _) => self.own_string(UNKNOWN),
+            (0, Kind::Truncated) => self.builtin_string("[truncated: unknown]"),
+            (0, _) => self.builtin_string(UNKNOWN),
             (name, _) => self.string(name, i)?,
         };
         let file = self.string(location.file, i)?;
@@ -327,13 +327,13 @@ impl<'a> ProfileBuilder<'a> {
         Ok(self.mapping_ids[i])
     }
 
-    fn own_mapping(&mut self, name: &'static str) -> u64 {
-        if let Some(&id) = self.own_mappings.get(name) {
+    fn builtin_mapping(&mut self, name: &'static str) -> u64 {
+        if let Some(&id) = self.builtin_mappings.get(name) {
             return id;
         }
-        let file = self.own_string(name);
+        let file = self.builtin_string(name);
         let id = self.put_mapping(Mapping::default(), file, 0);
-        self.own_mappings.insert(name, id);
+        self.builtin_mappings.insert(name, id);
         id
     }
 
@@ -347,7 +347,7 @@ impl<'a> ProfileBuilder<'a> {
         number(&mut message, 4, mapping.offset);
         number(&mut message, 5, file);
         number(&mut message, 6, build_id);
-        // Names are final: a reader is not to look for the file on its own machine.
+        // Set `has_functions`, so that readers do not try to symbolise from a local file.
         number(&mut message, 7, 1);
         put_bytes(&mut self.mappings, 3, &message);
         id
@@ -355,7 +355,7 @@ impl<'a> ProfileBuilder<'a> {
 
     fn string(&mut self, i: u32, at: usize) -> Result<u64, Malformed> {
         let strings = self.tables.strings;
-        let (i, missing) = (i as usize, bad("a name is not in the strings", at));
+        let (i, missing) = (i as usize, malformed("a string index is out of range", at));
         let text = *strings.get(i).ok_or(missing)?;
         if text.is_empty() {
             return Ok(0);
@@ -366,12 +366,12 @@ impl<'a> ProfileBuilder<'a> {
         Ok(self.string_ids[i])
     }
 
-    fn own_string(&mut self, text: &'static str) -> u64 {
-        if let Some(&id) = self.own.get(text) {
+    fn builtin_string(&mut self, text: &'static str) -> u64 {
+        if let Some(&id) = self.builtin_strings.get(text) {
             return id;
         }
         let id = self.put_string(text);
-        self.own.insert(text, id);
+        self.builtin_strings.insert(text, id);
         id
     }
 
@@ -386,11 +386,11 @@ impl<'a> ProfileBuilder<'a> {
         for section in [self.head, self.samples, self.mappings, self.locations, self.functions, self.strings] {
             pprof.extend_from_slice(&section);
         }
-        EncodedProfile { pprof, samples: self.hits }
+        EncodedProfile { pprof, samples: self.total_count }
     }
 }
 
-/// A numeric label of a sample.
+/// Appends a numeric label to a sample.
 fn label(sample: &mut Vec<u8>, key: u64, value: u32) {
     let mut label = Vec::with_capacity(12);
     number(&mut label, 1, key);
@@ -398,7 +398,7 @@ fn label(sample: &mut Vec<u8>, key: u64, value: u32) {
     put_bytes(sample, 3, &label);
 }
 
-/// A number field; 0 is the default.
+/// Appends a varint field, unless it has the default value 0.
 fn number(out: &mut Vec<u8>, field: u8, value: u64) {
     if value > 0 {
         out.reserve(1 + varint_len(value));

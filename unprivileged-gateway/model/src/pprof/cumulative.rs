@@ -1,14 +1,14 @@
-//! Turns cumulative profiles into differences.
+//! Converts cumulative profiles to deltas.
 //!
-//! The last values are kept by the hash of stack and labels, 24 bytes each. A lower total means that the process has restarted, and all
-//! values count as new. The first profile after a start of the gateway has no difference.
+//! The previous values are kept by the hash of stack and labels, at 24 bytes per stack. A lower total means that the
+//! process has restarted, so all values count as new. The first profile after the gateway starts has no delta.
 
-use super::{ExternalProfile, Limits, bad};
+use super::{ExternalProfile, Limits, malformed};
 use crate::Malformed;
 
-/// Most cumulative types of one profile: `alloc_objects` and `alloc_space`, `contentions` and `delay`.
+/// The maximum number of cumulative types in a profile, such as `alloc_objects` and `alloc_space`.
 const SUMMED_MAX: usize = 2;
-/// Stacks that are remembered of one profile; of others the summed values are left out.
+/// The maximum number of stacks that are remembered per profile. The cumulative values of other stacks are omitted.
 const STACKS_MAX: usize = 1 << 18;
 
 type Values = [i64; SUMMED_MAX];
@@ -16,15 +16,15 @@ type Values = [i64; SUMMED_MAX];
 /// The totals of a target's last profile.
 #[derive(Clone, Debug, Default)]
 pub struct PreviousProfile {
-    /// By hash; none before the first profile.
+    /// The values, sorted by hash. This is `None` before the first profile.
     stacks: Option<Box<[(u64, Values)]>>,
 }
 
 impl PreviousProfile {
-    /// Writes `profile` with the difference to the last one for the types in `summed` (at most two), and remembers it. Of the first one
-    /// these types are 0. Other types stay as they are. No profile if nothing is left.
+    /// Rewrites `profile` with the delta to the previous one for the types in `summed` (at most two), and remembers it.
+    /// In the first profile these types are 0. Other types are unchanged. The result is empty if all values are 0.
     ///
-    /// Errors: it is not a valid pprof, or lacks a type; the state is unchanged.
+    /// Fails without changing the state if the profile is invalid or lacks one of the types.
     pub fn difference(
         &mut self,
         profile: &ExternalProfile<'_>,
@@ -32,49 +32,49 @@ impl PreviousProfile {
         limits: Limits,
     ) -> Result<Vec<Vec<u8>>, Malformed> {
         let types = profile.types()?;
-        let place = |name: &&str| types.iter().position(|known| *known == name.as_bytes());
-        let places: Vec<usize> = summed.iter().take(SUMMED_MAX).filter_map(place).collect();
-        if places.len() != summed.len() {
-            return Err(bad("it has not the values that were requested"));
+        let index_of = |name: &&str| types.iter().position(|found| *found == name.as_bytes());
+        let indices: Vec<usize> = summed.iter().take(SUMMED_MAX).filter_map(index_of).collect();
+        if indices.len() != summed.len() {
+            return Err(malformed("the profile lacks a requested sample type"));
         }
         let locations = profile.location_hashes()?;
-        let (mut now, mut hashes, mut own) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut current, mut hashes, mut sample_values) = (Vec::new(), Vec::new(), Vec::new());
         for sample in 0..profile.samples() {
-            profile.values(sample, &mut own)?;
+            profile.values(sample, &mut sample_values)?;
             let hash = profile.stack_hash(sample, &locations)?;
             let mut values = Values::default();
-            places.iter().zip(&mut values).for_each(|(place, value)| *value = own[*place]);
+            indices.iter().zip(&mut values).for_each(|(index, value)| *value = sample_values[*index]);
             hashes.push(hash);
-            now.push((hash, values));
+            current.push((hash, values));
         }
-        now.sort_unstable_by_key(|(hash, _)| *hash);
-        // One stack may occur several times; they are summed into one entry.
-        now.dedup_by(|next, kept| {
+        current.sort_unstable_by_key(|(hash, _)| *hash);
+        // A stack may occur several times. Its values are summed into one entry.
+        current.dedup_by(|next, kept| {
             let same = next.0 == kept.0;
             if same {
                 kept.1.iter_mut().zip(next.1).for_each(|(sum, value)| *sum = sum.saturating_add(value));
             }
             same
         });
-        let mut since = self.since(&now);
+        let mut deltas = self.deltas(&current);
         let written = profile.write(limits, |sample, values| {
-            // The first of several equal stacks takes the whole difference.
-            let at = since.binary_search_by_key(&hashes[sample], |(hash, _)| *hash);
-            let difference = at.map_or(Values::default(), |at| std::mem::take(&mut since[at].1));
-            places.iter().zip(difference).for_each(|(place, value)| values[*place] = value);
+            // The first of several equal stacks gets the whole delta.
+            let at = deltas.binary_search_by_key(&hashes[sample], |(hash, _)| *hash);
+            let difference = at.map_or(Values::default(), |at| std::mem::take(&mut deltas[at].1));
+            indices.iter().zip(difference).for_each(|(index, value)| values[*index] = value);
             Ok(())
         })?;
-        now.truncate(STACKS_MAX);
-        self.stacks = Some(now.into());
+        current.truncate(STACKS_MAX);
+        self.stacks = Some(current.into());
         Ok(written)
     }
 
-    /// The increase of each stack since the last profile; empty for the first one.
-    fn since(&self, now: &[(u64, Values)]) -> Vec<(u64, Values)> {
+    /// Returns the increase of each stack since the previous profile, or nothing for the first profile.
+    fn deltas(&self, current: &[(u64, Values)]) -> Vec<(u64, Values)> {
         let Some(before) = &self.stacks else { return Vec::new() };
         // If the state is full, nothing is known beyond its last hash.
         let end = before.last().filter(|_| before.len() >= STACKS_MAX).map_or(u64::MAX, |(hash, _)| *hash);
-        let known = now.get(..now.partition_point(|(hash, _)| *hash <= end)).unwrap_or_default();
+        let known = current.get(..current.partition_point(|(hash, _)| *hash <= end)).unwrap_or_default();
         let total = |all: &[(u64, Values)]| all.iter().fold(0_i64, |sum, (_, values)| sum.saturating_add(values[0]));
         let was_reset = total(known) < total(before);
         let mut before = before.iter().peekable();
@@ -82,10 +82,10 @@ impl PreviousProfile {
             .iter()
             .map(|(hash, values)| {
                 while before.next_if(|(earlier, _)| earlier < hash).is_some() {}
-                let then =
+                let previous =
                     before.peek().filter(|(same, _)| same == hash && !was_reset).map_or(Values::default(), |b| b.1);
                 // A profiler's estimates may decrease a little; the difference is never negative.
-                (*hash, std::array::from_fn(|at| values[at].saturating_sub(then[at]).max(0)))
+                (*hash, std::array::from_fn(|at| values[at].saturating_sub(previous[at]).max(0)))
             })
             .collect()
     }

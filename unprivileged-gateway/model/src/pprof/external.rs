@@ -2,43 +2,42 @@
 //!
 //! Each part holds only the locations, functions and strings that its samples refer to, renumbered.
 //!
-//! All pprof data is kept: mappings, inlined lines, labels, comments. The first mapping is in every part, because
-//! readers take it for the program itself.
-//! Limitation: a single sample that is larger than the limit gives a part that is larger too.
+//! All pprof data is kept, including mappings, inlined lines, labels and comments. Every part has the first mapping,
+//! because readers treat it as the main binary. Limitation: a part exceeds the size limit if a single sample does.
 
-use super::{Limits, bad, fault, repeated};
+use super::{Limits, malformed, repeated, wire_error};
 use crate::Malformed;
 use crate::wire::{Fields, LEN, VARINT, Value, WireError, put_bytes, put_varint, varint_len};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-/// The most samples, locations, functions, mappings and names of one profile, each.
+/// The maximum number of samples, locations, functions, mappings or strings in one profile.
 const ENTRIES_MAX: usize = 1 << 20;
-/// What an entry may grow by when its numbers change. Unit: bytes.
+/// The maximum growth of an entry when its IDs are renumbered.
 const GROWTH_BYTES_MAX: usize = 48;
 
-/// Entries by their number.
+/// The encoded entries of one pprof table.
 #[derive(Debug, Default)]
 struct Table<'a> {
     entries: Vec<&'a [u8]>,
-    /// Index by id.
-    places: HashMap<u64, u32>,
+    /// The index of each entry, by ID.
+    indices: HashMap<u64, u32>,
 }
 
 impl<'a> Table<'a> {
     fn add(&mut self, entry: &'a [u8]) -> Result<(), Malformed> {
         let id = number(entry, 1)?;
-        self.places.insert(id, self.entries.len() as u32);
+        self.indices.insert(id, self.entries.len() as u32);
         self.entries.push(entry);
         Ok(())
     }
 
-    fn place(&self, id: u64) -> Result<usize, Malformed> {
-        self.places.get(&id).map(|at| *at as usize).ok_or(bad("something is named that is not there"))
+    fn index_of(&self, id: u64) -> Result<usize, Malformed> {
+        self.indices.get(&id).map(|at| *at as usize).ok_or(malformed("a location, function or mapping ID is undefined"))
     }
 }
 
-/// A pprof, not compressed; everything is borrowed.
+/// A borrowed, uncompressed pprof.
 #[derive(Debug, Default)]
 pub struct ExternalProfile<'a> {
     samples: Vec<&'a [u8]>,
@@ -46,71 +45,72 @@ pub struct ExternalProfile<'a> {
     functions: Table<'a>,
     mappings: Table<'a>,
     strings: Vec<&'a [u8]>,
-    /// `ValueType`s of the samples' values.
+    /// The `ValueType`s of the sample values.
     types: Vec<&'a [u8]>,
-    /// Fields of the whole profile: times, period, comments.
+    /// The fields that apply to the whole profile, such as times, period and comments.
     head: Vec<(u32, Value<'a>)>,
 }
 
 impl<'a> ExternalProfile<'a> {
-    /// Errors: it is not a pprof, or has more than a million entries of one kind. Takes at most some ten times the memory of `bytes`.
+    /// Indexes a pprof, using up to about ten times the memory of `bytes`. Fails if it is invalid or has more than
+    /// [`ENTRIES_MAX`] entries of one kind.
     pub fn open(bytes: &'a [u8]) -> Result<ExternalProfile<'a>, Malformed> {
-        let mut it = ExternalProfile::default();
+        let mut profile = ExternalProfile::default();
         for field in Fields(bytes) {
-            match field.map_err(fault)? {
-                (1, Value::Bytes(b)) => it.types.push(b),
-                (2, Value::Bytes(b)) => it.samples.push(b),
-                (3, Value::Bytes(b)) => it.mappings.add(b)?,
-                (4, Value::Bytes(b)) => it.locations.add(b)?,
-                (5, Value::Bytes(b)) => it.functions.add(b)?,
-                (6, Value::Bytes(b)) => it.strings.push(b),
-                (1..=6, _) => return Err(fault(WireError::Type)),
-                (number @ 7..=15, value) => it.head.push((number, value)),
+            match field.map_err(wire_error)? {
+                (1, Value::Bytes(b)) => profile.types.push(b),
+                (2, Value::Bytes(b)) => profile.samples.push(b),
+                (3, Value::Bytes(b)) => profile.mappings.add(b)?,
+                (4, Value::Bytes(b)) => profile.locations.add(b)?,
+                (5, Value::Bytes(b)) => profile.functions.add(b)?,
+                (6, Value::Bytes(b)) => profile.strings.push(b),
+                (1..=6, _) => return Err(wire_error(WireError::Type)),
+                (number @ 7..=15, value) => profile.head.push((number, value)),
                 _ => {}
             }
-            let tables = [&it.mappings, &it.locations, &it.functions].map(|table| table.entries.len());
-            let most = [it.samples.len(), it.strings.len(), it.types.len(), it.head.len()];
-            if tables.into_iter().chain(most).any(|n| n > ENTRIES_MAX) {
-                return Err(bad("more than 1,048,576 entries of one kind"));
+            let tables = [&profile.mappings, &profile.locations, &profile.functions].map(|table| table.entries.len());
+            let counts = [profile.samples.len(), profile.strings.len(), profile.types.len(), profile.head.len()];
+            if tables.into_iter().chain(counts).any(|n| n > ENTRIES_MAX) {
+                return Err(malformed("the profile has more than 1,048,576 entries of one kind"));
             }
         }
-        if it.types.is_empty() || it.strings.first().is_none_or(|empty| !empty.is_empty()) {
-            return Err(bad("it declares no sample types, or its first string is not empty"));
+        if profile.types.is_empty() || profile.strings.first().is_none_or(|empty| !empty.is_empty()) {
+            return Err(malformed("the profile declares no sample types, or its first string is not empty"));
         }
-        Ok(it)
+        Ok(profile)
     }
 
     pub fn samples(&self) -> usize {
         self.samples.len()
     }
 
-    /// Names of the samples' values, such as `alloc_space`.
+    /// Returns the names of the sample types, such as `alloc_space`.
     pub fn types(&self) -> Result<Vec<&'a [u8]>, Malformed> {
         self.types.iter().map(|value_type| self.text(number(value_type, 1)?)).collect()
     }
 
     fn text(&self, at: u64) -> Result<&'a [u8], Malformed> {
         let text = usize::try_from(at).ok().and_then(|at| self.strings.get(at));
-        text.copied().ok_or(bad("a name is not in the strings"))
+        text.copied().ok_or(malformed("a string index is out of range"))
     }
 
-    /// Values of a sample, in the order of the types.
+    /// Reads the values of a sample into `to`, in the order of the types.
     pub(super) fn values(&self, sample: usize, to: &mut Vec<i64>) -> Result<(), Malformed> {
         let mut values = Vec::with_capacity(self.types.len());
         for field in Fields(self.samples.get(sample).copied().unwrap_or_default()) {
-            if let (2, value) = field.map_err(fault)? {
+            if let (2, value) = field.map_err(wire_error)? {
                 repeated(value, &mut values)?;
             }
         }
         to.clear();
         to.extend(values.into_iter().map(|value| value as i64));
         if to.len() != self.types.len() {
-            return Err(bad("a sample has not as many values as there are types"));
+            return Err(malformed("a sample does not have one value per sample type"));
         }
         Ok(())
     }
 
-    /// The hash of each location, independent of ids: address, functions and lines.
+    /// Hashes each location by its address, functions and lines, so that the hash is independent of IDs.
     pub(super) fn location_hashes(&self) -> Result<Vec<u64>, Malformed> {
         let mut function_hashes = Vec::with_capacity(self.functions.entries.len());
         for function in &self.functions.entries {
@@ -120,8 +120,8 @@ impl<'a> ExternalProfile<'a> {
         let hash = |location: &&[u8]| {
             let mut words = vec![number(location, 3)?];
             for field in Fields(location) {
-                if let (4, Value::Bytes(line)) = field.map_err(fault)? {
-                    words.push(function_hashes[self.functions.place(number(line, 1)?)?]);
+                if let (4, Value::Bytes(line)) = field.map_err(wire_error)? {
+                    words.push(function_hashes[self.functions.index_of(number(line, 1)?)?]);
                     words.push(number(line, 2)?);
                 }
             }
@@ -130,11 +130,11 @@ impl<'a> ExternalProfile<'a> {
         self.locations.entries.iter().map(hash).collect()
     }
 
-    /// The hash of a stack with its labels. `locations`: [`ExternalProfile::location_hashes`].
+    /// Hashes a stack with its labels. `locations` is the result of [`ExternalProfile::location_hashes`].
     pub(super) fn stack_hash(&self, sample: usize, locations: &[u64]) -> Result<u64, Malformed> {
         let (mut ids, mut words) = (Vec::new(), Vec::new());
         for field in Fields(self.samples.get(sample).copied().unwrap_or_default()) {
-            match field.map_err(fault)? {
+            match field.map_err(wire_error)? {
                 (1, value) => repeated(value, &mut ids)?,
                 (3, Value::Bytes(label)) => {
                     words.push(xxh3_64(self.text(number(label, 1)?)?));
@@ -146,13 +146,13 @@ impl<'a> ExternalProfile<'a> {
         }
         words.push(ids.len() as u64);
         for id in ids {
-            words.push(locations[self.locations.place(id)?]);
+            words.push(locations[self.locations.index_of(id)?]);
         }
         Ok(hash_of(&words))
     }
 
-    /// Writes samples again, in as many profiles as the limits require. `values(i, v)` may change the values of sample `i`; a sample without any
-    /// value but 0 is left out. No profile if nothing is left.
+    /// Writes the samples into as many profiles as the limits require. `values(i, v)` may change the values of sample
+    /// `i`. Samples with only zero values are omitted, so the result may be empty.
     pub fn write(
         &self,
         limits: Limits,
@@ -160,18 +160,18 @@ impl<'a> ExternalProfile<'a> {
     ) -> Result<Vec<Vec<u8>>, Malformed> {
         let mut parts = Vec::new();
         let mut writer = PartWriter::new(self)?;
-        let mut own = Vec::new();
+        let mut sample_values = Vec::new();
         for (at, sample) in self.samples.iter().enumerate() {
-            self.values(at, &mut own)?;
-            values(at, &mut own)?;
-            if own.iter().all(|value| *value == 0) {
+            self.values(at, &mut sample_values)?;
+            values(at, &mut sample_values)?;
+            if sample_values.iter().all(|value| *value == 0) {
                 continue;
             }
             let full = writer.samples >= limits.samples || writer.bytes() + writer.cost(sample)? > limits.bytes;
             if full && writer.samples > 0 {
                 parts.push(std::mem::replace(&mut writer, PartWriter::new(self)?).close());
             }
-            writer.sample(sample, &own)?;
+            writer.sample(sample, &sample_values)?;
         }
         if writer.samples > 0 {
             parts.push(writer.close());
@@ -186,11 +186,11 @@ fn hash_of(words: &[u64]) -> u64 {
     hash.digest()
 }
 
-/// A number field of a message; 0 if it is absent.
+/// Returns a varint field of a message, or 0 if it is absent.
 fn number(message: &[u8], field: u32) -> Result<u64, Malformed> {
     let mut found = 0;
     for part in Fields(message) {
-        if let (number, Value::Varint(value)) = part.map_err(fault)?
+        if let (number, Value::Varint(value)) = part.map_err(wire_error)?
             && number == field
         {
             found = value;
@@ -199,19 +199,19 @@ fn number(message: &[u8], field: u32) -> Result<u64, Malformed> {
     Ok(found)
 }
 
-/// One part while it is written: one buffer per section.
+/// Writes one part, with one buffer per section.
 struct PartWriter<'f, 'a> {
-    of: &'f ExternalProfile<'a>,
+    source: &'f ExternalProfile<'a>,
     samples: usize,
     head: Vec<u8>,
     sections: [Vec<u8>; 5],
-    /// New id by index; 0: not copied.
+    /// These map an index in the source to the new ID, or to 0 if the entry is not copied yet.
     locations: Vec<u32>,
     functions: Vec<u32>,
     mappings: Vec<u32>,
     strings: Vec<u32>,
-    /// Copied so far: locations, functions, mappings, strings.
-    taken: [u32; 4],
+    /// The number of locations, functions, mappings and strings that are copied so far.
+    copied: [u32; 4],
 }
 
 const SAMPLES: usize = 0;
@@ -221,38 +221,38 @@ const FUNCTIONS: usize = 3;
 const STRINGS: usize = 4;
 
 impl<'f, 'a> PartWriter<'f, 'a> {
-    fn new(of: &'f ExternalProfile<'a>) -> Result<PartWriter<'f, 'a>, Malformed> {
+    fn new(source: &'f ExternalProfile<'a>) -> Result<PartWriter<'f, 'a>, Malformed> {
         let mut writer = PartWriter {
-            of,
+            source,
             samples: 0,
             head: Vec::new(),
             sections: Default::default(),
-            locations: vec![0; of.locations.entries.len()],
-            functions: vec![0; of.functions.entries.len()],
-            mappings: vec![0; of.mappings.entries.len()],
-            strings: vec![0; of.strings.len()],
-            taken: [0; 4],
+            locations: vec![0; source.locations.entries.len()],
+            functions: vec![0; source.functions.entries.len()],
+            mappings: vec![0; source.mappings.entries.len()],
+            strings: vec![0; source.strings.len()],
+            copied: [0; 4],
         };
         put_bytes(&mut writer.sections[STRINGS], 6, b"");
-        for value_type in &of.types {
-            let renamed = writer.renamed(value_type, &[1, 2])?;
-            put_bytes(&mut writer.head, 1, &renamed);
+        for value_type in &source.types {
+            let renumbered = writer.renumbered(value_type, &[1, 2])?;
+            put_bytes(&mut writer.head, 1, &renumbered);
         }
-        for (field, value) in &of.head {
+        for (field, value) in &source.head {
             writer.head_field(*field, *value)?;
         }
-        if let Some(program) = of.mappings.entries.first() {
+        if let Some(program) = source.mappings.entries.first() {
             writer.mapping(number(program, 1)?)?;
         }
         Ok(writer)
     }
 
-    /// Which strings a field of the profile names, if any.
+    /// Copies a top-level field, and renumbers the strings that it refers to.
     fn head_field(&mut self, field: u32, value: Value<'a>) -> Result<(), Malformed> {
         match (field, value) {
             (11, Value::Bytes(value_type)) => {
-                let renamed = self.renamed(value_type, &[1, 2])?;
-                put_bytes(&mut self.head, 11, &renamed);
+                let renumbered = self.renumbered(value_type, &[1, 2])?;
+                put_bytes(&mut self.head, 11, &renumbered);
             }
             (13, comments) => {
                 let mut texts = Vec::new();
@@ -267,79 +267,79 @@ impl<'f, 'a> PartWriter<'f, 'a> {
                 put_number(&mut self.head, field, text);
             }
             (_, Value::Varint(plain)) => put_number(&mut self.head, field, plain),
-            _ => return Err(fault(WireError::Type)),
+            _ => return Err(wire_error(WireError::Type)),
         }
         Ok(())
     }
 
-    /// A message whose `texts` are numbers of strings; its own number (field 1), if it has one, is left out.
-    fn renamed(&mut self, message: &[u8], texts: &[u32]) -> Result<Vec<u8>, Malformed> {
+    /// Copies a message without its ID (field 1), and renumbers the string indices in the fields `texts`.
+    fn renumbered(&mut self, message: &[u8], texts: &[u32]) -> Result<Vec<u8>, Malformed> {
         let mut out = Vec::with_capacity(message.len() + GROWTH_BYTES_MAX);
         for field in Fields(message) {
-            match field.map_err(fault)? {
+            match field.map_err(wire_error)? {
                 (field, Value::Varint(text)) if texts.contains(&field) => {
                     let text = self.string(text)?;
                     put_number(&mut out, field, text);
                 }
                 (1, _) => {}
                 (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
-                _ => return Err(fault(WireError::Type)),
+                _ => return Err(wire_error(WireError::Type)),
             }
         }
         Ok(out)
     }
 
     fn string(&mut self, at: u64) -> Result<u64, Malformed> {
-        let text = self.of.text(at)?;
+        let text = self.source.text(at)?;
         if text.is_empty() {
             return Ok(0);
         }
-        let known = &mut self.strings[at as usize];
-        if *known == 0 {
-            self.taken[3] += 1;
-            *known = self.taken[3];
+        let id = &mut self.strings[at as usize];
+        if *id == 0 {
+            self.copied[3] += 1;
+            *id = self.copied[3];
             put_bytes(&mut self.sections[STRINGS], 6, text);
         }
-        Ok((*known).into())
+        Ok((*id).into())
     }
 
     fn mapping(&mut self, id: u64) -> Result<u64, Malformed> {
         if id == 0 {
             return Ok(0);
         }
-        let place = self.of.mappings.place(id)?;
-        if self.mappings[place] == 0 {
-            self.taken[2] += 1;
-            self.mappings[place] = self.taken[2];
-            let renamed = self.renamed(self.of.mappings.entries[place], &[5, 6])?;
-            put_entry(&mut self.sections[MAPPINGS], 3, self.mappings[place], &renamed);
+        let index = self.source.mappings.index_of(id)?;
+        if self.mappings[index] == 0 {
+            self.copied[2] += 1;
+            self.mappings[index] = self.copied[2];
+            let renumbered = self.renumbered(self.source.mappings.entries[index], &[5, 6])?;
+            put_entry(&mut self.sections[MAPPINGS], 3, self.mappings[index], &renumbered);
         }
-        Ok(self.mappings[place].into())
+        Ok(self.mappings[index].into())
     }
 
     fn function(&mut self, id: u64) -> Result<u64, Malformed> {
         if id == 0 {
             return Ok(0);
         }
-        let place = self.of.functions.place(id)?;
-        if self.functions[place] == 0 {
-            self.taken[1] += 1;
-            self.functions[place] = self.taken[1];
-            let renamed = self.renamed(self.of.functions.entries[place], &[2, 3, 4])?;
-            put_entry(&mut self.sections[FUNCTIONS], 5, self.functions[place], &renamed);
+        let index = self.source.functions.index_of(id)?;
+        if self.functions[index] == 0 {
+            self.copied[1] += 1;
+            self.functions[index] = self.copied[1];
+            let renumbered = self.renumbered(self.source.functions.entries[index], &[2, 3, 4])?;
+            put_entry(&mut self.sections[FUNCTIONS], 5, self.functions[index], &renumbered);
         }
-        Ok(self.functions[place].into())
+        Ok(self.functions[index].into())
     }
 
     fn location(&mut self, id: u64) -> Result<u64, Malformed> {
-        let place = self.of.locations.place(id)?;
-        if self.locations[place] == 0 {
-            self.taken[0] += 1;
-            self.locations[place] = self.taken[0];
-            let location = self.of.locations.entries[place];
+        let index = self.source.locations.index_of(id)?;
+        if self.locations[index] == 0 {
+            self.copied[0] += 1;
+            self.locations[index] = self.copied[0];
+            let location = self.source.locations.entries[index];
             let mut out = Vec::with_capacity(location.len() + GROWTH_BYTES_MAX);
             for field in Fields(location) {
-                match field.map_err(fault)? {
+                match field.map_err(wire_error)? {
                     (1, _) => {}
                     (2, Value::Varint(mapping)) => {
                         let mapping = self.mapping(mapping)?;
@@ -350,24 +350,24 @@ impl<'f, 'a> PartWriter<'f, 'a> {
                         put_bytes(&mut out, 4, &line);
                     }
                     (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
-                    _ => return Err(fault(WireError::Type)),
+                    _ => return Err(wire_error(WireError::Type)),
                 }
             }
-            put_entry(&mut self.sections[LOCATIONS], 4, self.locations[place], &out);
+            put_entry(&mut self.sections[LOCATIONS], 4, self.locations[index], &out);
         }
-        Ok(self.locations[place].into())
+        Ok(self.locations[index].into())
     }
 
     fn line(&mut self, line: &[u8]) -> Result<Vec<u8>, Malformed> {
         let mut out = Vec::with_capacity(line.len() + GROWTH_BYTES_MAX);
         for field in Fields(line) {
-            match field.map_err(fault)? {
+            match field.map_err(wire_error)? {
                 (1, Value::Varint(function)) => {
                     let function = self.function(function)?;
                     put_number(&mut out, 1, function);
                 }
                 (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
-                _ => return Err(fault(WireError::Type)),
+                _ => return Err(wire_error(WireError::Type)),
             }
         }
         Ok(out)
@@ -376,23 +376,23 @@ impl<'f, 'a> PartWriter<'f, 'a> {
     fn sample(&mut self, sample: &[u8], values: &[i64]) -> Result<(), Malformed> {
         let (mut ids, mut labels) = (Vec::new(), Vec::new());
         for field in Fields(sample) {
-            match field.map_err(fault)? {
+            match field.map_err(wire_error)? {
                 (1, value) => repeated(value, &mut ids)?,
                 (3, Value::Bytes(label)) => {
-                    let label = self.renamed(label, &[1, 2, 4])?;
+                    let label = self.renumbered(label, &[1, 2, 4])?;
                     put_bytes(&mut labels, 3, &label);
                 }
                 _ => {}
             }
         }
-        let (mut places, mut counts) = (Vec::with_capacity(ids.len() * 2), Vec::with_capacity(values.len() * 4));
+        let (mut location_ids, mut counts) = (Vec::with_capacity(ids.len() * 2), Vec::with_capacity(values.len() * 4));
         for id in ids {
             let location = self.location(id)?;
-            put_varint(&mut places, location);
+            put_varint(&mut location_ids, location);
         }
         values.iter().for_each(|value| put_varint(&mut counts, *value as u64));
-        let mut out = Vec::with_capacity(places.len() + counts.len() + labels.len() + 16);
-        put_bytes(&mut out, 1, &places);
+        let mut out = Vec::with_capacity(location_ids.len() + counts.len() + labels.len() + 16);
+        put_bytes(&mut out, 1, &location_ids);
         put_bytes(&mut out, 2, &counts);
         out.extend_from_slice(&labels);
         put_bytes(&mut self.sections[SAMPLES], 2, &out);
@@ -404,12 +404,12 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         self.head.len() + self.sections.iter().map(Vec::len).sum::<usize>()
     }
 
-    /// Upper bound of the bytes that a sample would add, except for names in its labels, which are short.
+    /// Returns an upper bound of the bytes that a sample would add.
     fn cost(&self, sample: &[u8]) -> Result<usize, Malformed> {
         let mut ids = Vec::new();
         let mut bytes = sample.len() + 2 * GROWTH_BYTES_MAX;
         for field in Fields(sample) {
-            match field.map_err(fault)? {
+            match field.map_err(wire_error)? {
                 (1, value) => repeated(value, &mut ids)?,
                 (3, Value::Bytes(label)) => bytes += GROWTH_BYTES_MAX + self.names(label, &[1, 2, 4])?,
                 _ => {}
@@ -417,25 +417,25 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         }
         for id in ids {
             bytes += 5;
-            let place = self.of.locations.place(id)?;
-            if self.locations[place] > 0 {
+            let index = self.source.locations.index_of(id)?;
+            if self.locations[index] > 0 {
                 continue;
             }
-            let location = self.of.locations.entries[place];
+            let location = self.source.locations.entries[index];
             bytes += location.len() + GROWTH_BYTES_MAX;
             for field in Fields(location) {
-                match field.map_err(fault)? {
+                match field.map_err(wire_error)? {
                     (2, Value::Varint(id)) if id > 0 => {
-                        let mapping = self.of.mappings.place(id)?;
+                        let mapping = self.source.mappings.index_of(id)?;
                         if self.mappings[mapping] == 0 {
-                            bytes += self.names(self.of.mappings.entries[mapping], &[5, 6])?;
+                            bytes += self.names(self.source.mappings.entries[mapping], &[5, 6])?;
                         }
                     }
                     (4, Value::Bytes(line)) => {
                         let id = number(line, 1)?;
-                        let function = if id > 0 { self.of.functions.place(id)? } else { continue };
+                        let function = if id > 0 { self.source.functions.index_of(id)? } else { continue };
                         if self.functions[function] == 0 {
-                            bytes += self.names(self.of.functions.entries[function], &[2, 3, 4])?;
+                            bytes += self.names(self.source.functions.entries[function], &[2, 3, 4])?;
                         }
                     }
                     _ => {}
@@ -445,12 +445,12 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         Ok(bytes)
     }
 
-    /// An entry's own size and that of its names that are not here yet.
+    /// Returns the size of an entry plus that of its strings that are not copied yet.
     fn names(&self, entry: &[u8], texts: &[u32]) -> Result<usize, Malformed> {
         let mut bytes = entry.len() + GROWTH_BYTES_MAX;
         for text in texts {
             let at = number(entry, *text)?;
-            let name = self.of.text(at)?.len();
+            let name = self.source.text(at)?.len();
             bytes += if self.strings[at as usize] == 0 { name + 6 } else { 0 };
         }
         Ok(bytes)
@@ -464,15 +464,15 @@ impl<'f, 'a> PartWriter<'f, 'a> {
     }
 }
 
-/// An entry of a table under its new number.
-fn put_entry(section: &mut Vec<u8>, field: u8, id: u32, renamed: &[u8]) {
+/// Appends a table entry with its new ID.
+fn put_entry(section: &mut Vec<u8>, field: u8, id: u32, renumbered: &[u8]) {
     section.push(field << 3 | LEN);
-    put_varint(section, (1 + varint_len(id.into()) + renamed.len()) as u64);
+    put_varint(section, (1 + varint_len(id.into()) + renumbered.len()) as u64);
     put_number(section, 1, id.into());
-    section.extend_from_slice(renamed);
+    section.extend_from_slice(renumbered);
 }
 
-/// 0 is the default. No pprof message has a field beyond 15; such a field is from a later version.
+/// Appends a varint field unless it is 0. Fields above 15 are skipped, because pprof does not define any.
 fn put_number(out: &mut Vec<u8>, field: u32, value: u64) {
     if value > 0 && field <= 15 {
         out.push((field as u8) << 3 | VARINT);

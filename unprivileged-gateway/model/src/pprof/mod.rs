@@ -1,13 +1,14 @@
-//! Profiles in pprof's own form: written from folded stacks, read back for the local view.
+//! Writes pprof profiles from folded stacks, and reads them for the local view.
 //!
-//! The format is `perftools.profiles.Profile` (github.com/google/pprof, `proto/profile.proto`). [`build()`] interns names, functions,
-//! locations and mappings, and begins a new profile at Pyroscope's size limit. [`read()`] borrows from its input.
+//! The format is `perftools.profiles.Profile` (github.com/google/pprof, `proto/profile.proto`). [`build()`] interns
+//! names, functions, locations and mappings, and begins a new profile at Pyroscope's size limit. [`read()`] borrows
+//! from its input.
 //!
-//! Data without a pprof field is stored where readers look anyway: the kind of a frame in its mapping (`[kernel]`, `[python]`), the process and how
-//! its stack ended in numeric labels (`pid`, `end`), and the processes' names in comments (`process 4242 python3`). A *text* label would be neater,
-//! but Pyroscope makes a series of each value.
+//! Data that has no pprof field is stored where readers look anyway. The kind of a frame is in its mapping (`[kernel]`,
+//! `[python]`), the process and the unwind result are in numeric labels (`pid`, `end`), and process names are in
+//! comments (`process 4242 python3`). String labels are avoided because Pyroscope creates a series for each value.
 //!
-//! Limitation: the reader supports only what the writer writes. Inlined lines beyond the first and further value types are skipped.
+//! Limitation: the reader skips inlined lines beyond the first and further value types, which the writer never writes.
 
 mod build;
 mod cumulative;
@@ -22,7 +23,7 @@ pub use cumulative::PreviousProfile;
 pub use external::ExternalProfile;
 pub use read::{Frame, PROFILE_BYTES_MAX, Profile, Sample, read};
 
-/// What a frame is.
+/// The kind of code that a frame belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     User,
@@ -32,7 +33,7 @@ pub enum Kind {
     JavaScript,
     Php,
     Ruby,
-    /// Not a frame but the place where a stack broke off; it is outermost.
+    /// A placeholder for the point at which unwinding stopped. It is the outermost frame.
     Truncated,
 }
 
@@ -54,48 +55,47 @@ impl Kind {
 
 /// The `__name__` of CPU profiles.
 pub const CPU: &str = "process_cpu";
-/// The `__name__` and the sample type of profiles of the time that threads sleep.
+/// The `__name__` and the sample type of off-CPU profiles.
 pub const OFF_CPU: &str = "off_cpu";
-/// The name of a frame without one.
+/// The name of a frame that has no symbol.
 pub const UNKNOWN: &str = "[unknown]";
-/// How the outermost frame of an incomplete stack begins; the reason and `]` follow.
+/// The prefix of the outermost frame of an incomplete stack. The reason and `]` follow.
 pub const TRUNCATED: &str = "[truncated: ";
-/// The numeric label of a sample's process.
+/// The numeric label that holds a sample's PID.
 const PID: &str = "pid";
-/// The numeric label of how a sample's stack ended.
+/// The numeric label that holds a sample's unwind result.
 const END: &str = "end";
-/// How a comment begins that names a process; its number, a blank and its name follow.
+/// The prefix of a comment that names a process. The PID, a space and the name follow.
 const PROCESS: &str = "process ";
 
-/// The sampling period of a rate, as every reader expects it: whole nanoseconds, rounded down.
-/// 97 Hz gives 10,309,278. None: no rate.
+/// Returns the sampling period in whole nanoseconds, rounded down as readers expect, or `None` for 0 Hz.
 pub fn period_ns(hz: u32) -> Option<u64> {
     1_000_000_000u64.checked_div(hz.into())
 }
 
-fn bad(what: &'static str) -> Malformed {
+fn malformed(what: &'static str) -> Malformed {
     Malformed { part: "pprof", what, at: 0 }
 }
 
-fn fault(fault: WireError) -> Malformed {
-    bad(fault.text())
+fn wire_error(error: WireError) -> Malformed {
+    malformed(error.text())
 }
 
-/// A repeated number, packed or one by one.
+/// Reads a repeated varint field, packed or unpacked.
 fn repeated(value: Value<'_>, to: &mut Vec<u64>) -> Result<(), Malformed> {
     repeated_up_to(usize::MAX, value, to)
 }
 
-/// The same, but the numbers beyond the first `max` are left out. One encoded byte takes eight in memory.
+/// Like [`repeated`], but stops once `to` has `max` numbers, because one encoded byte can take eight in memory.
 fn repeated_up_to(max: usize, value: Value<'_>, to: &mut Vec<u64>) -> Result<(), Malformed> {
     match value {
         Value::Varint(v) => to.extend((to.len() < max).then_some(v)),
         Value::Bytes(mut b) => {
             while !b.is_empty() && to.len() < max {
-                to.push(varint(&mut b).map_err(fault)?);
+                to.push(varint(&mut b).map_err(wire_error)?);
             }
         }
-        _ => return Err(fault(WireError::Type)),
+        _ => return Err(wire_error(WireError::Type)),
     }
     Ok(())
 }

@@ -1,26 +1,26 @@
-//! pprof to frames and counts, for display.
+//! Parses a pprof into frames and counts, for display.
 
-use super::{END, Kind, MAPPINGS, PID, PROCESS, TRUNCATED, bad, fault, repeated_up_to};
+use super::{END, Kind, MAPPINGS, PID, PROCESS, TRUNCATED, malformed, repeated_up_to, wire_error};
 use crate::Malformed;
 use crate::wire::{Fields, Value};
 use std::collections::HashMap;
 
-/// The largest profile that is read, before compression. Unit: bytes.
+/// The maximum uncompressed size of a profile that is parsed.
 pub const PROFILE_BYTES_MAX: usize = 16 << 20;
-/// The most distinct stacks, locations, functions, mappings and names that are read of one profile, each.
+/// The maximum number of samples, locations, functions, mappings or strings in one profile.
 const ENTRIES_MAX: usize = 1 << 18;
-/// The deepest stack that is read; what is further out is left off.
+/// The maximum stack depth. Frames further out are omitted.
 const DEPTH_MAX: usize = 2_048;
 /// The maximum length of a name that is read. Many frames and processes may refer to one name and copy it.
 const NAME_BYTES_MAX: usize = 4 << 10;
 
-/// A frame as it is shown.
+/// A frame for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Frame<'a> {
     pub name: &'a str,
-    /// The source file, or the mapped file where there is none.
+    /// The source file, or the mapped file if the source file is unknown.
     pub file: &'a str,
-    /// 0: unknown.
+    /// The line number, or 0 if it is unknown.
     pub line: u32,
     pub kind: Kind,
 }
@@ -28,40 +28,40 @@ pub struct Frame<'a> {
 /// One stack of one process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// 0: not set.
+    /// The PID, or 0 if it is not set.
     pub pid: u32,
-    /// How often it was sampled.
+    /// The number of times that the stack was sampled.
     pub count: u64,
-    /// How the stack ended, in the writer's numbers; 0: complete.
+    /// The writer's code for how unwinding ended; 0 means a complete stack.
     pub end: u32,
     /// Indices into [`Profile::frames`], innermost first.
     pub frames: Vec<u32>,
 }
 
-/// A profile, taken apart; names are borrowed.
+/// A parsed profile that borrows its names from the input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile<'a> {
-    /// Unix nanoseconds.
+    /// The profile's time in Unix nanoseconds.
     pub time_ns: u64,
     pub duration_ns: u64,
     pub period_ns: u64,
-    /// Number and name.
+    /// The PID and name of each process.
     pub processes: Vec<(u32, &'a str)>,
     pub frames: Vec<Frame<'a>>,
     pub samples: Vec<Sample>,
 }
 
-/// Takes a pprof apart, not compressed.
+/// Parses an uncompressed pprof.
 ///
-/// Errors: it is not a pprof with a period, has a dangling reference, or is larger than the limits above. Never panics.
-/// The stacks take four times the memory of `bytes` at most, and the tables some tens of MiB.
+/// Fails if the pprof is invalid, has no period, has a dangling reference, or exceeds the limits above. Never panics.
+/// The stacks take at most four times the memory of `bytes`, and the tables some tens of MiB.
 pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
     if bytes.len() > PROFILE_BYTES_MAX {
-        return Err(bad("larger than 16 MiB"));
+        return Err(malformed("the profile is larger than 16 MiB"));
     }
     let raw = Raw::read(bytes)?;
     if raw.period == 0 {
-        return Err(bad("no period"));
+        return Err(malformed("the profile has no period"));
     }
     let mut out = Profile {
         time_ns: raw.time,
@@ -71,9 +71,9 @@ pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
         frames: Vec::with_capacity(raw.locations.len()),
         samples: Vec::with_capacity(raw.samples.len()),
     };
-    let mut place = HashMap::with_capacity(raw.locations.len());
+    let mut frame_indices = HashMap::with_capacity(raw.locations.len());
     for location in &raw.locations {
-        place.insert(location.id, out.frames.len() as u32);
+        frame_indices.insert(location.id, out.frames.len() as u32);
         out.frames.push(raw.frame(location)?);
     }
     let key = |name: &str| raw.strings.iter().position(|s| *s == name.as_bytes()).map(|i| i as u64);
@@ -81,7 +81,7 @@ pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
     // Go writes the sample count first, then the time.
     let value = raw.types.iter().position(|name| *name == raw.period_type).unwrap_or(0);
     for sample in raw.samples {
-        out.samples.push(read_sample(sample, &place, keys, (value, raw.period))?);
+        out.samples.push(read_sample(sample, &frame_indices, keys, (value, raw.period))?);
     }
     Ok(out)
 }
@@ -91,22 +91,22 @@ fn process(comment: &str) -> Option<(u32, &str)> {
     Some((pid.parse().ok()?, name))
 }
 
-/// The unresolved sections: names come last, so nothing can be looked up before the end.
+/// The unresolved sections. The string table comes last, so references can only be resolved at the end.
 #[derive(Default)]
 struct Raw<'a> {
     time: u64,
     duration: u64,
     period: u64,
-    /// Names of the values, and of what the period is given in.
+    /// The string indices of the sample types. `period_type` is that of the period's type.
     types: Vec<u64>,
     period_type: u64,
     comments: Vec<u64>,
     samples: Vec<&'a [u8]>,
     strings: Vec<&'a [u8]>,
     locations: Vec<RawLocation>,
-    /// Name and file by id.
+    /// The string indices of each function's name and file, by ID.
     functions: HashMap<u64, (u64, u64)>,
-    /// File by id.
+    /// The string index of each mapping's file, by ID.
     mappings: HashMap<u64, u64>,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Raw<'a> {
     fn read(bytes: &'a [u8]) -> Result<Raw<'a>, Malformed> {
         let mut raw = Raw::default();
         for field in Fields(bytes) {
-            match field.map_err(fault)? {
+            match field.map_err(wire_error)? {
                 (1, Value::Bytes(b)) => raw.types.extend(numbers(b, [1])?),
                 (2, Value::Bytes(b)) => raw.samples.push(b),
                 (3, Value::Bytes(b)) => {
@@ -142,26 +142,28 @@ impl<'a> Raw<'a> {
                 (13, value) => repeated_up_to(ENTRIES_MAX + 1, value, &mut raw.comments)?,
                 _ => {}
             }
-            let most = [raw.samples.len(), raw.strings.len(), raw.locations.len(), raw.functions.len()];
-            if most
+            let counts = [raw.samples.len(), raw.strings.len(), raw.locations.len(), raw.functions.len()];
+            if counts
                 .into_iter()
                 .chain([raw.mappings.len(), raw.comments.len(), raw.types.len()])
                 .any(|n| n > ENTRIES_MAX)
             {
-                return Err(bad("more than 262,144 entries of one kind"));
+                return Err(malformed("the profile has more than 262,144 entries of one kind"));
             }
         }
         Ok(raw)
     }
 
     fn text(&self, i: u64) -> Result<&'a str, Malformed> {
-        let bytes =
-            usize::try_from(i).ok().and_then(|i| self.strings.get(i)).ok_or(bad("a name is not in the strings"));
+        let bytes = usize::try_from(i)
+            .ok()
+            .and_then(|i| self.strings.get(i))
+            .ok_or(malformed("a string index is out of range"));
         let bytes = bytes?;
         if let Some(head) = bytes.get(..NAME_BYTES_MAX) {
             return Ok(head.utf8_chunks().next().map_or("", |chunk| chunk.valid()));
         }
-        // A name that is not UTF-8 is invalid; the frame stays, its name does not.
+        // A frame with an invalid name is kept under a placeholder.
         Ok(std::str::from_utf8(bytes).unwrap_or("[not UTF-8]"))
     }
 
@@ -190,10 +192,10 @@ impl<'a> Raw<'a> {
 fn location(b: &[u8]) -> Result<RawLocation, Malformed> {
     let mut out = RawLocation::default();
     for field in Fields(b) {
-        match field.map_err(fault)? {
+        match field.map_err(wire_error)? {
             (1, Value::Varint(v)) => out.id = v,
             (2, Value::Varint(v)) => out.mapping = v,
-            // Of several lines the first is the innermost one.
+            // The first of several lines is the innermost one.
             (4, Value::Bytes(line)) if out.function == 0 => [out.function, out.line] = numbers(line, [1, 2])?,
             _ => {}
         }
@@ -201,19 +203,19 @@ fn location(b: &[u8]) -> Result<RawLocation, Malformed> {
     Ok(out)
 }
 
-/// Numbers of the names `pid` and `end`.
+/// The string indices of `pid` and `end`.
 type Keys = (Option<u64>, Option<u64>);
 
 fn read_sample(
     b: &[u8],
-    place: &HashMap<u64, u32>,
+    frame_indices: &HashMap<u64, u32>,
     (pid, end): Keys,
     (value, period): (usize, u64),
 ) -> Result<Sample, Malformed> {
     let mut out = Sample::default();
     let (mut ids, mut values) = (Vec::new(), Vec::new());
     for field in Fields(b) {
-        match field.map_err(fault)? {
+        match field.map_err(wire_error)? {
             (1, value) => repeated_up_to(DEPTH_MAX, value, &mut ids)?,
             (2, numbers) => repeated_up_to(value + 1, numbers, &mut values)?,
             (3, Value::Bytes(label)) => {
@@ -228,18 +230,18 @@ fn read_sample(
             _ => {}
         }
     }
-    let frame = |id| place.get(&id).copied().ok_or(bad("a sample names a location that is not there"));
+    let frame = |id| frame_indices.get(&id).copied().ok_or(malformed("a sample refers to a missing location"));
     // Collecting from `into_iter` would keep the larger allocation of the ids.
     out.frames = ids.iter().copied().map(frame).collect::<Result<_, _>>()?;
     out.count = values.get(value).map_or(0, |v| v / period);
     Ok(out)
 }
 
-/// The numbers of some fields of a message; 0 where a field is absent.
+/// Returns the values of these varint fields, with 0 for an absent field.
 fn numbers<const N: usize>(b: &[u8], fields: [u32; N]) -> Result<[u64; N], Malformed> {
     let mut out = [0; N];
     for field in Fields(b) {
-        let (number, value) = field.map_err(fault)?;
+        let (number, value) = field.map_err(wire_error)?;
         if let (Some(i), Value::Varint(v)) = (fields.iter().position(|f| *f == number), value) {
             out[i] = v;
         }

@@ -1,6 +1,6 @@
 //! Reads and rewrites encoded lists of `KeyValue`s.
 //!
-//! Values are compared as text. Of a repeated attribute the first is read and all are changed.
+//! Values are compared as text. If an attribute occurs several times, the first is read and all are changed.
 
 use super::edit::{EditError, FieldEdit, all, edit};
 use crate::attributes::put;
@@ -9,36 +9,36 @@ use crate::otlp::{merged_attribute, merged_value};
 use crate::wire::put_bytes;
 use std::borrow::Cow;
 
-/// Longest text of a list or map that is compared. Unit: bytes.
+/// The maximum length of the text form of a list or map that is compared.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// An `AnyValue` as text.
+/// Returns the text form of an `AnyValue`.
 pub(super) fn text_of(any: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     let parsed = match Any::parse(any) {
         Ok(Any::Text(text)) => return Ok(Cow::Borrowed(text)),
-        Err(EncodeError::DuplicateField) => return written(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
+        Err(EncodeError::DuplicateField) => return render(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
         parsed => parsed?,
     };
-    match written(parsed) {
-        Err(EditError::Unreadable(_)) => written(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
+    match render(parsed) {
+        Err(EditError::Unreadable(_)) => render(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
         text => text.map(Cow::Owned),
     }
 }
 
-fn written(any: Any<'_>) -> Result<Vec<u8>, EditError> {
+fn render(any: Any<'_>) -> Result<Vec<u8>, EditError> {
     let mut out = Vec::new();
     text(&mut out, any, TEXT_BYTES_MAX)?;
     Ok(out)
 }
 
-/// An `AnyValue` that is a text. Invalid UTF-8 becomes U+FFFD, since protobuf strings must be valid.
+/// Encodes a string `AnyValue`. Invalid UTF-8 becomes U+FFFD, since protobuf strings must be valid.
 pub(super) fn any_text(text: &[u8]) -> Vec<u8> {
     let mut any = Vec::with_capacity(text.len() + 4);
     put_bytes(&mut any, 1, String::from_utf8_lossy(text).as_bytes());
     any
 }
 
-/// Name and value of a `KeyValue`.
+/// Calls `f` with the name and value of a `KeyValue`.
 fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError>) -> Result<T, EditError> {
     match key_value(pair) {
         Err(EncodeError::DuplicateField) => {
@@ -50,7 +50,7 @@ fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError
     }
 }
 
-/// The value of an attribute as text. None: there is none of this name.
+/// Returns the value of an attribute as text, or `None` if it is absent.
 pub(super) fn get<'a>(message: &'a [u8], number: u8, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
     for pair in all(message, number) {
         match key_value(pair) {
@@ -70,7 +70,7 @@ pub(super) fn get<'a>(message: &'a [u8], number: u8, name: &str) -> Result<Optio
     Ok(None)
 }
 
-/// Every attribute with its text.
+/// Calls `f` with the name and text of every attribute.
 pub(super) fn each(message: &[u8], number: u8, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EditError> {
     for pair in all(message, number) {
         with_pair(pair, |name, value| {
@@ -81,19 +81,19 @@ pub(super) fn each(message: &[u8], number: u8, f: &mut dyn FnMut(&[u8], &[u8])) 
     Ok(())
 }
 
-/// What becomes of an attribute.
+/// The change to make to an attribute.
 pub(super) enum AttributeEdit {
     Keep,
     Drop,
-    /// Another text.
+    /// Replaces the value with this string.
     Value(Vec<u8>),
-    /// Another name.
+    /// Renames the attribute.
     Name(String),
 }
 
 type Visitor<'f> = dyn FnMut(&[u8], &[u8]) -> Result<AttributeEdit, EditError> + 'f;
 
-/// Calls the visitor for each attribute of a message, by name and value; None: nothing changes.
+/// Calls the visitor with the name and value of each attribute. Returns `None` if nothing changes.
 pub(super) fn change(message: &[u8], number: u8, visit: &mut Visitor<'_>) -> Result<Option<Vec<u8>>, EditError> {
     edit(message, |found, pair| {
         if found != number {
@@ -116,12 +116,16 @@ pub(super) fn change(message: &[u8], number: u8, visit: &mut Visitor<'_>) -> Res
     })
 }
 
-/// Removes every attribute of these names.
-pub(super) fn without(message: &[u8], number: u8, goes: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, EditError> {
-    change(message, number, &mut |name, _| Ok(if goes(name) { AttributeEdit::Drop } else { AttributeEdit::Keep }))
+/// Removes every attribute whose name `is_removed` matches.
+pub(super) fn without(
+    message: &[u8],
+    number: u8,
+    is_removed: impl Fn(&[u8]) -> bool,
+) -> Result<Option<Vec<u8>>, EditError> {
+    change(message, number, &mut |name, _| Ok(if is_removed(name) { AttributeEdit::Drop } else { AttributeEdit::Keep }))
 }
 
-/// A `KeyValue` with a text, under this number.
+/// Appends a string attribute as the field `number`.
 pub(super) fn append(message: &mut Vec<u8>, number: u8, name: &str, value: &str) {
     let mut pair = Vec::with_capacity(name.len() + value.len() + 16);
     put(&mut pair, name, value);

@@ -1,38 +1,38 @@
-//! Compiles stages and collects their errors, each with its key and a hint. Has the checks that several kinds share.
+//! Compiles stages and collects their errors with key and hint. Also holds the checks that several kinds share.
 
 use super::field::{Conditions, Field};
 use super::kinds::{self, Name};
-use super::{Compiled, Pairs, Stage, StageSignal};
+use super::{CompiledStage, Pairs, Stage, StageSignal};
 use crate::relabel::Budget;
 
-/// Names and values that one stage writes. Unit: bytes.
+/// The maximum total size of the names and values that one stage writes.
 const WRITTEN_BYTES_MAX: usize = 4096;
 
-/// A mistake in a stage.
+/// A configuration error in a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StageError {
-    /// Which stage; counts from 0.
+    /// The index of the stage.
     pub at: usize,
-    /// Below the stage, such as `drop.line`.
+    /// The key within the stage, such as `drop.line`.
     pub path: String,
-    /// A sentence without its subject: `has ...`, `is ...`.
+    /// The problem, phrased to follow the key: `has ...` or `is ...`.
     pub why: String,
     pub help: String,
 }
 
-pub(super) fn compile(stages: &[Stage]) -> Result<Vec<Compiled>, Vec<StageError>> {
+pub(super) fn compile(stages: &[Stage]) -> Result<Vec<CompiledStage>, Vec<StageError>> {
     let (mut errors, mut budget) = (Vec::new(), Budget::default());
     let compiled = stages.iter().enumerate().map(|(at, stage)| {
         let mut check = StageValidator { at, stage, errors: &mut errors, budget: &mut budget };
         let selector = check.conditions("where", &stage.selector);
-        Compiled {
+        CompiledStage {
             name: stage.name.clone(),
             signal: stage.signal,
             selector,
             kind: kinds::compile(&stage.action, &mut check),
         }
     });
-    let compiled: Vec<Compiled> = compiled.collect();
+    let compiled: Vec<CompiledStage> = compiled.collect();
     if errors.is_empty() { Ok(compiled) } else { Err(errors) }
 }
 
@@ -62,7 +62,7 @@ impl StageValidator<'_> {
         conditions
     }
 
-    /// `None`, and an error, if the stage's signal has no such field.
+    /// Parses a field name. Records an error and returns `None` if the stage's signal has no such field.
     pub(super) fn field(&mut self, path: &str, name: &str) -> Option<Field> {
         let (field, signal) = (Field::new(name), self.stage.signal);
         if field.is_of(signal) {
@@ -70,8 +70,8 @@ impl StageValidator<'_> {
         }
         let help = match signal {
             StageSignal::Logs => "use `line`, `level`, or the name of a label or attribute",
-            StageSignal::Traces => "use `name` (the span's), or the name of an attribute",
-            StageSignal::Metrics => "use `name` (the metric's), or the name of a label or attribute",
+            StageSignal::Traces => "use `name` for the span name, or the name of an attribute",
+            StageSignal::Metrics => "use `name` for the metric name, or the name of a label or attribute",
         };
         self.error(path, format!("is a field that {} do not have: `{name}`", signal.name()), help);
         None
@@ -79,21 +79,21 @@ impl StageValidator<'_> {
 
     pub(super) fn invalid_regex(&mut self, path: &str, expression: &str, why: &str) {
         let excerpt: String = expression.chars().take(60).collect();
-        let help = "write an RE2 expression, between single quotes: '\\b\\d{16}\\b'";
+        let help = "write an RE2 expression in single quotes, such as '\\b\\d{16}\\b'";
         self.error(path, format!("cannot be used: the regex `{excerpt}` {why}"), help);
     }
 
-    /// The names that `set`, `delete` or `rename` writes.
+    /// Validates the names that `set`, `delete` or `rename` writes.
     pub(super) fn written_names(&mut self, pairs: &Pairs) -> Vec<Name> {
         let key = self.stage.action.name();
         if pairs.is_empty() {
-            self.error(key, "names nothing", "name an attribute or a label");
+            self.error(key, "is empty", "specify an attribute or a label");
         }
         if pairs.iter().any(|(name, _)| name.is_empty()) {
-            self.error(key, "holds an empty name", "name an attribute or a label");
+            self.error(key, "contains an empty name", "specify an attribute or a label");
         }
         if pairs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > WRITTEN_BYTES_MAX {
-            self.error(key, "writes more than 4 KiB on each record", "write less");
+            self.error(key, "writes more than 4 KiB to each record", "use fewer or shorter names and values");
         }
         self.selects_whole_files();
         pairs.iter().map(|(name, value)| Name::new(name, value)).collect()
@@ -107,9 +107,11 @@ impl StageValidator<'_> {
         }
         for (name, _) in stage.selector.iter().filter(|(name, _)| ["line", "level", "stream"].contains(&name.as_str()))
         {
-            let why =
-                format!("cannot choose where `{}` writes on what lines of a file have in common", stage.action.name());
-            self.error(&format!("where.{name}"), why, "choose by namespace, pod, container, app or another label");
+            let why = format!(
+                "cannot be used with `{}`, because all lines of a file share their labels",
+                stage.action.name()
+            );
+            self.error(&format!("where.{name}"), why, "select by namespace, pod, container, app or another label");
         }
     }
 }

@@ -1,25 +1,25 @@
 //! Edits a protobuf message without decoding it.
 //!
-//! [`edit`] calls a visitor for each field; what is kept is copied in long stretches, and a message in which everything was kept is not copied at
-//! all. Limitation: a change deep inside is copied once for each message around it.
+//! [`edit`] calls a visitor for each field. Unchanged fields are copied in bulk, and an unchanged message is not copied
+//! at all. Limitation: a nested change is copied once for each enclosing message.
 
 use crate::loki::value::EncodeError;
 use crate::wire::{Fields, Value, WireError, put_bytes};
 
-/// Why a request cannot be sent through the stages. Nothing of it was changed.
+/// The reason why the stages cannot process a request. The request is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
-    /// The sender's mistake; a request that [`crate::otlp::check`] accepted never fails this way.
-    #[error("it cannot be read: {0}")]
+    /// The request is malformed. This never happens to a request that [`crate::otlp::check`] accepted.
+    #[error("the request is malformed: {0}")]
     Unreadable(&'static str),
     /// Replacements make the request grow beyond the limit.
-    #[error("the stages of `process` would make it larger than {0} bytes")]
+    #[error("the stages of `process` would make the data larger than {0} bytes")]
     TooLarge(usize),
 }
 
 impl From<WireError> for EditError {
-    fn from(fault: WireError) -> EditError {
-        EditError::Unreadable(fault.text())
+    fn from(error: WireError) -> EditError {
+        EditError::Unreadable(error.text())
     }
 }
 
@@ -29,16 +29,16 @@ impl From<EncodeError> for EditError {
     }
 }
 
-/// What becomes of a field.
+/// The change to make to a field.
 #[derive(Debug)]
 pub(super) enum FieldEdit {
     Keep,
     Drop,
-    /// New content under the same number.
+    /// Replaces the field's content.
     Put(Vec<u8>),
-    /// Whole fields in its place.
+    /// Replaces the field with these encoded fields.
     Fields(Vec<u8>),
-    /// New content of a data point, and the metric to which it belongs from now on.
+    /// Moves a data point to the metric with this name, and replaces its content.
     Moved(String, Vec<u8>),
 }
 
@@ -48,7 +48,7 @@ impl From<Option<Vec<u8>>> for FieldEdit {
     }
 }
 
-/// Calls the visitor for each length-delimited field of a message; the others stay. None: nothing changes.
+/// Calls the visitor for each length-delimited field, and keeps other fields. Returns `None` if nothing changes.
 pub(super) fn edit<'a>(
     message: &'a [u8],
     mut visit: impl FnMut(u8, &'a [u8]) -> Result<FieldEdit, EditError>,
@@ -59,7 +59,7 @@ pub(super) fn edit<'a>(
         let from = message.len() - fields.0.len();
         let Some(field) = fields.next() else { break };
         let (number, Value::Bytes(content)) = field? else { continue };
-        // No field of OTLP or remote write that is edited has a number beyond 15.
+        // No edited field of OTLP or remote write has a number above 15.
         let Some(number) = u8::try_from(number).ok().filter(|number| *number < 16) else { continue };
         let change = visit(number, content)?;
         if matches!(change, FieldEdit::Keep) {
@@ -80,7 +80,7 @@ pub(super) fn edit<'a>(
     Ok(out)
 }
 
-/// Calls the visitor for the fields with this number alone.
+/// Calls the visitor only for the fields with this number.
 pub(super) fn edit_each<'a>(
     message: &'a [u8],
     wanted: u8,
@@ -89,7 +89,7 @@ pub(super) fn edit_each<'a>(
     edit(message, |number, content| if number == wanted { visit(content) } else { Ok(FieldEdit::Keep) })
 }
 
-/// The length-delimited fields with this number.
+/// Returns the length-delimited fields with this number.
 pub(super) fn all(message: &[u8], number: u8) -> impl Iterator<Item = &[u8]> {
     Fields(message).map_while(Result::ok).filter_map(move |field| match field {
         (found, Value::Bytes(content)) if found == u32::from(number) => Some(content),
@@ -97,7 +97,7 @@ pub(super) fn all(message: &[u8], number: u8) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The last of them; empty if there is none.
+/// Returns the last length-delimited field with this number, or an empty slice if there is none.
 pub(super) fn last(message: &[u8], number: u8) -> &[u8] {
     all(message, number).last().unwrap_or_default()
 }

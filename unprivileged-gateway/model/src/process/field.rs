@@ -1,13 +1,13 @@
 //! The fields that a stage can match: `line`, `name`, `level`, or any attribute or label.
 //!
-//! Kubernetes' names are written in two ways, as labels and as attributes; either finds both. A missing field is the empty text.
+//! Kubernetes metadata has a label name and an attribute name, and either matches both. A missing field is empty.
 
 use super::StageSignal;
 use crate::relabel::{Budget, Pattern, Search};
 use std::borrow::Cow;
 
-/// The two spellings of one name.
-const ALSO: [(&str, &str); 5] = [
+/// The label name and the attribute name of each field that has both.
+const ALIASES: [(&str, &str); 5] = [
     ("namespace", "k8s.namespace.name"),
     ("pod", "k8s.pod.name"),
     ("container", "k8s.container.name"),
@@ -15,9 +15,9 @@ const ALSO: [(&str, &str); 5] = [
     ("hostname", "host.name"),
 ];
 
-/// What OpenTelemetry calls a label of ours; other names are the same there.
+/// Returns OpenTelemetry's attribute name for a label. Most names are unchanged.
 pub(crate) fn as_attribute(label: &str) -> &str {
-    ALSO.iter().find(|(known, _)| *known == label).map_or(label, |(_, attribute)| attribute)
+    ALIASES.iter().find(|(name, _)| *name == label).map_or(label, |(_, attribute)| attribute)
 }
 
 /// Whether a label and an attribute are the same field.
@@ -30,11 +30,11 @@ pub(super) enum Field {
     Line,
     Name,
     Level,
-    Known {
+    Attribute {
         attribute: String,
-        /// As the name of a label of series.
+        /// The name, sanitised for use as a series label.
         label: String,
-        also: Option<&'static str>,
+        alias: Option<&'static str>,
     },
 }
 
@@ -45,32 +45,32 @@ impl Field {
             "name" => Field::Name,
             "level" => Field::Level,
             _ => {
-                let also = ALSO.iter().find_map(|(label, attribute)| match name {
+                let alias = ALIASES.iter().find_map(|(label, attribute)| match name {
                     _ if name == *label => Some(*attribute),
                     _ if name == *attribute => Some(*label),
                     _ => None,
                 });
                 let label =
                     if name == crate::labels::NAME { name.to_owned() } else { crate::metric_names::label(name) };
-                Field::Known { attribute: name.to_owned(), label, also }
+                Field::Attribute { attribute: name.to_owned(), label, alias }
             }
         }
     }
 
-    /// Whether records of a signal have it.
+    /// Whether the records of a signal have this field.
     pub(super) fn is_of(&self, signal: StageSignal) -> bool {
         match self {
             Field::Line | Field::Level => signal == StageSignal::Logs,
             Field::Name => signal != StageSignal::Logs,
-            Field::Known { .. } => true,
+            Field::Attribute { .. } => true,
         }
     }
 
-    /// Whether an attribute of this name is meant.
+    /// Whether this field refers to the attribute with this name.
     pub(super) fn is(&self, name: &[u8]) -> bool {
         match self {
-            Field::Known { attribute, also, .. } => {
-                attribute.as_bytes() == name || also.is_some_and(|also| also.as_bytes() == name)
+            Field::Attribute { attribute, alias, .. } => {
+                attribute.as_bytes() == name || alias.is_some_and(|alias| alias.as_bytes() == name)
             }
             _ => false,
         }
@@ -79,18 +79,18 @@ impl Field {
 
 #[derive(Clone, Debug)]
 enum Expression {
-    /// The whole value.
+    /// Matches the whole value.
     Whole(Pattern),
-    /// Anywhere in it.
+    /// Matches anywhere in the value.
     Within(Search),
 }
 
-/// Fields with what each must match; none: always true.
+/// Fields with the expressions that they must match. An empty list matches every record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Conditions(Vec<(Field, Expression)>);
 
 impl Conditions {
-    /// `Err`: why the expression cannot be used, without its subject.
+    /// Adds a condition. The error is phrased to follow the expression, as in `has ...`.
     pub(super) fn add(&mut self, field: Field, expression: &str, budget: &mut Budget) -> Result<(), String> {
         let expression = match field {
             Field::Line => Expression::Within(Search::new(expression, budget)?),
@@ -100,7 +100,7 @@ impl Conditions {
         Ok(())
     }
 
-    /// Whether all match. `get` is called for a field only if those before it matched.
+    /// Whether all conditions match. `get` is called for a field only if the preceding conditions matched.
     pub(super) fn pass<'a, E>(&self, mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>) -> Result<bool, E> {
         for (field, expression) in &self.0 {
             let value = get(field)?;

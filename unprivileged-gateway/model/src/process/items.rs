@@ -1,7 +1,7 @@
-//! The records of one resource, one after the other.
+//! Iterates over the records of one resource.
 //!
-//! Log records and spans are children of their scope, data points of a metric. Of a repeated resource, scope or data field the last
-//! counts.
+//! Log records and spans are children of their scope, and data points are children of a metric. If a resource, scope or
+//! data field occurs several times, the last one is used.
 
 use super::StageSignal;
 use super::attributes::{get, text_of};
@@ -12,12 +12,12 @@ use crate::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-/// What records have in common.
+/// The resource and scope that a group of records shares.
 #[derive(Clone, Copy)]
 pub(super) struct Shared<'a> {
     pub(super) resource: &'a [u8],
     /// The attributes added to the resource at receipt.
-    pub(super) known: &'a [u8],
+    pub(super) enrichment: &'a [u8],
     pub(super) scope: &'a [u8],
 }
 
@@ -27,19 +27,19 @@ pub(super) struct RecordView<'a> {
     pub(super) content: &'a [u8],
     /// The field number of its attributes.
     pub(super) attributes: u8,
-    /// Of a data point: its metric.
+    /// The enclosing metric of a data point. It is empty for other records.
     pub(super) metric: &'a [u8],
-    /// False: a later variant of its metric takes its place, and no receiver will see it.
-    pub(super) counts: bool,
+    /// `false` if a later oneof variant of the metric replaces this point, so that no receiver will see it.
+    pub(super) is_effective: bool,
     pub(super) shared: Shared<'a>,
 }
 
-/// A message after its walk.
+/// The result of walking a message.
 pub(super) enum EditResult {
     Same,
     New(Vec<u8>),
-    /// The last record in it has been dropped.
-    Gone,
+    /// All records in the message were dropped.
+    Removed,
 }
 
 impl<'a> RecordView<'a> {
@@ -49,8 +49,8 @@ impl<'a> RecordView<'a> {
             Field::Name if self.signal == StageSignal::Metrics => last(self.metric, 1).into(),
             Field::Name => last(self.content, 5).into(),
             Field::Level => severity(self.content)?.as_bytes().into(),
-            Field::Known { attribute, also, .. } => {
-                for name in [Some(attribute.as_str()), *also].into_iter().flatten() {
+            Field::Attribute { attribute, alias, .. } => {
+                for name in [Some(attribute.as_str()), *alias].into_iter().flatten() {
                     if let Some(value) = self.attribute(name)? {
                         return Ok(value);
                     }
@@ -60,10 +60,10 @@ impl<'a> RecordView<'a> {
         })
     }
 
-    /// The record's own, else its scope's, else its resource's, else that of the enrichment.
+    /// Looks up an attribute in the record, its scope, its resource and the enrichment, in that order.
     fn attribute(&self, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
-        let Shared { resource, known, scope } = self.shared;
-        for (message, number) in [(self.content, self.attributes), (scope, 3), (resource, 1), (known, 1)] {
+        let Shared { resource, enrichment, scope } = self.shared;
+        for (message, number) in [(self.content, self.attributes), (scope, 3), (resource, 1), (enrichment, 1)] {
             if let Some(value) = get(message, number, name)? {
                 return Ok(Some(value));
             }
@@ -71,7 +71,7 @@ impl<'a> RecordView<'a> {
         Ok(None)
     }
 
-    /// Of spans: the same for all of a trace. Of data points: the same for all of a series. Of a log record: its own.
+    /// Returns the sampling hash. It is the same for all spans of a trace, and for all data points of a series.
     pub(super) fn hash(&self) -> u64 {
         match self.signal {
             StageSignal::Logs => xxh3_64(self.content),
@@ -89,7 +89,7 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// The text of a log record. A body that occurs several times is merged.
+/// Returns the text of a log record's body. A body that occurs several times is merged.
 fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     let mut parts = all(record, 5);
     match (parts.next(), parts.next()) {
@@ -102,7 +102,7 @@ fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     }
 }
 
-/// Empty: the record does not have it.
+/// Returns the record's level, or an empty string if it has no severity.
 fn severity(record: &[u8]) -> Result<&'static str, EditError> {
     let (mut number, mut text): (i32, &[u8]) = (0, &[]);
     for field in Fields(record) {
@@ -121,18 +121,18 @@ type Visitor<'f> = &'f mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditE
 pub(super) fn walk(
     signal: StageSignal,
     content: &[u8],
-    known: &[u8],
+    enrichment: &[u8],
     visit: Visitor<'_>,
 ) -> Result<EditResult, EditError> {
-    let shared = Shared::of(content, known);
-    inside(content, 2, &mut |scope| {
+    let shared = Shared::of(content, enrichment);
+    walk_children(content, 2, &mut |scope| {
         let shared = Shared { scope: last(scope, 1), ..shared };
-        inside(scope, 2, &mut |record| {
+        walk_children(scope, 2, &mut |record| {
             if signal == StageSignal::Metrics {
                 return metric(record, shared, visit);
             }
             let attributes = if signal == StageSignal::Logs { 6 } else { 9 };
-            visit(&RecordView { signal, content: record, attributes, metric: &[], counts: true, shared })
+            visit(&RecordView { signal, content: record, attributes, metric: &[], is_effective: true, shared })
         })
         .map(change)
     })
@@ -142,35 +142,35 @@ fn change(edited: EditResult) -> FieldEdit {
     match edited {
         EditResult::Same => FieldEdit::Keep,
         EditResult::New(new) => FieldEdit::Put(new),
-        EditResult::Gone => FieldEdit::Drop,
+        EditResult::Removed => FieldEdit::Drop,
     }
 }
 
-/// Calls the visitor for the fields with this number; the message is removed with the last of them.
-fn inside(
+/// Calls the visitor for the fields with this number. The message is removed if all of them are dropped.
+fn walk_children(
     message: &[u8],
     wanted: u8,
     visit: &mut dyn FnMut(&[u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<EditResult, EditError> {
-    let (mut kept, mut gone) = (false, false);
+    let (mut kept, mut dropped) = (false, false);
     let new = edit(message, |number, part| {
         if number != wanted {
             return Ok(FieldEdit::Keep);
         }
         let change = visit(part)?;
         let is_dropped = matches!(change, FieldEdit::Drop);
-        (kept, gone) = (kept | !is_dropped, gone | is_dropped);
+        (kept, dropped) = (kept | !is_dropped, dropped | is_dropped);
         Ok(change)
     })?;
     Ok(match new {
-        _ if gone && !kept => EditResult::Gone,
+        _ if dropped && !kept => EditResult::Removed,
         Some(new) => EditResult::New(new),
         None => EditResult::Same,
     })
 }
 
-/// For a `Metric` field that holds data points: the field number of their attributes.
-fn points(number: u8) -> Option<u8> {
+/// Returns the field number of the points' attributes, if this field of `Metric` holds data points.
+fn point_attributes(number: u8) -> Option<u8> {
     match number {
         5 | 7 | 11 => Some(7),
         9 => Some(9),
@@ -180,35 +180,36 @@ fn points(number: u8) -> Option<u8> {
 }
 
 fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
-    // The last variant decides the metric's kind, together with the run of the same variant before it.
+    // The last variant determines the metric's type. It is merged with occurrences of that variant directly before it.
     let (mut chosen, mut run) = (0, 0);
-    let requested = Fields(metric).filter_map(|field| match field {
+    let fields = Fields(metric).filter_map(|field| match field {
         Ok((number @ 1..16, Value::Bytes(data))) => Some((number as u8, data)),
         _ => None,
     });
-    for (at, (number, data)) in requested.enumerate() {
-        if points(number).is_some() && number != chosen && all(data, 1).next().is_some() {
+    for (at, (number, data)) in fields.enumerate() {
+        if point_attributes(number).is_some() && number != chosen && all(data, 1).next().is_some() {
             (chosen, run) = (number, at);
         }
     }
-    let (mut at, mut kept, mut gone) = (0, false, false);
+    let (mut at, mut kept, mut dropped) = (0, false, false);
     let mut moved: Vec<(u8, String, Vec<u8>)> = Vec::new();
     let new = edit(metric, |number, data| {
-        let counts = number == chosen && at >= run;
+        let is_effective = number == chosen && at >= run;
         at += 1;
-        let Some(attributes) = points(number) else { return Ok(FieldEdit::Keep) };
-        let edited = inside(data, 1, &mut |point| {
-            let item = RecordView { signal: StageSignal::Metrics, content: point, attributes, metric, counts, shared };
+        let Some(attributes) = point_attributes(number) else { return Ok(FieldEdit::Keep) };
+        let edited = walk_children(data, 1, &mut |point| {
+            let item =
+                RecordView { signal: StageSignal::Metrics, content: point, attributes, metric, is_effective, shared };
             Ok(match visit(&item)? {
                 FieldEdit::Moved(name, point) => {
-                    if counts {
+                    if is_effective {
                         moved.push((number, name, point));
                     }
                     FieldEdit::Drop
                 }
                 change => {
                     let is_dropped = matches!(change, FieldEdit::Drop);
-                    (kept, gone) = (kept | counts & !is_dropped, gone | counts & is_dropped);
+                    (kept, dropped) = (kept | is_effective & !is_dropped, dropped | is_effective & is_dropped);
                     change
                 }
             })
@@ -218,30 +219,31 @@ fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<Field
     if !moved.is_empty() {
         return renamed(metric, new.filter(|_| kept), moved);
     }
-    Ok(if gone && !kept { FieldEdit::Drop } else { new.into() })
+    Ok(if dropped && !kept { FieldEdit::Drop } else { new.into() })
 }
 
-/// The rest of a metric, and one further metric for each new name of its points.
+/// Returns the remainder of a metric, and an additional metric for each new name of its points.
 fn renamed(
     metric: &[u8],
-    left: Option<Vec<u8>>,
+    remainder: Option<Vec<u8>>,
     mut moved: Vec<(u8, String, Vec<u8>)>,
 ) -> Result<FieldEdit, EditError> {
     let mut out = Vec::with_capacity(2 * metric.len());
-    left.iter().for_each(|left| put_bytes(&mut out, 2, left));
+    remainder.iter().for_each(|remainder| put_bytes(&mut out, 2, remainder));
     moved.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     for same in moved.chunk_by(|a, b| (a.0, &a.1) == (b.0, &b.1)) {
         let [(number, name, _), ..] = same else { continue };
         let data = all(metric, *number).last().unwrap_or_default();
         let mut data = edit_each(data, 1, |_| Ok(FieldEdit::Drop))?.unwrap_or_default();
         same.iter().for_each(|(.., point)| put_bytes(&mut data, 1, point));
-        let mut one = Vec::with_capacity(metric.len());
-        put_bytes(&mut one, 1, name.as_bytes());
-        let rest =
-            edit(metric, |n, _| Ok(if n == 1 || points(n).is_some() { FieldEdit::Drop } else { FieldEdit::Keep }))?;
-        one.extend_from_slice(&rest.unwrap_or_default());
-        put_bytes(&mut one, *number, &data);
-        put_bytes(&mut out, 2, &one);
+        let mut new_metric = Vec::with_capacity(metric.len());
+        put_bytes(&mut new_metric, 1, name.as_bytes());
+        let rest = edit(metric, |n, _| {
+            Ok(if n == 1 || point_attributes(n).is_some() { FieldEdit::Drop } else { FieldEdit::Keep })
+        })?;
+        new_metric.extend_from_slice(&rest.unwrap_or_default());
+        put_bytes(&mut new_metric, *number, &data);
+        put_bytes(&mut out, 2, &new_metric);
     }
     Ok(FieldEdit::Fields(out))
 }

@@ -1,9 +1,10 @@
-//! The stages of `process`: drop, redact, sample and rename records before they are appended.
+//! The stages of `process`, which drop, redact, sample and rename records before they are appended to the WAL.
 //!
 //! Stages run in order and count their drops. An unchanged request is not copied.
 //!
-//! [`StagePipeline::new`] compiles the stages or returns all their errors. [`otlp`], [`lines`] and [`series`] walk the three forms of
-//! records; [`kinds`] has one file for each kind of stage. The same bytes and stages give the same result on every node.
+//! [`StagePipeline::new`] compiles the stages or returns all their errors. [`otlp`], [`lines`] and [`series`] walk the
+//! three forms of records; [`kinds`] has one file for each kind of stage. The same bytes and stages give the same
+//! result on every node.
 //!
 //! Limitation: each stage walks the request again, so ten stages cost ten walks.
 
@@ -24,10 +25,10 @@ pub use kinds::redact::{Hasher, Replacement};
 use crate::relabel::Rule;
 use field::Conditions;
 pub(crate) use field::{as_attribute, is_same};
-use kinds::Kind;
+use kinds::StageKind;
 use std::sync::Arc;
 
-/// The signal that a stage is for.
+/// The signal that a stage applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StageSignal {
     Logs,
@@ -47,34 +48,34 @@ impl StageSignal {
 
 pub type Pairs = Vec<(String, String)>;
 
-/// One stage as it is written.
+/// One stage as it is configured.
 #[derive(Clone, Debug)]
 pub struct Stage {
     pub name: String,
     pub signal: StageSignal,
-    /// Field and expression; all must match. Empty: every record.
+    /// Pairs of field and expression that must all match. An empty selector matches every record.
     pub selector: Pairs,
     pub action: Action,
 }
 
-/// What a stage does to the records that it is for.
+/// The action that a stage applies to the selected records.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Drops records that match all of these.
+    /// Drops the records that match all pairs of field and expression.
     Drop(Pairs),
-    /// Replaces the matches of these.
+    /// Replaces the text that these pairs of field and expression match.
     Redact(Pairs, Replacement),
     Set(Pairs),
     Delete(Vec<String>),
-    /// Old name, new name.
+    /// Renames each pair's first name to its second.
     Rename(Pairs),
     Relabel(Vec<Rule>),
-    /// Keeps this share, 0 to 1.
+    /// Keeps this fraction of the records, from 0 to 1.
     Sample(f64),
 }
 
 impl Action {
-    /// The key under which it is written.
+    /// Returns the action's configuration key.
     pub const fn name(&self) -> &'static str {
         match self {
             Action::Drop(_) => "drop",
@@ -88,45 +89,44 @@ impl Action {
     }
 }
 
-/// Compiled stages, in order. Expensive to build.
+/// The compiled stages, in order. Building a pipeline is expensive.
 #[derive(Clone, Debug, Default)]
 pub struct StagePipeline {
-    stages: Vec<Compiled>,
+    stages: Vec<CompiledStage>,
 }
 
 #[derive(Clone, Debug)]
-struct Compiled {
+struct CompiledStage {
     name: String,
     signal: StageSignal,
     selector: Conditions,
-    kind: Arc<dyn Kind>,
+    kind: Arc<dyn StageKind>,
 }
 
-/// Dropped records by index of the stage, in order of the stages.
+/// Pairs of a stage index and the number of records that the stage dropped.
 pub type DropCounts = Vec<(usize, u32)>;
 
 impl StagePipeline {
-    /// Errors: all mistakes of the stages.
+    /// Compiles the stages, or returns all their errors.
     pub fn new(stages: &[Stage]) -> Result<StagePipeline, Vec<StageError>> {
         check::compile(stages).map(|stages| StagePipeline { stages })
     }
 
-    /// Whether any stage is for this signal.
+    /// Whether any stage applies to this signal.
     pub fn is_for(&self, signal: StageSignal) -> bool {
         self.stages.iter().any(|stage| stage.signal == signal)
     }
 
-    /// The name of a stage.
     pub fn name(&self, stage: usize) -> &str {
         self.stages.get(stage).map_or("", |stage| &stage.name)
     }
 
-    /// Names of the stages that can drop records.
+    /// Returns the signals and names of the stages that can drop records.
     pub fn dropping_stages(&self) -> impl Iterator<Item = (StageSignal, &str)> {
         self.stages.iter().filter(|stage| stage.kind.can_drop()).map(|stage| (stage.signal, stage.name.as_str()))
     }
 
-    fn stages(&self, signal: StageSignal) -> impl Iterator<Item = (usize, &Compiled)> {
+    fn stages(&self, signal: StageSignal) -> impl Iterator<Item = (usize, &CompiledStage)> {
         self.stages.iter().enumerate().filter(move |(_, stage)| stage.signal == signal)
     }
 }

@@ -1,22 +1,23 @@
 //! Applies the stages to OTLP requests.
 //!
-//! Emptied scopes and resources are removed. A resource is split first where `set`, `delete` or `rename` applies to only some of its
-//! records; their order across the halves is lost. The pod metadata in the [`ResourceAttributes`] follows its resource.
+//! Scopes and resources that become empty are removed. If `set`, `delete` or `rename` applies to only some records of a
+//! resource, the resource is split first, and the order between the two halves is lost. The pod metadata in the
+//! [`ResourceAttributes`] follows its resource.
 
 use super::edit::{EditError, FieldEdit, edit, edit_each, last};
 use super::items::{EditResult, RecordView, Shared, walk};
-use super::{Compiled, DropCounts, StagePipeline, StageSignal, add};
+use super::{CompiledStage, DropCounts, StagePipeline, StageSignal, add};
 use crate::attributes::{ResourceAttributes, ResourceAttributesBuilder};
 use crate::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-/// The result for one request.
+/// The result of processing one request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedRequest {
-    /// None: unchanged. Empty: nothing is left.
+    /// The new request, or `None` if it is unchanged. It is empty if all records were dropped.
     pub body: Option<Vec<u8>>,
-    /// The enrichment of its resources, if that changed too.
+    /// The new enrichment of the resources, if that changed too.
     pub resources: Option<ResourceAttributes>,
     pub dropped: DropCounts,
 }
@@ -25,32 +26,32 @@ pub struct ProcessedRequest {
 #[derive(Clone)]
 struct ResourceGroup<'a> {
     content: Cow<'a, [u8]>,
-    known: Cow<'a, [u8]>,
+    enrichment: Cow<'a, [u8]>,
 }
 
 impl StagePipeline {
-    /// Sends an `Export{Logs,Trace,Metrics}ServiceRequest` that [`crate::otlp::check`] accepted through the stages of its signal.
-    /// Errors: it would grow beyond `max` bytes.
+    /// Applies the stages of a signal to an `Export{Logs,Trace,Metrics}ServiceRequest` that [`crate::otlp::check`]
+    /// accepted. Fails if the request would grow beyond `max` bytes.
     pub fn otlp(
         &self,
         signal: StageSignal,
         request: &[u8],
-        known: &ResourceAttributes,
+        enrichment: &ResourceAttributes,
         max: usize,
     ) -> Result<ProcessedRequest, EditError> {
-        let mut passed = ProcessedRequest::default();
+        let mut result = ProcessedRequest::default();
         let (mut fields, mut copied, mut resource) = (Fields(request), 0, 0);
         let mut out: Option<Vec<u8>> = None;
-        // The enrichment of each remaining resource.
+        // This collects the enrichment of each remaining resource.
         let mut sets: Vec<Cow<'_, [u8]>> = Vec::new();
         loop {
             let from = request.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
             let (1, Value::Bytes(content)) = field? else { continue };
-            let group = ResourceGroup { content: content.into(), known: known.of(resource).into() };
+            let group = ResourceGroup { content: content.into(), enrichment: enrichment.of(resource).into() };
             resource += 1;
-            let Some(groups) = self.group(signal, &group, &mut passed.dropped, max)? else {
-                sets.push(group.known);
+            let Some(groups) = self.group(signal, &group, &mut result.dropped, max)? else {
+                sets.push(group.enrichment);
                 continue;
             };
             let out = out.get_or_insert_with(|| Vec::with_capacity(request.len()));
@@ -58,7 +59,7 @@ impl StagePipeline {
             copied = request.len() - fields.0.len();
             for group in groups {
                 put_bytes(out, 1, &group.content);
-                sets.push(group.known);
+                sets.push(group.enrichment);
             }
             if out.len() > max {
                 return Err(EditError::TooLarge(max));
@@ -67,13 +68,13 @@ impl StagePipeline {
         if let Some(mut out) = out {
             out.extend_from_slice(request.get(copied..).unwrap_or_default());
             // A request without a resource is empty.
-            passed.body = Some(if sets.is_empty() { Vec::new() } else { out });
-            passed.resources = (!known.is_empty()).then(|| table(&sets));
+            result.body = Some(if sets.is_empty() { Vec::new() } else { out });
+            result.resources = (!enrichment.is_empty()).then(|| table(&sets));
         }
-        Ok(passed)
+        Ok(result)
     }
 
-    /// None: it stays as it is.
+    /// Applies the stages to one resource. Returns `None` if it is unchanged.
     fn group<'a>(
         &self,
         signal: StageSignal,
@@ -81,11 +82,11 @@ impl StagePipeline {
         dropped: &mut DropCounts,
         max: usize,
     ) -> Result<Option<Vec<ResourceGroup<'a>>>, EditError> {
-        let mut now: Option<Vec<ResourceGroup<'a>>> = None;
+        let mut current: Option<Vec<ResourceGroup<'a>>> = None;
         for (at, stage) in self.stages(signal) {
             let mut next = Vec::new();
             let (mut count, mut changed) = (0, false);
-            for one in now.as_deref().unwrap_or(std::slice::from_ref(group)) {
+            for one in current.as_deref().unwrap_or(std::slice::from_ref(group)) {
                 changed |=
                     stage.kind.otlp(GroupPass { stage, group: one, dropped: &mut count, out: &mut next, max })?;
             }
@@ -93,20 +94,20 @@ impl StagePipeline {
             if !changed {
                 continue;
             }
-            if next.iter().map(|one| one.content.len() + one.known.len()).sum::<usize>() > max {
+            if next.iter().map(|one| one.content.len() + one.enrichment.len()).sum::<usize>() > max {
                 return Err(EditError::TooLarge(max));
             }
-            let gone = next.is_empty();
-            now = Some(next);
-            if gone {
+            let is_empty = next.is_empty();
+            current = Some(next);
+            if is_empty {
                 break;
             }
         }
-        Ok(now)
+        Ok(current)
     }
 }
 
-/// The enrichment table of the resources, with every set of attributes once.
+/// Builds the enrichment table of the resources, storing each attribute set once.
 fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
     let (mut writer, mut numbers) = (ResourceAttributesBuilder::default(), HashMap::new());
     for set in sets {
@@ -116,31 +117,31 @@ fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
     writer.finish()
 }
 
-/// One stage applied to one resource. Both ways to finish it return whether the resource changed.
+/// One stage applied to one resource. Its methods `records` and `rewrite` return whether the resource changed.
 pub(super) struct GroupPass<'p, 'a> {
-    stage: &'p Compiled,
+    stage: &'p CompiledStage,
     group: &'p ResourceGroup<'a>,
     dropped: &'p mut u32,
     out: &'p mut Vec<ResourceGroup<'a>>,
-    /// The length that the request may grow to.
+    /// The maximum size to which the request may grow.
     pub(super) max: usize,
 }
 
-/// A change to attributes at every level of a resource. Each method returns the new message, or `None` if it is unchanged.
+/// A change to attributes at every level of a resource. Each method returns the new message, if it changed.
 pub(super) trait AttributeRewrite {
     fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError>;
 
-    /// Called after `list`, and with an empty message if the request has no `Resource`.
+    /// This is called after `list`, with an empty message if the request has no `Resource`.
     fn resource(&self, _resource: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         Ok(None)
     }
 
-    /// Called after `list`.
-    fn record(&self, _over: StageSignal, _record: &[u8], _max: usize) -> Result<Option<Vec<u8>>, EditError> {
+    /// This is called after `list`.
+    fn record(&self, _signal: StageSignal, _record: &[u8], _max: usize) -> Result<Option<Vec<u8>>, EditError> {
         Ok(None)
     }
 
-    /// The `Metric` around data points, which has their name.
+    /// Rewrites the `Metric` that encloses data points and holds their name.
     fn metric(&self, _metric: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         Ok(None)
     }
@@ -149,7 +150,7 @@ pub(super) trait AttributeRewrite {
 /// A list of attributes.
 #[derive(Clone, Copy)]
 pub(super) struct List {
-    /// Its field number in the enclosing message.
+    /// The list's field number in the enclosing message.
     pub(super) number: u8,
     pub(super) is_resource: bool,
 }
@@ -161,16 +162,18 @@ impl<'a> GroupPass<'_, 'a> {
         edit: &mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>,
     ) -> Result<bool, EditError> {
         let GroupPass { stage, group, dropped, out, .. } = self;
-        let result = walk(stage.signal, &group.content, &group.known, &mut |record| {
+        let result = walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
             let change = if stage.selector.pass(|field| record.get(field))? { edit(record)? } else { FieldEdit::Keep };
-            *dropped += u32::from(matches!(change, FieldEdit::Drop) && record.counts);
+            *dropped += u32::from(matches!(change, FieldEdit::Drop) && record.is_effective);
             Ok(change)
         })?;
         let has_changed = !matches!(result, EditResult::Same);
         match result {
             EditResult::Same => out.push(group.clone()),
-            EditResult::New(content) => out.push(ResourceGroup { content: content.into(), known: group.known.clone() }),
-            EditResult::Gone => {}
+            EditResult::New(content) => {
+                out.push(ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() })
+            }
+            EditResult::Removed => {}
         }
         Ok(has_changed)
     }
@@ -179,7 +182,7 @@ impl<'a> GroupPass<'_, 'a> {
     pub(super) fn rewrite(self, rewrite: &dyn AttributeRewrite) -> Result<bool, EditError> {
         let GroupPass { stage, group, .. } = self;
         let (mut has_selected, mut has_others) = (false, false);
-        walk(stage.signal, &group.content, &group.known, &mut |record| {
+        walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
             let is_selected = stage.selector.pass(|field| record.get(field))?;
             (has_selected, has_others) = (has_selected | is_selected, has_others | !is_selected);
             Ok(FieldEdit::Keep)
@@ -189,7 +192,7 @@ impl<'a> GroupPass<'_, 'a> {
             return Ok(false);
         }
         let half = |wanted: bool| {
-            walk(stage.signal, &group.content, &group.known, &mut |record| {
+            walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
                 let is_selected = stage.selector.pass(|field| record.get(field))?;
                 Ok(if is_selected == wanted { FieldEdit::Keep } else { FieldEdit::Drop })
             })
@@ -197,7 +200,7 @@ impl<'a> GroupPass<'_, 'a> {
         let mut selected = group.clone();
         if has_others {
             if let EditResult::New(content) = half(false)? {
-                self.out.push(ResourceGroup { content: content.into(), known: group.known.clone() });
+                self.out.push(ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() });
             }
             if let EditResult::New(content) = half(true)? {
                 selected.content = content.into();
@@ -215,8 +218,8 @@ impl<'a> GroupPass<'_, 'a> {
                 (*bytes, has_changed) = (new.into(), true);
             }
         };
-        let ResourceGroup { content, known } = group;
-        replace(rewrite.list(List { number: 1, is_resource: false }, known)?, known);
+        let ResourceGroup { content, enrichment } = group;
+        replace(rewrite.list(List { number: 1, is_resource: false }, enrichment)?, enrichment);
         replace(rewrite_resource(rewrite, content)?, content);
         replace(self.rewrite_scopes(rewrite, content)?, content);
         replace(self.rewrite_records(rewrite, content)?, content);
@@ -245,7 +248,7 @@ fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Op
     let mut has_resource = false;
     let changed = edit_each(content, 1, |resource| {
         let new = rewrite.list(List { number: 1, is_resource: true }, resource)?;
-        // Protobuf merges a message that occurs twice, so only the first one is added to.
+        // Protobuf merges a message that occurs twice, so attributes are only added to the first one.
         if std::mem::replace(&mut has_resource, true) {
             return Ok(new.into());
         }
@@ -261,7 +264,7 @@ fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Op
 }
 
 impl<'a> Shared<'a> {
-    pub(super) fn of(content: &'a [u8], known: &'a [u8]) -> Shared<'a> {
-        Shared { resource: last(content, 1), known, scope: &[] }
+    pub(super) fn of(content: &'a [u8], enrichment: &'a [u8]) -> Shared<'a> {
+        Shared { resource: last(content, 1), enrichment, scope: &[] }
     }
 }

@@ -1,4 +1,4 @@
-//! Applies the stages to the labels of scraped series; samples are copied.
+//! Applies the stages to the labels of series. Samples are copied unchanged.
 //!
 //! Limitation: series whose labels become equal conflict at the receiver.
 
@@ -10,34 +10,39 @@ use crate::series::{is_carried, put_label};
 use crate::wire::{Fields, Value};
 use std::borrow::Cow;
 
-/// The result for one remote-write request.
+/// The result of processing one remote-write request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedSeries {
-    /// None: unchanged. Empty: nothing is left.
+    /// The new request, or `None` if it is unchanged. It is empty if all series were dropped.
     pub body: Option<Vec<u8>>,
     pub dropped: DropCounts,
 }
 
 impl StagePipeline {
-    /// Sends the series of a `prometheus.WriteRequest` through the stages for metrics. Errors: it would grow beyond `max` bytes.
+    /// Applies the metric stages to a `prometheus.WriteRequest`. Fails if it would grow beyond `max` bytes.
     pub fn series(&self, request: &[u8], max: usize) -> Result<ProcessedSeries, EditError> {
-        let mut passed = ProcessedSeries::default();
+        let mut result = ProcessedSeries::default();
         let mut labels = LabelsBuilder::default();
         let (mut kept, mut written) = (false, 0);
         let body = edit(request, |number, series| {
             if number != 1 {
                 return Ok(FieldEdit::Keep);
             }
-            let change = self.one(series, &mut labels, &mut passed.dropped)?;
+            let change = self.process_series(series, &mut labels, &mut result.dropped)?;
             kept |= !matches!(change, FieldEdit::Drop);
             written += if let FieldEdit::Put(new) = &change { new.len() } else { 0 };
             if written > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
         })?;
-        passed.body = body.map(|body| if kept { body } else { Vec::new() });
-        Ok(passed)
+        result.body = body.map(|body| if kept { body } else { Vec::new() });
+        Ok(result)
     }
 
-    fn one(&self, series: &[u8], labels: &mut LabelsBuilder, dropped: &mut DropCounts) -> Result<FieldEdit, EditError> {
+    fn process_series(
+        &self,
+        series: &[u8],
+        labels: &mut LabelsBuilder,
+        dropped: &mut DropCounts,
+    ) -> Result<FieldEdit, EditError> {
         labels.clear();
         for label in all(series, 1) {
             let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
@@ -70,27 +75,27 @@ impl StagePipeline {
         }
         let mut out = Vec::with_capacity(series.len() + 64);
         labels.iter().for_each(|(name, value)| put_label(&mut out, name, value));
-        // Everything but the labels, unchanged.
+        // All fields except the labels are copied unchanged.
         let rest = edit(series, |number, _| Ok(if number == 1 { FieldEdit::Drop } else { FieldEdit::Keep }))?;
         out.extend_from_slice(rest.as_deref().unwrap_or(series));
         Ok(FieldEdit::Put(out))
     }
 }
 
-/// The value of a field among labels.
+/// Returns the value of a field from the labels.
 fn get<'a>(labels: &'a LabelsBuilder, field: &Field) -> Cow<'a, [u8]> {
     let value = match field {
         Field::Line | Field::Level => "",
         Field::Name => labels.get(NAME),
-        Field::Known { .. } => label_of(labels, field).map_or("", |(_, value)| value),
+        Field::Attribute { .. } => label_of(labels, field).map_or("", |(_, value)| value),
     };
     Cow::Borrowed(value.as_bytes())
 }
 
-/// The label that a field means, if the series has one.
+/// Returns the label that a field refers to, if the series has it.
 pub(super) fn label_of<'a>(labels: &'a LabelsBuilder, field: &Field) -> Option<(&'a str, &'a str)> {
-    let Field::Known { attribute, label, also } = field else { return None };
-    let names = [Some(attribute.as_str()), Some(label.as_str()), *also];
+    let Field::Attribute { attribute, label, alias } = field else { return None };
+    let names = [Some(attribute.as_str()), Some(label.as_str()), *alias];
     names.into_iter().flatten().find_map(|name| labels.iter().find(|(found, _)| *found == name))
 }
 

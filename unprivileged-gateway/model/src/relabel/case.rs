@@ -1,13 +1,13 @@
-//! Upper and lower case of single characters, one for one.
+//! Converts single characters to upper or lower case, as Go does.
 //!
-//! Go maps each character to one other, where there is one; Rust follows the full mappings of Unicode, in which `ß` becomes `SS`. So where
-//! Rust returns several, the simple mapping is used: a few Greek letters have one, the others stay as they are.
+//! Go uses Unicode's simple one-to-one mappings. Rust uses the full mappings, in which `ß` becomes `SS`. Where Rust
+//! returns several characters, the simple mapping is used instead. Only a few Greek letters have one.
 
 pub(super) fn lower(c: char) -> char {
     let mut mapped = c.to_lowercase();
     match (mapped.next(), mapped.next()) {
         (Some(one), None) => one,
-        // The one letter whose full mapping is longer: a dotted capital I.
+        // Only the dotted capital I has a longer full mapping.
         _ => 'i',
     }
 }

@@ -1,18 +1,18 @@
-//! MD5 (RFC 1321), for `hashmod` alone: every collector that shares out targets by it must come to the same number.
+//! MD5 (RFC 1321), used only for `hashmod`, where every collector that shards targets must compute the same number.
 //!
 //! MD5 is broken: no security may depend on it.
 
-/// Left rotations of the four rounds.
-const TURNS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
+/// The left rotations of the four rounds.
+const ROTATIONS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
 
-/// The last eight bytes of the digest, big-endian: what Prometheus takes the modulus of.
+/// Returns the last eight bytes of the digest as a big-endian number, to which Prometheus applies the modulus.
 pub(super) fn tail(text: &[u8]) -> u64 {
     let mut state = [0x6745_2301_u32, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
     let mut blocks = text.chunks_exact(64);
     for block in &mut blocks {
         mix(&mut state, block);
     }
-    // The rest, a one, zeros, and the length in bits.
+    // Pad the remainder with a one bit, zeros, and the length in bits.
     let rest = blocks.remainder();
     let mut last = [0; 128];
     last[..rest.len()].copy_from_slice(rest);
@@ -37,14 +37,14 @@ fn mix(state: &mut [u32; 4], block: &[u8]) {
             _ => (c ^ (b | !d), (7 * step) % 16),
         };
         let sum = a.wrapping_add(round).wrapping_add(SINES[step]).wrapping_add(words[word]);
-        (a, d, c, b) = (d, c, b, b.wrapping_add(sum.rotate_left(TURNS[step / 16][step % 4])));
+        (a, d, c, b) = (d, c, b, b.wrapping_add(sum.rotate_left(ROTATIONS[step / 16][step % 4])));
     }
     for (total, part) in state.iter_mut().zip([a, b, c, d]) {
         *total = total.wrapping_add(part);
     }
 }
 
-/// 2^32 times the sine of 1 to 64, cut to whole numbers.
+/// The integer parts of `2^32 * abs(sin(i))` for `i` from 1 to 64.
 #[rustfmt::skip]
 const SINES: [u32; 64] = [
     0xd76aa478, 0xe8c7b756, 0x242070db, 0xc1bdceee, 0xf57c0faf, 0x4787c62a, 0xa8304613, 0xfd469501,
@@ -61,12 +61,12 @@ const SINES: [u32; 64] = [
 mod tests {
     use super::*;
 
-    /// Made with Python's hashlib; the lengths are those around which padding changes.
+    /// The digests come from Python's hashlib. The lengths are those around which the padding changes.
     #[test]
     fn digests_match_hashlib() {
         assert_eq!(tail(b""), 0xe9800998ecf8427e);
         assert_eq!(tail(b"10.0.0.1:9100"), 0x4cfeac4083628b3d);
-        let wanted = [
+        let expected = [
             (55, 0x358552954ad0df65),
             (56, 0x4c6c197006d17218),
             (63, 0x550606be297466d5),
@@ -76,6 +76,6 @@ mod tests {
             (120, 0xc75ff505e1f1e537),
             (1000, 0xba86600cca6b8ba8),
         ];
-        wanted.iter().for_each(|(length, digest)| assert_eq!(tail(&vec![b'a'; *length]), *digest, "{length}"));
+        expected.iter().for_each(|(length, digest)| assert_eq!(tail(&vec![b'a'; *length]), *digest, "{length}"));
     }
 }

@@ -1,15 +1,15 @@
-//! Relabelling as Prometheus does it: a list of rules, each of which may change a label set or drop it.
+//! Prometheus relabelling: a list of rules, each of which may change or drop a label set.
 //!
-//! [`Rules::new`] checks and compiles the rules once; [`Rules::apply`] runs them on one label set. The result of a rule whose source
-//! labels are all absent is precomputed.
+//! [`Rules::new`] checks and compiles the rules once; [`Rules::apply`] runs them on one label set. The result of a rule
+//! whose source labels are all absent is precomputed.
 //!
-//! Results are Prometheus 3's; `tests/relabel/cases.json` holds those of a real one. Where ours differ, and why:
+//! The results match Prometheus 3, whose output is recorded in `tests/relabel/cases.json`, with these exceptions:
 //!
-//! - Where `labelmap` turns two names into one, the last by name wins, not the last that was written.
-//! - A `labelmap` whose result is an empty name does nothing.
-//! - An expression must be whole on its own: `a)|(b` is refused.
-//! - Rules do not make a set larger than 4 MiB or 16,384 labels, nor a value longer than 1 MiB: what would is not written. Thirty rules
-//!   that double something would otherwise fill the memory.
+//! - If `labelmap` maps two names to one, the last in name order wins, not the last that was written.
+//! - A `labelmap` that produces an empty name has no effect.
+//! - An expression must be valid on its own, so `a)|(b` is rejected.
+//! - A write is skipped if it would grow a set beyond 4 MiB or 16,384 labels, or a value beyond 1 MiB. Otherwise thirty
+//!   rules that each double a value would exhaust memory.
 
 mod case;
 mod check;
@@ -25,19 +25,19 @@ use crate::names::is_legacy_label;
 use crate::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
 use template::Template;
 
-/// What a rule does.
+/// The action of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Action {
-    /// Writes `replacement` to `target_label` where `regex` matches; an empty text removes the label.
+    /// Writes `replacement` to `target_label` if `regex` matches. An empty result removes the label.
     #[default]
     Replace,
     /// Drops the set unless `regex` matches.
     Keep,
-    /// Drops the set where `regex` matches.
+    /// Drops the set if `regex` matches.
     Drop,
     /// Drops the set unless the joined values equal `target_label`.
     KeepEqual,
-    /// Drops the set where the joined values equal `target_label`.
+    /// Drops the set if the joined values equal `target_label`.
     DropEqual,
     /// Writes the joined values' MD5 modulo `modulus` to `target_label`.
     HashMod,
@@ -66,23 +66,23 @@ impl Action {
         ("uppercase", Action::Uppercase),
     ];
 
-    /// As it is written in a rule.
+    /// Returns the action's name in the configuration.
     pub fn name(self) -> &'static str {
         Action::ALL.iter().find(|(_, action)| *action == self).map_or("", |(name, _)| name)
     }
 
-    /// Reads an action in any case.
+    /// Parses an action name, ignoring case.
     pub fn named(name: &str) -> Option<Action> {
         Action::ALL.iter().find(|(known, _)| name.eq_ignore_ascii_case(known)).map(|(_, action)| *action)
     }
 }
 
-/// One rule as it is written; defaults are Prometheus'.
+/// One rule as it is configured. The defaults are those of Prometheus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     pub source_labels: Vec<String>,
     pub separator: String,
-    /// RE2, anchored at both ends.
+    /// An RE2 expression, which is anchored at both ends.
     pub regex: String,
     pub modulus: u64,
     pub target_label: String,
@@ -104,16 +104,16 @@ impl Default for Rule {
     }
 }
 
-/// A rule that cannot be used, and what to write instead.
+/// The error for an invalid rule, with a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("rule {}: {why}", at + 1)]
 pub struct RuleError {
-    /// Counts from 0; users read it from 1.
+    /// The index of the rule. The message counts from 1.
     pub at: usize,
     pub why: String,
 }
 
-/// Compiled rules. Cheap to use and to clone, expensive to make: keep them.
+/// Compiled rules. They are expensive to build, but cheap to apply and to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Rules(std::sync::Arc<[CompiledRule]>);
 
@@ -123,7 +123,7 @@ struct CompiledRule {
     source_labels: Vec<String>,
     separator: String,
     pattern: Pattern,
-    /// Whether `pattern` matches where every source label is absent.
+    /// Whether `pattern` matches if all source labels are absent.
     matches_absent: bool,
     modulus: u64,
     target: Template,
@@ -142,12 +142,12 @@ struct Scratch {
 }
 
 impl Rules {
-    /// Compiles rules for legacy label names. Errors: the first rule that cannot be used.
+    /// Compiles rules for legacy label names. Fails at the first invalid rule.
     pub fn new(rules: &[Rule]) -> Result<Rules, RuleError> {
         Rules::with_utf8(rules, false)
     }
 
-    /// Compiles rules that read and write labels of any name if `allows_utf8`.
+    /// Compiles rules. If `allows_utf8` is set, they may read and write labels with any name.
     pub fn with_utf8(rules: &[Rule], allows_utf8: bool) -> Result<Rules, RuleError> {
         let mut budget = Budget::default();
         let compile =
@@ -163,22 +163,22 @@ impl Rules {
         self.0.len()
     }
 
-    /// Applies all rules to one set. False: it is dropped, and `labels` is unspecified.
+    /// Applies all rules to a set. Returns `false` if the set is dropped; `labels` is then unspecified.
     pub fn apply(&self, labels: &mut LabelsBuilder) -> bool {
         let mut scratch = Scratch::default();
-        self.0.iter().all(|stage| stage.apply(labels, &mut scratch))
+        self.0.iter().all(|rule| rule.apply(labels, &mut scratch))
     }
 
-    /// Applies a single rule to one set; true if there is no such rule.
+    /// Applies the rule with index `at`. Returns `false` if it drops the set, and `true` otherwise.
     pub fn apply_one(&self, at: usize, labels: &mut LabelsBuilder) -> bool {
-        self.0.get(at).is_none_or(|stage| stage.apply(labels, &mut Scratch::default()))
+        self.0.get(at).is_none_or(|rule| rule.apply(labels, &mut Scratch::default()))
     }
 
-    /// The labels after each rule; `None`, as the last: that rule drops them.
+    /// Returns the labels after each rule. If a rule drops the set, its entry is `None` and is the last.
     pub fn steps(&self, labels: &Labels) -> Vec<Option<Labels>> {
-        let (mut editor, mut steps) = (labels.edit(), Vec::new());
+        let (mut builder, mut steps) = (labels.edit(), Vec::new());
         while steps.len() < self.len() && steps.last() != Some(&None) {
-            steps.push(self.apply_one(steps.len(), &mut editor).then(|| editor.finish()));
+            steps.push(self.apply_one(steps.len(), &mut builder).then(|| builder.finish()));
         }
         steps
     }
@@ -210,7 +210,7 @@ impl CompiledRule {
         })
     }
 
-    /// False: the set is dropped.
+    /// Returns `false` if the set is dropped.
     fn apply(&self, labels: &mut LabelsBuilder, scratch: &mut Scratch) -> bool {
         match self.action {
             Action::LabelDrop => labels.retain(|name| !self.pattern.is_match(name)),
@@ -221,7 +221,7 @@ impl CompiledRule {
         true
     }
 
-    /// The actions that read values.
+    /// Applies an action that reads the source labels.
     fn evaluate(&self, labels: &mut LabelsBuilder, scratch: &mut Scratch) -> bool {
         let Scratch { joined, name, value } = scratch;
         let (text, absent) = match self.source_labels.as_slice() {
@@ -329,9 +329,13 @@ mod tests {
     proptest! {
         /// With any rules, the result is sorted, has no empty values, and is deterministic.
         #[test]
-        fn any_rules_give_a_valid_label_set(rules in prop::collection::vec(rule(), 1..4), values in prop::collection::vec("[abé0-9;]{0,3}", 3)) {
-            let sound: Vec<Rule> = rules.into_iter().filter(|rule| Rules::new(std::slice::from_ref(rule)).is_ok()).collect();
-            let rules = Rules::new(&sound).expect("each is sound by itself");
+        fn any_rules_give_a_valid_label_set(
+            rules in prop::collection::vec(rule(), 1..4),
+            values in prop::collection::vec("[abé0-9;]{0,3}", 3),
+        ) {
+            let valid: Vec<Rule> =
+                rules.into_iter().filter(|rule| Rules::new(std::slice::from_ref(rule)).is_ok()).collect();
+            let rules = Rules::new(&valid).expect("each rule is valid on its own");
             let labels = Labels::new(["a", "b", "c"].into_iter().zip(values.iter().map(String::as_str)));
             let run = || {
                 let mut labels = labels.edit();
@@ -347,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_double_something_end_at_a_limit() {
+    fn doubling_rules_stop_at_the_size_limits() {
         let value = Rule {
             target_label: "a".to_owned(),
             source_labels: vec!["a".to_owned()],

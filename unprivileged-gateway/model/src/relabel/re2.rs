@@ -1,39 +1,40 @@
-//! Translates expressions of Go and RE2 for the crate `regex`.
+//! Translates Go and RE2 expressions to the syntax of the `regex` crate.
 //!
-//! One pass over the text; whatever means the same is copied, the rest is spelled out:
+//! The translation is a single pass. It copies syntax with the same meaning, and handles these differences:
 //!
-//! - `\d \w \s \b` and `[[:alpha:]]` know ASCII only, and `\s` has no vertical tab.
-//! - `[a&&b]`, `[[a]`, `[a--b]` have no set operations: all characters are literals.
-//! - `\Q...\E`, octal `\077`, `a{,5}` (plain text), `(?)`, `(?ii)` are taken, as are group names that begin with a digit.
-//! - `a**`, `a{1001}` and `(a{100}){11}` are refused.
+//! - `\d \w \s \b` and `[[:alpha:]]` match only ASCII, and `\s` excludes the vertical tab.
+//! - `[a&&b]`, `[[a]` and `[a--b]` have no set operations; all their characters are literals.
+//! - `\Q...\E`, octal `\077`, `a{,5}` (as plain text), `(?)`, `(?ii)` and group names that begin with a digit are
+//!   accepted.
+//! - `a**`, `a{1001}` and `(a{100}){11}` are rejected.
 //!
-//! Limitation: an expression must be whole on its own. Prometheus would take `a)|(b`, because it puts it between brackets first, and would then match
-//! half of it without anchors.
+//! Limitation: an expression must be valid on its own. Prometheus accepts `a)|(b`, because it wraps the expression in
+//! parentheses first, and then matches each half with only one anchor.
 
 use std::fmt::Write;
 
-/// Most repetitions, nested ones multiplied.
+/// The maximum repetition count. The counts of nested repetitions are multiplied.
 const REPEAT_MAX: u32 = 1000;
 
-/// Deepest nesting of groups; the `regex` compiler recurses for each.
+/// The maximum nesting depth of groups. The `regex` compiler recurses for each level.
 const DEPTH_MAX: usize = 200;
 
 /// An expression in the dialect of the crate `regex`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Translated {
-    /// Not anchored; `.` follows the enclosing flags.
+    /// The unanchored expression. The meaning of `.` depends on the enclosing flags.
     pub(super) text: String,
-    /// Names of the groups by number; the first is the whole match and has none.
+    /// The group names by number. Group 0 is the whole match and has no name.
     pub(super) names: Vec<Option<String>>,
 }
 
-/// What a repetition would repeat.
+/// The last element, to which a following repetition operator would apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
     Nothing,
     /// An atom, with the product of the repetitions within it.
     Atom(u32),
-    /// The same, but it is a repetition itself.
+    /// A repetition, with the product of its count and the repetitions within it.
     Repeated(u32),
 }
 
@@ -50,22 +51,22 @@ struct PatternTranslator<'a> {
     rest: &'a str,
     out: Translated,
     last: Last,
-    /// Most repetitions within each open group so far; the outermost is the expression itself.
+    /// The highest repetition count so far in each open group. The first element is for the whole expression.
     open: Vec<u32>,
 }
 
-type Done<T = ()> = Result<T, String>;
+type TranslateResult<T = ()> = Result<T, String>;
 
-/// Translates an expression. The error is a sentence without its subject: `has ...`.
-pub(super) fn translate(expression: &str) -> Done<Translated> {
+/// Translates an expression. The error is phrased to follow the expression, as in `has ...`.
+pub(super) fn translate(expression: &str) -> TranslateResult<Translated> {
     let out = Translated { text: String::with_capacity(expression.len() + 16), names: vec![None] };
-    let mut interpreter = PatternTranslator { rest: expression, out, last: Last::Nothing, open: vec![1] };
-    while let Some(c) = interpreter.next() {
-        interpreter.take(c)?;
+    let mut translator = PatternTranslator { rest: expression, out, last: Last::Nothing, open: vec![1] };
+    while let Some(c) = translator.next() {
+        translator.take(c)?;
     }
-    match interpreter.open.len() {
-        1 => Ok(interpreter.out),
-        _ => Err("has a ( that is never closed; close it, or write \\( for the character".to_owned()),
+    match translator.open.len() {
+        1 => Ok(translator.out),
+        _ => Err("has an unclosed (; close it, or write \\( to match it literally".to_owned()),
     }
 }
 
@@ -83,26 +84,26 @@ impl PatternTranslator<'_> {
         rest.is_some()
     }
 
-    fn take(&mut self, c: char) -> Done {
+    fn take(&mut self, c: char) -> TranslateResult {
         match c {
             '(' => return self.group(),
             ')' => return self.close(),
             '|' => {
                 self.out.text.push('|');
-                self.note(Last::Nothing);
+                self.set_last(Last::Nothing);
             }
             '*' | '+' | '?' => return self.repeat(&c.to_string(), 1),
             '{' => match self.counts() {
-                Some((text, most)) => return self.repeat(&text, most?),
+                Some((text, max)) => return self.repeat(&text, max?),
                 None => self.literal('{'),
             },
             '[' => {
                 self.class()?;
-                self.note(Last::Atom(1));
+                self.set_last(Last::Atom(1));
             }
             '.' | '^' | '$' => {
                 self.out.text.push(c);
-                self.note(Last::Atom(1));
+                self.set_last(Last::Atom(1));
             }
             '\\' => return self.escape(),
             _ => self.literal(c),
@@ -110,35 +111,35 @@ impl PatternTranslator<'_> {
         Ok(())
     }
 
-    /// Something new was written; what was before it counts for its group.
-    fn note(&mut self, last: Last) {
-        if let Some(most) = self.open.last_mut() {
-            *most = (*most).max(self.last.repeats());
+    /// Records a new element, and folds the previous element's repetition count into its group.
+    fn set_last(&mut self, last: Last) {
+        if let Some(max) = self.open.last_mut() {
+            *max = (*max).max(self.last.repeats());
         }
         self.last = last;
     }
 
     fn literal(&mut self, c: char) {
-        spell(c, &mut self.out.text);
-        self.note(Last::Atom(1));
+        put_literal(c, &mut self.out.text);
+        self.set_last(Last::Atom(1));
     }
 
-    fn repeat(&mut self, operator: &str, most: u32) -> Done {
+    fn repeat(&mut self, operator: &str, max: u32) -> TranslateResult {
         let repeats = match self.last {
-            Last::Atom(repeats) => repeats.saturating_mul(most),
+            Last::Atom(repeats) => repeats.saturating_mul(max),
             Last::Nothing => {
                 return Err(format!(
-                    "has `{operator}` where there is nothing to repeat; write \\{operator} for the character"
+                    "has `{operator}` with nothing to repeat; write \\{operator} to match it literally"
                 ));
             }
             Last::Repeated(_) => {
                 return Err(format!(
-                    "repeats a repetition with `{operator}`; put what is repeated in brackets: (?:...)"
+                    "has `{operator}` directly after another repetition; wrap the first one in (?:...)"
                 ));
             }
         };
         if repeats > REPEAT_MAX {
-            return Err(format!("repeats something more than {REPEAT_MAX} times; use * or +"));
+            return Err(format!("has a repetition count above {REPEAT_MAX}; use * or +"));
         }
         self.out.text.push_str(operator);
         if self.skip("?") {
@@ -148,70 +149,70 @@ impl PatternTranslator<'_> {
         Ok(())
     }
 
-    /// `{2}`, `{2,}`, `{2,5}` after the brace; none if it is plain text.
-    fn counts(&mut self) -> Option<(String, Done<u32>)> {
+    /// Parses `{2}`, `{2,}` or `{2,5}` after the opening brace. Returns `None` if the brace is a literal.
+    fn counts(&mut self) -> Option<(String, TranslateResult<u32>)> {
         let (inside, after) = self.rest.split_once('}')?;
         let number = |text: &str| {
             let plain = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
             (plain && (text == "0" || !text.starts_with('0'))).then(|| text.parse::<u32>().unwrap_or(u32::MAX))
         };
-        let (least, most) = match inside.split_once(',') {
+        let (min, max) = match inside.split_once(',') {
             None => (number(inside)?, Some(number(inside)?)),
-            Some((least, "")) => (number(least)?, None),
-            Some((least, most)) => (number(least)?, Some(number(most)?)),
+            Some((min, "")) => (number(min)?, None),
+            Some((min, max)) => (number(min)?, Some(number(max)?)),
         };
         self.rest = after;
-        let most = match most {
-            Some(most) if most < least => {
-                Err(format!("has {{{inside}}}, whose first number is the greater; swap them"))
+        let max = match max {
+            Some(max) if max < min => {
+                Err(format!("has {{{inside}}}, in which the minimum exceeds the maximum; swap them"))
             }
-            most => Ok(most.unwrap_or(least).max(1)),
+            max => Ok(max.unwrap_or(min).max(1)),
         };
-        Some((format!("{{{inside}}}"), most))
+        Some((format!("{{{inside}}}"), max))
     }
 
-    fn group(&mut self) -> Done {
+    fn group(&mut self) -> TranslateResult {
         if self.open.len() > DEPTH_MAX {
-            return Err(format!("has brackets in brackets more than {DEPTH_MAX} deep; write it flatter"));
+            return Err(format!("has groups nested more than {DEPTH_MAX} levels deep; reduce the nesting"));
         }
         if !self.skip("?") {
             self.out.names.push(None);
             self.out.text.push('(');
         } else if self.skip("P<") || self.skip("<") {
             let (name, rest) = self.rest.split_once('>').unwrap_or_default();
-            let good = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
-            if !good {
-                return Err("has a group whose name is no word of letters, digits and _; rename it".to_owned());
+            let is_valid = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+            if !is_valid {
+                return Err("has an invalid group name; use letters, digits and _".to_owned());
             }
             self.rest = rest;
             self.out.names.push(Some(name.to_owned()));
             self.out.text.push('(');
         } else if !self.flags()? {
-            // A repetition after the flags does not apply to what precedes them: Go allows that, but it is misleading.
-            self.note(Last::Nothing);
+            // Go applies a repetition after flags to the preceding element. That is misleading, so it is rejected.
+            self.set_last(Last::Nothing);
             return Ok(());
         }
-        self.note(Last::Nothing);
+        self.set_last(Last::Nothing);
         self.open.push(1);
         Ok(())
     }
 
-    /// The flags after `(?`; true if a group begins with them.
-    fn flags(&mut self) -> Done<bool> {
+    /// Parses the flags after `(?`, and returns whether they open a group.
+    fn flags(&mut self) -> TranslateResult<bool> {
         let (mut on, mut off, mut minus, mut fresh) = (Vec::new(), Vec::new(), false, true);
         let begins = loop {
             match self.next() {
                 Some(flag @ ('i' | 'm' | 's' | 'U')) => {
-                    on.retain(|known| *known != flag);
-                    off.retain(|known| *known != flag);
+                    on.retain(|other| *other != flag);
+                    off.retain(|other| *other != flag);
                     if minus { &mut off } else { &mut on }.push(flag);
                     fresh = false;
                 }
                 Some('-') if !minus => (minus, fresh) = (true, true),
                 Some(end @ (':' | ')')) if !minus || !fresh => break end == ':',
                 _ => {
-                    let known = "(?:...), (?P<name>...) and the flags i, m, s, U";
-                    return Err(format!("has a (? that is not known; there are {known}, and no look-around"));
+                    let supported = "(?:...), (?P<name>...) and the flags i, m, s, U";
+                    return Err(format!("has an unknown (? construct; RE2 supports {supported}, but no look-around"));
                 }
             }
         };
@@ -227,23 +228,23 @@ impl PatternTranslator<'_> {
         Ok(begins)
     }
 
-    fn close(&mut self) -> Done {
-        self.note(Last::Nothing);
+    fn close(&mut self) -> TranslateResult {
+        self.set_last(Last::Nothing);
         match self.open.pop() {
             Some(repeats) if !self.open.is_empty() => {
                 self.out.text.push(')');
                 self.last = Last::Atom(repeats);
                 Ok(())
             }
-            _ => Err("has a ) that closes nothing; write \\) for the character".to_owned()),
+            _ => Err("has an unmatched ); write \\) to match it literally".to_owned()),
         }
     }
 
-    /// After a backslash, outside of a class.
-    fn escape(&mut self) -> Done {
+    /// Translates an escape outside a character class. The backslash is already consumed.
+    fn escape(&mut self) -> TranslateResult {
         if self.skip("Q") {
             let Some((plain, rest)) = self.rest.split_once("\\E") else {
-                return Err("has a \\Q without its \\E; write it at the end of what is meant literally".to_owned());
+                return Err("has a \\Q without \\E; add \\E at the end of the literal text".to_owned());
             };
             plain.chars().for_each(|c| self.literal(c));
             self.rest = rest;
@@ -262,14 +263,14 @@ impl PatternTranslator<'_> {
             self.out.text.push_str(written);
         } else if !self.shorthand()? {
             let c = self.escaped()?;
-            spell(c, &mut self.out.text);
+            put_literal(c, &mut self.out.text);
         }
-        self.note(Last::Atom(1));
+        self.set_last(Last::Atom(1));
         Ok(())
     }
 
-    /// `\d`, `\pL` and the like, after the backslash, as a class that may stand alone or in another.
-    fn shorthand(&mut self) -> Done<bool> {
+    /// Translates a shorthand such as `\d` or `\pL` to a class that can stand alone or inside another class.
+    fn shorthand(&mut self) -> TranslateResult<bool> {
         let known = [
             ("d", "[0-9]"),
             ("D", "[^0-9]"),
@@ -296,8 +297,8 @@ impl PatternTranslator<'_> {
         let plain = name.strip_prefix('^');
         negated ^= plain.is_some();
         let name = plain.unwrap_or(&name);
-        let sound = name.starts_with(|c: char| c.is_ascii_uppercase());
-        if !sound || !name.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
+        let is_valid = name.starts_with(|c: char| c.is_ascii_uppercase());
+        if !is_valid || !name.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
             return Err("has a \\p without the name of a category or script, such as \\pL or \\p{Greek}".to_owned());
         }
         let kind = match name {
@@ -309,10 +310,12 @@ impl PatternTranslator<'_> {
         Ok(true)
     }
 
-    /// One character after its backslash.
-    fn escaped(&mut self) -> Done<char> {
-        let bad = |what: &str| Err(format!("has `\\{what}`, which means nothing in RE2; write \\\\ for a backslash"));
-        let Some(c) = self.next() else { return bad("") };
+    /// Parses an escaped character. The backslash is already consumed.
+    fn escaped(&mut self) -> TranslateResult<char> {
+        let invalid = |what: &str| {
+            Err(format!("has the escape `\\{what}`, which RE2 does not support; write \\\\ for a backslash"))
+        };
+        let Some(c) = self.next() else { return invalid("") };
         Ok(match c {
             'a' => '\x07',
             'f' => '\x0c',
@@ -320,11 +323,11 @@ impl PatternTranslator<'_> {
             'r' => '\r',
             't' => '\t',
             'v' => '\x0b',
-            'x' => return self.hexadecimal().map_or_else(|| bad("x"), Ok),
+            'x' => return self.hexadecimal().map_or_else(|| invalid("x"), Ok),
             '0' => self.octal(0, 2),
             '1'..='7' if self.rest.starts_with(|next| matches!(next, '0'..='7')) => self.octal(u32::from(c) - 48, 2),
             _ if c.is_ascii() && !c.is_ascii_alphanumeric() => c,
-            _ => return bad(&c.to_string()),
+            _ => return invalid(&c.to_string()),
         })
     }
 
@@ -352,9 +355,9 @@ impl PatternTranslator<'_> {
         plain.then(|| u32::from_str_radix(digits, 16).ok().and_then(char::from_u32)).flatten()
     }
 
-    /// After `[`.
-    fn class(&mut self) -> Done {
-        let unclosed = || "has a [ that is never closed; close it, or write \\[ for the character".to_owned();
+    /// Translates a character class. The `[` is already consumed.
+    fn class(&mut self) -> TranslateResult {
+        let unclosed = || "has an unclosed [; close it, or write \\[ to match it literally".to_owned();
         self.out.text.push('[');
         if self.skip("^") {
             self.out.text.push('^');
@@ -377,35 +380,33 @@ impl PatternTranslator<'_> {
                 self.rest = before;
             }
             let low = self.class_character()?.ok_or_else(unclosed)?;
-            spell(low, &mut self.out.text);
+            put_literal(low, &mut self.out.text);
             if self.rest.starts_with('-') && !self.rest.starts_with("-]") && self.rest.len() > 1 {
                 self.skip("-");
                 let high = self.class_character()?.ok_or_else(unclosed)?;
                 if high < low {
-                    return Err(format!("has the range {low}-{high}, whose ends are the wrong way round; swap them"));
+                    return Err(format!("has the reversed range {low}-{high}; swap its bounds"));
                 }
                 self.out.text.push('-');
-                spell(high, &mut self.out.text);
+                put_literal(high, &mut self.out.text);
             }
         }
     }
 
-    fn class_character(&mut self) -> Done<Option<char>> {
+    fn class_character(&mut self) -> TranslateResult<Option<char>> {
         match self.next() {
             Some('\\') => self.escaped().map(Some),
             other => Ok(other),
         }
     }
 
-    /// `[:alpha:]`; false if it is only a bracket and a colon.
-    fn posix(&mut self) -> Done<bool> {
+    /// Translates a POSIX class such as `[:alpha:]`. Returns `false` if the `[:` is literal text.
+    fn posix(&mut self) -> TranslateResult<bool> {
         let Some((name, rest)) = self.rest.get(2..).and_then(|rest| rest.split_once(":]")) else { return Ok(false) };
         let word = name.strip_prefix('^').unwrap_or(name);
         let known = ["alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space"];
         if !known.contains(&word) && !["upper", "word", "xdigit"].contains(&word) {
-            return Err(
-                "has a [:...:] that is not known; there are [:alpha:], [:digit:], [:alnum:] and others".to_owned()
-            );
+            return Err("has an unknown POSIX class; use one such as [:alpha:], [:digit:] or [:alnum:]".to_owned());
         }
         let _ = write!(self.out.text, "[:{name}:]");
         self.rest = rest;
@@ -413,8 +414,8 @@ impl PatternTranslator<'_> {
     }
 }
 
-/// Writes a character so that it means itself everywhere.
-fn spell(c: char, out: &mut String) {
+/// Writes a character so that it is a literal in any context.
+fn put_literal(c: char, out: &mut String) {
     if c.is_alphanumeric() || c == '_' {
         out.push(c);
     } else {

@@ -6,7 +6,7 @@ use crate::series::{Part, parts, put_family};
 use crate::wire::{self, Fields, Value, WireError};
 use std::borrow::Cow;
 
-/// `field` is the description of a family with its key and length.
+/// Escapes a family's name. `field` is the encoded metadata with its key and length.
 pub(super) fn family(field: &[u8], names: Names) -> Cow<'_, [u8]> {
     if names != Names::Utf8
         && let Some(Ok(Part::Family(family))) = parts(field).next()
@@ -19,7 +19,7 @@ pub(super) fn family(field: &[u8], names: Names) -> Cow<'_, [u8]> {
     Cow::Borrowed(field)
 }
 
-/// `series` is a `prometheus.TimeSeries` with `count` exemplars. Its own labels are left as they are.
+/// Escapes the exemplar label names of a `prometheus.TimeSeries` with `count` exemplars. Its own labels are unchanged.
 #[inline]
 pub(super) fn exemplars(series: &[u8], count: u32, names: Names) -> Result<Cow<'_, [u8]>, WireError> {
     if count == 0 || names == Names::Utf8 {

@@ -1,35 +1,36 @@
-//! Descriptions of metric families for protocol 1, which sends them separately from the series: type, help and unit.
+//! Collects the metadata of metric families (type, help and unit), which protocol 1 sends separately from the series.
 //!
-//! Every record brings those of its families. [`Families`] keeps each once until [`Families::take`], which a sender calls about once a
-//! minute, as agents do. Parts hold at most [`REQUEST_MAX`] descriptions and no series, so that a receiver that does not want them refuses
-//! no samples. Limitation: beyond [`FAMILIES_MAX`] different ones, or [`BYTES_MAX`], the rest of that minute is left out.
+//! Every record carries the metadata of its families. [`Families`] keeps each entry once until [`Families::take`],
+//! which a sender calls about once a minute, as other agents do. The parts hold at most [`REQUEST_MAX`] entries and no
+//! series, so a receiver that rejects metadata rejects no samples. Limitation: beyond [`FAMILIES_MAX`] distinct entries
+//! or [`BYTES_MAX`], further metadata is skipped until the next call.
 
 use super::{ItemCounts, Part};
 use crate::snappy::Snappy;
 use std::collections::HashSet;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Descriptions of one request.
+/// The maximum number of metadata entries in one request.
 const REQUEST_MAX: u32 = 2_000;
-/// Descriptions between two calls of [`Families::take`], and their bytes before compression.
+/// The maximum number and uncompressed size of the entries between two calls of [`Families::take`].
 const FAMILIES_MAX: usize = 20_000;
 const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Default)]
 pub(super) struct Families {
-    known: HashSet<u64>,
-    /// Encoded and concatenated, as fields of a `WriteRequest`.
+    seen: HashSet<u64>,
+    /// The entries, encoded as fields of a `WriteRequest`.
     written: Vec<u8>,
-    /// Where each ends in `written`.
+    /// The end offset of each entry in `written`.
     ends: Vec<usize>,
 }
 
 impl Families {
-    /// `whole`: a `metadata` field of a `WriteRequest` with its key and length.
-    pub(super) fn meet(&mut self, whole: &[u8]) {
-        let is_full = self.ends.len() >= FAMILIES_MAX || self.written.len() + whole.len() > BYTES_MAX;
-        if !is_full && self.known.insert(xxh3_64(whole)) {
-            self.written.extend_from_slice(whole);
+    /// Adds a `metadata` field of a `WriteRequest`, given with its key and length.
+    pub(super) fn add(&mut self, field: &[u8]) {
+        let is_full = self.ends.len() >= FAMILIES_MAX || self.written.len() + field.len() > BYTES_MAX;
+        if !is_full && self.seen.insert(xxh3_64(field)) {
+            self.written.extend_from_slice(field);
             self.ends.push(self.written.len());
         }
     }
@@ -38,7 +39,7 @@ impl Families {
         self.ends.is_empty()
     }
 
-    /// Those since the last call, ready to be sent.
+    /// Returns the entries since the last call as parts that are ready to be sent.
     pub(super) fn take(&mut self) -> Vec<Part> {
         let (mut parts, mut from) = (Vec::new(), 0);
         for ends in self.ends.chunks(REQUEST_MAX as usize) {

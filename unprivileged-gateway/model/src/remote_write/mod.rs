@@ -1,12 +1,12 @@
-//! From a record of series to requests of Prometheus remote write.
+//! Converts a WAL record of series to Prometheus remote-write requests.
 //!
-//! Series are copied unchanged. They are decoded only for relabelling, for histograms that the protocol lacks, and for the symbol table
-//! of protocol 2.
+//! Series are copied unchanged where possible. They are decoded only for relabelling, for histograms that the protocol
+//! does not support, and for the symbol table of protocol 2.
 //!
-//! The same record and the same [`Options`] give the same parts, whenever and however often they are requested: a retry and a start after a crash
-//! depend on it. Parts of different records of protocol 1 may travel in one request ([`body`]).
+//! The same record and [`Options`] always produce the same parts. Retries and crash recovery depend on that. With
+//! protocol 1, parts of different records can be sent in one request ([`body`]).
 //!
-//! Limitation: a part is compressed separately, so the labels of two targets in one request are not shared between them.
+//! Limitation: parts are compressed separately, so two targets in one request cannot share compressed labels.
 
 mod escape;
 mod families;
@@ -26,25 +26,25 @@ use crate::wire::{self, Fields, Value, WireError};
 use std::collections::{BTreeMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Bytes of a part before compression; a larger series is a part of its own.
+/// The maximum uncompressed size of a part. A larger series gets a separate part.
 const PART_BYTES: usize = 2 << 20;
-/// `Histogram.schema` of custom buckets, which remote write 1.0 cannot carry; zigzag of -53.
+/// The `Histogram.schema` of custom buckets (-53, zigzag-encoded), which remote write 1.0 does not support.
 const CUSTOM_BUCKETS: u64 = 105;
 
-/// Rule under which histograms with custom buckets are dropped; Alloy's name for it.
+/// The rule under which histograms with custom buckets are dropped. The name is Alloy's.
 pub const CUSTOM_BUCKETS_DROPPED: &str = "nhcb_in_rw1_not_supported";
-/// Rule under which native histograms are dropped when the destination does not want them.
+/// The rule under which native histograms are dropped if they are disabled for the destination.
 pub const HISTOGRAMS_OFF: &str = "native_histograms_off";
-/// Rule under which relabelling drops series.
+/// The rule under which relabelling drops series.
 pub const RELABELLED: &str = "write_relabel";
 
-/// Version of the protocol.
+/// The version of the remote-write protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// `prometheus.WriteRequest`.
+    /// Remote write 1.0, with `prometheus.WriteRequest`.
     #[default]
     One,
-    /// `io.prometheus.write.v2.Request`.
+    /// Remote write 2.0, with `io.prometheus.write.v2.Request`.
     Two,
 }
 
@@ -52,29 +52,29 @@ pub enum Protocol {
 #[derive(Clone, Debug)]
 pub struct Options {
     pub protocol: Protocol,
-    /// Put on series that do not have a label of that name.
+    /// These labels are added to every series that has no label with the same name.
     pub external_labels: BTreeMap<String, String>,
-    /// Applied after the external labels.
+    /// These rules are applied after the external labels.
     pub relabel: Rules,
-    /// Applied last.
+    /// The escaping of names, which is applied last.
     pub names: Names,
     pub native_histograms: bool,
-    /// Samples and histograms of one part; a series with more of them is not cut.
+    /// The maximum number of samples and histograms in one part. A series with more is not split.
     pub samples_max: u32,
 }
 
-/// What is in a part.
+/// The number of items in a part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ItemCounts {
     pub samples: u32,
     pub histograms: u32,
     pub exemplars: u32,
-    /// Descriptions of families.
+    /// The number of family metadata entries.
     pub families: u32,
 }
 
 impl ItemCounts {
-    /// The count of records: samples and histograms.
+    /// Returns the number of records, which are samples and histograms.
     pub fn items(self) -> u32 {
         self.samples + self.histograms
     }
@@ -89,21 +89,21 @@ impl std::ops::AddAssign for ItemCounts {
     }
 }
 
-/// A piece of a record, ready to be sent.
+/// A compressed part of a record, ready to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
-    /// Snappy elements, without the length that a message begins with.
+    /// The snappy elements, without the leading length of a block.
     packed: Vec<u8>,
     raw_bytes: usize,
     pub tally: ItemCounts,
-    /// A hash of each series, where the record was cut so that none occurs twice in a part.
+    /// The hash of each series. It is only set with [`SplitOptions::once`].
     pub series: Vec<u64>,
-    /// Its samples are older than those sent before, so a receiver may reject them. It belongs in a request of its own.
+    /// The samples are older than those sent before, so a receiver may reject them. The part needs a separate request.
     pub is_late: bool,
 }
 
 impl Part {
-    /// Compressed.
+    /// Returns the compressed size.
     pub fn bytes(&self) -> usize {
         self.packed.len()
     }
@@ -113,7 +113,7 @@ impl Part {
     }
 }
 
-/// The body of a request: a snappy block. Several parts only of protocol 1.
+/// Builds a request body, which is one snappy block. Only protocol 1 allows several parts.
 pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
     let (raw, packed) = parts.clone().fold((0, 0), |(raw, packed), p| (raw + p.raw_bytes, packed + p.packed.len()));
     let mut body = Vec::with_capacity(packed + 10);
@@ -122,27 +122,27 @@ pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
     body
 }
 
-/// How one record is to be cut.
+/// Controls how a record is split.
 #[derive(Clone, Copy, Default)]
 pub struct SplitOptions {
     /// No series occurs twice in a part.
     pub once: bool,
-    /// The record holds late samples, which all go into separate parts. Their families were described in the previous record.
+    /// The record holds late samples, which go into separate parts. Their metadata is in the previous record.
     pub late: bool,
 }
 
-/// A record, cut.
+/// The result of splitting a record.
 #[derive(Debug, Default)]
 pub struct SplitRecord {
-    /// In order; each is to be stored before the next is sent.
+    /// The parts in order. The receiver must have stored each part before the next is sent.
     pub parts: Vec<Part>,
-    /// Samples and histograms left out, by rule.
+    /// The number of dropped samples and histograms, by rule.
     pub dropped: BTreeMap<&'static str, u32>,
 }
 
 impl SplitRecord {
-    fn leave_out(&mut self, what: Option<(&'static str, u32)>) {
-        if let Some((rule, count)) = what {
+    fn count_dropped(&mut self, dropped: Option<(&'static str, u32)>) {
+        if let Some((rule, count)) = dropped {
             *self.dropped.entry(rule).or_default() += count;
         }
     }
@@ -158,11 +158,11 @@ fn labels_end(series: &[u8]) -> usize {
     end
 }
 
-/// Cuts records for one destination; buffers are kept between records.
+/// Splits records for one destination, and reuses its buffers between records.
 pub struct Encoder {
     options: Options,
     snappy: Snappy,
-    open: Open,
+    open: OpenPart,
     symbols: v2::Symbols,
     families: families::Families,
     exemplars: pushed::WaitingExemplars,
@@ -172,21 +172,21 @@ pub struct Encoder {
 
 /// The part that is being written.
 #[derive(Default)]
-struct Open {
+struct OpenPart {
     raw: Vec<u8>,
     tally: ItemCounts,
     series: Vec<u64>,
-    known: HashSet<u64>,
+    seen: HashSet<u64>,
 }
 
 /// The result of scanning a series.
 #[derive(Default)]
 struct SeriesSummary {
-    /// Without what is left out.
+    /// The counts, excluding dropped histograms.
     tally: ItemCounts,
-    /// Histograms that are left out, and why.
-    unfit: Option<(&'static str, u32)>,
-    /// Where its labels end.
+    /// The rule under which histograms are dropped, and their number.
+    dropped_histograms: Option<(&'static str, u32)>,
+    /// The offset at which the series' labels end.
     labels_end: usize,
 }
 
@@ -195,7 +195,7 @@ impl Encoder {
         Encoder {
             options,
             snappy: Snappy::default(),
-            open: Open::default(),
+            open: OpenPart::default(),
             symbols: v2::Symbols::default(),
             families: families::Families::default(),
             exemplars: pushed::WaitingExemplars::default(),
@@ -211,36 +211,36 @@ impl Encoder {
         !self.families.is_empty()
     }
 
-    /// Descriptions of the families of all records since the last call, for requests of protocol 1 without series. With protocol 2 they
-    /// go with the series.
+    /// Returns the metadata of all records since the last call, as protocol 1 requests without series. Protocol 2 sends
+    /// metadata with the series instead.
     pub fn families(&mut self) -> Vec<Part> {
         self.families.take()
     }
 
-    /// Splits a `prometheus.WriteRequest`. Errors: it is malformed; nothing of it may be sent then.
-    pub fn split(&mut self, record: &[u8], how: SplitOptions) -> Result<SplitRecord, Malformed> {
-        let mut cuts = SplitRecord::default();
+    /// Splits a `prometheus.WriteRequest`. Fails if it is malformed; none of it may be sent then.
+    pub fn split(&mut self, record: &[u8], split_options: SplitOptions) -> Result<SplitRecord, Malformed> {
+        let mut result = SplitRecord::default();
         self.sends_custom_buckets = self.options.protocol == Protocol::Two;
-        if self.options.protocol == Protocol::Two && !how.late {
+        if self.options.protocol == Protocol::Two && !split_options.late {
             self.symbols.begin(record);
         }
-        self.walk(record, how, &mut cuts)?;
-        cuts.parts.iter_mut().for_each(|part| part.is_late = how.late);
-        Ok(cuts)
+        self.walk(record, split_options, &mut result)?;
+        result.parts.iter_mut().for_each(|part| part.is_late = split_options.late);
+        Ok(result)
     }
 
-    fn walk(&mut self, record: &[u8], how: SplitOptions, cuts: &mut SplitRecord) -> Result<(), Malformed> {
+    fn walk(&mut self, record: &[u8], split_options: SplitOptions, result: &mut SplitRecord) -> Result<(), Malformed> {
         let mut fields = Fields(record);
         loop {
             let (before, at) = (fields.0, record.len() - fields.0.len());
             let Some(field) = fields.next() else { break };
             let whole = &before[..before.len() - fields.0.len()];
-            if let Err(fault) = field.and_then(|field| self.field(field, whole, how, cuts)) {
+            if let Err(error) = field.and_then(|field| self.field(field, whole, split_options, result)) {
                 self.close(&mut SplitRecord::default());
-                return Err(Malformed { part: "remote-write request", what: fault.text(), at });
+                return Err(Malformed { part: "remote-write request", what: error.text(), at });
             }
         }
-        self.close(cuts);
+        self.close(result);
         Ok(())
     }
 
@@ -248,14 +248,14 @@ impl Encoder {
         &mut self,
         field: (u32, Value<'_>),
         whole: &[u8],
-        how: SplitOptions,
-        cuts: &mut SplitRecord,
+        split_options: SplitOptions,
+        result: &mut SplitRecord,
     ) -> Result<(), WireError> {
         match field {
-            (1, Value::Bytes(series)) => self.series(series, whole, how, cuts),
+            (1, Value::Bytes(series)) => self.series(series, whole, split_options, result),
             (3, Value::Bytes(_)) => {
                 if self.options.protocol == Protocol::One {
-                    self.families.meet(&escape::family(whole, self.options.names));
+                    self.families.add(&escape::family(whole, self.options.names));
                 }
                 Ok(())
             }
@@ -268,44 +268,44 @@ impl Encoder {
         &mut self,
         series: &[u8],
         whole: &[u8],
-        how: SplitOptions,
-        cuts: &mut SplitRecord,
+        split_options: SplitOptions,
+        result: &mut SplitRecord,
     ) -> Result<(), WireError> {
-        let summary = look(self.histogram_rules(), series)?;
+        let summary = summarize(self.histogram_rules(), series)?;
         let tally = summary.tally;
-        // Exemplars alone: of a histogram that is left out, or not allowed by protocol 2.
-        let exemplars_fit = summary.unfit.is_none() && self.options.protocol == Protocol::One;
+        // A series with only exemplars is skipped if its histograms were dropped, or if protocol 2 is used.
+        let exemplars_fit = summary.dropped_histograms.is_none() && self.options.protocol == Protocol::One;
         if tally.items() == 0 && (tally.exemplars == 0 || !exemplars_fit) {
-            cuts.leave_out(summary.unfit);
+            result.count_dropped(summary.dropped_histograms);
             return Ok(());
         }
         let escaped = escape::exemplars(series, tally.exemplars, self.options.names)?;
         let Options { external_labels, relabel, names, .. } = &self.options;
         let untouched = external_labels.is_empty() && relabel.is_empty() && *names == Names::Utf8;
-        let hash = how.once.then(|| xxh3_64(&series[..summary.labels_end]));
+        let hash = split_options.once.then(|| xxh3_64(&series[..summary.labels_end]));
         let full = self.open.tally.items() + tally.items() > self.options.samples_max
             || self.open.raw.len() + self.symbols.bytes() + whole.len() > PART_BYTES;
         let begun = self.open.tally.items() + self.open.tally.exemplars > 0;
-        if begun && (full || hash.is_some_and(|hash| self.open.known.contains(&hash))) {
-            self.close(cuts);
+        if begun && (full || hash.is_some_and(|hash| self.open.seen.contains(&hash))) {
+            self.close(result);
         }
-        if untouched && summary.unfit.is_none() && self.options.protocol == Protocol::One {
+        if untouched && summary.dropped_histograms.is_none() && self.options.protocol == Protocol::One {
             self.open.raw.extend_from_slice(whole);
         } else if !self.rewrite(&escaped)? {
-            cuts.leave_out(summary.unfit);
-            cuts.leave_out(Some((RELABELLED, tally.items())));
+            result.count_dropped(summary.dropped_histograms);
+            result.count_dropped(Some((RELABELLED, tally.items())));
             return Ok(());
         }
-        cuts.leave_out(summary.unfit);
+        result.count_dropped(summary.dropped_histograms);
         self.open.tally += tally;
         if let Some(hash) = hash {
-            self.open.known.insert(hash);
+            self.open.seen.insert(hash);
             self.open.series.push(hash);
         }
         Ok(())
     }
 
-    /// Writes a series with the labels that this destination wants. Returns false if a rule drops it.
+    /// Writes a series with the labels for this destination. Returns `false` if a rule drops it.
     fn rewrite(&mut self, series: &[u8]) -> Result<bool, WireError> {
         let rules = self.histogram_rules();
         let Encoder { options, open, symbols, .. } = self;
@@ -316,28 +316,28 @@ impl Encoder {
             }
         }
         let family = symbols.family_of(&labels);
-        let own = labels.len();
+        let own_count = labels.len();
         for (name, value) in &options.external_labels {
-            if !labels[..own].iter().any(|(known, _)| known == name) {
+            if !labels[..own_count].iter().any(|(label, _)| label == name) {
                 labels.push((name, value));
             }
         }
         labels.sort_unstable();
-        let mut editor = LabelsBuilder::default();
+        let mut builder = LabelsBuilder::default();
         if !options.relabel.is_empty() || (options.names != Names::Utf8 && !labels.iter().copied().all(is_legacy_pair))
         {
-            labels.iter().for_each(|(name, value)| editor.set(name, value));
-            if !options.relabel.apply(&mut editor) {
+            labels.iter().for_each(|(name, value)| builder.set(name, value));
+            if !options.relabel.apply(&mut builder) {
                 return Ok(false);
             }
-            options.names.escape_all(&mut editor);
-            labels = editor.iter().collect();
+            options.names.escape_all(&mut builder);
+            labels = builder.iter().collect();
         }
         if labels.is_empty() {
             return Ok(false);
         }
         match options.protocol {
-            Protocol::One => write_one(&mut open.raw, &labels, series, rules)?,
+            Protocol::One => write_v1(&mut open.raw, &labels, series, rules)?,
             Protocol::Two => symbols.write(&mut open.raw, &labels, series, family, rules)?,
         }
         Ok(true)
@@ -347,9 +347,9 @@ impl Encoder {
         HistogramRules { native: self.options.native_histograms, custom_buckets: self.sends_custom_buckets }
     }
 
-    /// Ends the part that is being written, if there is anything in it.
-    fn close(&mut self, cuts: &mut SplitRecord) {
-        let Open { raw, tally, series, known } = &mut self.open;
+    /// Finishes the open part, unless it is empty.
+    fn close(&mut self, result: &mut SplitRecord) {
+        let OpenPart { raw, tally, series, seen } = &mut self.open;
         let symbols = self.symbols.take();
         if !raw.is_empty() {
             let mut packed = Vec::with_capacity(raw.len() / 6);
@@ -357,22 +357,22 @@ impl Encoder {
             self.snappy.blocks(raw, &mut packed);
             let raw_bytes = symbols.len() + raw.len();
             let series = std::mem::take(series);
-            cuts.parts.push(Part { packed, raw_bytes, tally: *tally, series, is_late: false });
+            result.parts.push(Part { packed, raw_bytes, tally: *tally, series, is_late: false });
         }
         raw.clear();
-        known.clear();
+        seen.clear();
         *tally = ItemCounts::default();
     }
 }
 
-/// Which histograms are sent.
+/// Selects the histograms that are sent.
 #[derive(Clone, Copy)]
 struct HistogramRules {
     native: bool,
     custom_buckets: bool,
 }
 
-fn look(rules: HistogramRules, series: &[u8]) -> Result<SeriesSummary, WireError> {
+fn summarize(rules: HistogramRules, series: &[u8]) -> Result<SeriesSummary, WireError> {
     let mut summary = SeriesSummary::default();
     let mut fields = Fields(series);
     while let Some(field) = fields.next() {
@@ -382,7 +382,10 @@ fn look(rules: HistogramRules, series: &[u8]) -> Result<SeriesSummary, WireError
             (3, Value::Bytes(_)) => summary.tally.exemplars += 1,
             (4, Value::Bytes(histogram)) => match fits(rules, histogram)? {
                 Ok(()) => summary.tally.histograms += 1,
-                Err(rule) => summary.unfit = Some((rule, summary.unfit.map_or(1, |(_, count)| count + 1))),
+                Err(rule) => {
+                    summary.dropped_histograms =
+                        Some((rule, summary.dropped_histograms.map_or(1, |(_, count)| count + 1)))
+                }
             },
             (1..=4, _) => return Err(WireError::Type),
             _ => {}
@@ -391,7 +394,7 @@ fn look(rules: HistogramRules, series: &[u8]) -> Result<SeriesSummary, WireError
     Ok(summary)
 }
 
-/// Whether a histogram can be sent; if not, the rule that drops it.
+/// Checks whether a histogram can be sent. The inner `Err` is the rule that drops it.
 fn fits(rules: HistogramRules, histogram: &[u8]) -> Result<Result<(), &'static str>, WireError> {
     if !rules.native {
         return Ok(Err(HISTOGRAMS_OFF));
@@ -407,13 +410,8 @@ fn fits(rules: HistogramRules, histogram: &[u8]) -> Result<Result<(), &'static s
     Ok(Ok(()))
 }
 
-/// One `prometheus.TimeSeries` with other labels; the rest is copied.
-fn write_one(
-    out: &mut Vec<u8>,
-    labels: &[(&str, &str)],
-    series: &[u8],
-    rules: HistogramRules,
-) -> Result<(), WireError> {
+/// Writes a `prometheus.TimeSeries` with new labels, and copies its other fields.
+fn write_v1(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], rules: HistogramRules) -> Result<(), WireError> {
     let at = wire::open(out, 1);
     labels.iter().for_each(|(name, value)| put_label(out, name, value));
     for field in Fields(series) {
@@ -427,7 +425,7 @@ fn write_one(
     Ok(())
 }
 
-/// One `prometheus.Label`.
+/// Appends a `prometheus.Label`.
 fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
     let field = |text: &str| 1 + wire::varint_len(text.len() as u64) + text.len();
     out.push(wire::len_key(1));

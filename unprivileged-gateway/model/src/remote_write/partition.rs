@@ -16,7 +16,7 @@ pub struct SeriesId {
 }
 
 impl Protocol {
-    /// The field of a request that holds its series.
+    /// Returns the number of the request field that holds the series.
     pub(super) const fn series(self) -> u32 {
         match self {
             Protocol::One => 1,
@@ -30,7 +30,7 @@ impl Part {
         let mut message = Vec::with_capacity(self.packed.len() + 10);
         wire::put_varint(&mut message, self.raw_bytes as u64);
         message.extend_from_slice(&self.packed);
-        // This process compressed it a moment ago; if it cannot be read, it counts as empty.
+        // This process compressed the part itself, so decompression cannot fail in practice.
         snap::raw::Decoder::new().decompress_vec(&message).unwrap_or_default()
     }
 
@@ -44,7 +44,7 @@ impl Part {
         first_fields(&self.plain(protocol)).map(id).collect()
     }
 
-    /// Takes a number from `part_of` for each series, and returns a part for each number that has occurred.
+    /// Splits the part by the group number that `part_of` yields for each series, and returns one part per group.
     pub fn partition(&self, protocol: Protocol, part_of: &mut impl Iterator<Item = usize>) -> BTreeMap<usize, Part> {
         let (raw, mut symbols) = (self.raw(), Vec::new());
         let mut parts: BTreeMap<usize, (Vec<u8>, ItemCounts)> = BTreeMap::new();
@@ -88,7 +88,7 @@ impl Part {
     }
 }
 
-/// The messages in field 1: the series of a request, or the labels of a series.
+/// Returns the messages in field 1, which are the series of a request or the labels of a series.
 fn first_fields(message: &[u8]) -> impl Iterator<Item = &[u8]> {
     Fields(message).flatten().filter_map(|field| match field {
         (1, Value::Bytes(content)) => Some(content),
@@ -114,7 +114,7 @@ fn count(protocol: Protocol, series: Value<'_>) -> ItemCounts {
     tally
 }
 
-/// A request of 2.0 with its texts written out.
+/// Converts a 2.0 request to a 1.0 request by expanding its symbols.
 fn plain(request: &[u8]) -> Result<Vec<u8>, WireError> {
     let mut symbols = Vec::new();
     for field in Fields(request) {
@@ -141,10 +141,10 @@ fn plain(request: &[u8]) -> Result<Vec<u8>, WireError> {
 }
 
 fn labels(out: &mut Vec<u8>, symbols: &[&str], mut references: &[u8]) -> Result<(), WireError> {
-    let known = |number: u64| usize::try_from(number).ok().and_then(|at| symbols.get(at)).copied().unwrap_or_default();
+    let symbol = |number: u64| usize::try_from(number).ok().and_then(|at| symbols.get(at)).copied().unwrap_or_default();
     while !references.is_empty() {
-        let name = known(wire::varint(&mut references)?);
-        put_label(out, name, known(wire::varint(&mut references)?));
+        let name = symbol(wire::varint(&mut references)?);
+        put_label(out, name, symbol(wire::varint(&mut references)?));
     }
     Ok(())
 }

@@ -1,20 +1,20 @@
-//! Splits a record that came by remote write. Unlike a scrape, it may hold a series several times, and exemplars apart
-//! from their samples.
+//! Splits a record that was received by remote write. Unlike a scrape, it may hold a series several times, and
+//! exemplars without their samples.
 //!
 //! Invariant: no part holds two entries of a series, and the entries of a series keep their order.
 //!
-//! Limitation: protocol 2 carries an exemplar only with a sample. One that comes without waits in memory for the next
-//! sample of its series, and is lost at a restart or when more than [`WAITING_BYTES_MAX`] wait.
+//! Limitation: protocol 2 carries an exemplar only with a sample. An exemplar without one is buffered until the next
+//! sample of its series. The buffer is lost at a restart, and cleared when it exceeds [`WAITING_BYTES_MAX`].
 
-use super::{Encoder, Protocol, SplitOptions, SplitRecord, look};
+use super::{Encoder, Protocol, SplitOptions, SplitRecord, summarize};
 use crate::Malformed;
 use crate::wire::{self, Fields, Value, WireError};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-const HOW: SplitOptions = SplitOptions { once: true, late: false };
+const SPLIT_OPTIONS: SplitOptions = SplitOptions { once: true, late: false };
 const WAITING_BYTES_MAX: usize = 2 << 20;
-/// The memory of a series in [`WaitingExemplars`] in addition to its exemplars.
+/// The memory that a series in [`WaitingExemplars`] needs in addition to its exemplars.
 const ENTRY_BYTES: usize = 64;
 
 /// Encoded exemplars, by the hash of their series.
@@ -39,7 +39,7 @@ impl WaitingExemplars {
 }
 
 /// A `prometheus.TimeSeries` of the record.
-struct Entry<'a> {
+struct SeriesEntry<'a> {
     /// The number of earlier entries of the same series.
     round: u32,
     hash: u64,
@@ -47,9 +47,9 @@ struct Entry<'a> {
 }
 
 impl Encoder {
-    /// Splits a record that came by remote write. Errors: it is malformed; nothing of it may be sent then.
+    /// Splits a record that was received by remote write. Fails if it is malformed; none of it may be sent then.
     pub fn split_pushed(&mut self, record: &[u8]) -> Result<SplitRecord, Malformed> {
-        // The sender has chosen to send them, so it is left to a receiver of protocol 1 whether it accepts them.
+        // The sender chose to send custom buckets, so they are forwarded even to a receiver of protocol 1.
         self.sends_custom_buckets = true;
         if self.options.protocol == Protocol::Two {
             self.symbols.begin(record);
@@ -60,11 +60,11 @@ impl Encoder {
         if self.exemplars.bytes > WAITING_BYTES_MAX {
             self.exemplars = WaitingExemplars::default();
         }
-        outcome.map(|()| split).map_err(|fault| Malformed { part: "remote-write request", what: fault.text(), at: 0 })
+        outcome.map(|()| split).map_err(|error| Malformed { part: "remote-write request", what: error.text(), at: 0 })
     }
 
     /// Lists the first entry of every series, then the second ones, and so on, which needs the fewest parts.
-    fn entries<'a>(&mut self, record: &'a [u8]) -> Result<Vec<Entry<'a>>, WireError> {
+    fn entries<'a>(&mut self, record: &'a [u8]) -> Result<Vec<SeriesEntry<'a>>, WireError> {
         let (mut entries, mut rounds) = (Vec::new(), HashMap::<u64, u32>::new());
         let mut without_samples = Vec::new();
         let mut fields = Fields(record);
@@ -73,20 +73,20 @@ impl Encoder {
             match fields.next().transpose()? {
                 None => break,
                 Some((1, Value::Bytes(content))) => {
-                    let summary = look(self.histogram_rules(), content)?;
+                    let summary = summarize(self.histogram_rules(), content)?;
                     let (labels, points) = content.split_at(summary.labels_end);
                     let hash = xxh3_64(labels);
-                    if summary.tally.items() > 0 || summary.unfit.is_some() {
+                    if summary.tally.items() > 0 || summary.dropped_histograms.is_some() {
                         let round = *rounds.entry(hash).and_modify(|round| *round += 1).or_default();
-                        entries.push(Entry { round, hash, content });
+                        entries.push(SeriesEntry { round, hash, content });
                     } else if summary.tally.exemplars > 0 {
                         self.exemplars.add(hash, points);
-                        without_samples.push(Entry { round: 0, hash, content: labels });
+                        without_samples.push(SeriesEntry { round: 0, hash, content: labels });
                     }
                 }
                 Some(field) => {
                     let whole = &before[..before.len() - fields.0.len()];
-                    self.field(field, whole, HOW, &mut SplitRecord::default())?;
+                    self.field(field, whole, SPLIT_OPTIONS, &mut SplitRecord::default())?;
                 }
             }
         }
@@ -97,7 +97,7 @@ impl Encoder {
         Ok(entries)
     }
 
-    fn put_entries(&mut self, entries: &[Entry<'_>], split: &mut SplitRecord) -> Result<(), WireError> {
+    fn put_entries(&mut self, entries: &[SeriesEntry<'_>], split: &mut SplitRecord) -> Result<(), WireError> {
         let mut whole = Vec::new();
         for entry in entries {
             let exemplars = self.exemplars.take(entry.hash).unwrap_or_default();
@@ -107,7 +107,7 @@ impl Encoder {
             let content_at = whole.len();
             whole.extend_from_slice(entry.content);
             whole.extend_from_slice(&exemplars);
-            self.series(&whole[content_at..], &whole, HOW, split)?;
+            self.series(&whole[content_at..], &whole, SPLIT_OPTIONS, split)?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Against generated decoders of both protocols: what went in comes out, under the labels that were requested.
+//! Decodes the output with generated decoders of both protocols, and compares it with the input.
 
 use super::*;
 use crate::relabel::Rule;
@@ -120,7 +120,7 @@ impl RequestTwo {
     }
 
     fn plain(&self) -> Vec<Series> {
-        assert_eq!(self.symbols.first().map(String::as_str), Some(""), "number 0 is the empty text");
+        assert_eq!(self.symbols.first().map(String::as_str), Some(""), "symbol 0 is the empty string");
         let exemplar = |e: &ExemplarTwo| Exemplar { labels: self.labels(&e.labels), value: e.value, at_ms: e.at_ms };
         let series = |s: &SeriesTwo| Series {
             labels: self.labels(&s.labels),
@@ -147,14 +147,14 @@ fn one(name: &str, job: &str, value: f64) -> Series {
 }
 
 fn unpack(part: &Part) -> Vec<u8> {
-    snap::raw::Decoder::new().decompress_vec(&body([part].into_iter())).expect("a snappy block")
+    snap::raw::Decoder::new().decompress_vec(&body([part].into_iter())).expect("the body is a valid snappy block")
 }
 
 fn read(protocol: Protocol, part: &Part) -> Vec<Series> {
     let raw = unpack(part);
     match protocol {
-        Protocol::One => Request::decode(&raw[..]).expect("a request of 1.0").series,
-        Protocol::Two => RequestTwo::decode(&raw[..]).expect("a request of 2.0").plain(),
+        Protocol::One => Request::decode(&raw[..]).expect("the body is a valid 1.0 request").series,
+        Protocol::Two => RequestTwo::decode(&raw[..]).expect("the body is a valid 2.0 request").plain(),
     }
 }
 
@@ -179,7 +179,7 @@ fn series() -> impl Strategy<Value = Series> {
     })
 }
 
-/// Bits and not values: a staleness marker is a NaN among many.
+/// Series are compared by their encoding, because a staleness marker is one specific NaN.
 fn bits(series: &[Series]) -> Vec<Vec<u8>> {
     series.iter().map(Message::encode_to_vec).collect()
 }
@@ -199,16 +199,16 @@ proptest! {
         }
         let record = Request { series: all.clone(), families: vec![] }.encode_to_vec();
         let mut encoder = Encoder::new(options);
-        let cuts = encoder.split(&record, SplitOptions::default()).unwrap();
-        let mut wanted = all;
-        wanted.retain(|s| s.samples.len() + s.histograms.len() > 0 || !two && !s.exemplars.is_empty());
-        for s in wanted.iter_mut().filter(|s| rewritten && s.labels.iter().all(|l| l.name != "zone")) {
+        let result = encoder.split(&record, SplitOptions::default()).unwrap();
+        let mut expected = all;
+        expected.retain(|s| s.samples.len() + s.histograms.len() > 0 || !two && !s.exemplars.is_empty());
+        for s in expected.iter_mut().filter(|s| rewritten && s.labels.iter().all(|l| l.name != "zone")) {
             s.labels.push(Label { name: "zone".into(), value: "z1".into() });
             s.labels.sort_by(|a, b| a.name.cmp(&b.name));
         }
-        let got: Vec<Series> = cuts.parts.iter().flat_map(|part| read(protocol, part)).collect();
-        prop_assert_eq!(bits(&got), bits(&wanted));
-        for part in &cuts.parts {
+        let got: Vec<Series> = result.parts.iter().flat_map(|part| read(protocol, part)).collect();
+        prop_assert_eq!(bits(&got), bits(&expected));
+        for part in &result.parts {
             let series = read(protocol, part);
             let items: usize = series.iter().map(|s| s.samples.len() + s.histograms.len()).sum();
             prop_assert_eq!(part.tally.items() as usize, items);
@@ -222,11 +222,18 @@ proptest! {
             let shown = part.plain(protocol);
             prop_assert_eq!(bits(&Request::decode(&shown[..]).unwrap().series), bits(&series));
         }
-        prop_assert_eq!(cuts.parts, encoder.split(&record, SplitOptions::default()).unwrap().parts, "the same again");
+        prop_assert_eq!(
+            result.parts,
+            encoder.split(&record, SplitOptions::default()).unwrap().parts,
+            "splitting is deterministic"
+        );
     }
 
     #[test]
-    fn no_bytes_make_it_panic(record in prop::collection::vec(any::<u8>(), 0..300), two in any::<bool>()) {
+    fn splitting_arbitrary_bytes_never_panics(
+        record in prop::collection::vec(any::<u8>(), 0..300),
+        two in any::<bool>(),
+    ) {
         let protocol = if two { Protocol::Two } else { Protocol::One };
         let mut options = options(protocol);
         options.external_labels.insert("a".into(), "b".into());
@@ -238,10 +245,12 @@ proptest! {
 fn parts_of_two_records_are_one_request() {
     let mut encoder = Encoder::new(options(Protocol::One));
     let records = ["a", "b"].map(|job| Request { series: vec![one("up", job, 1.0)], families: vec![] }.encode_to_vec());
-    let parts: Vec<Part> =
-        records.iter().flat_map(|r| encoder.split(r, SplitOptions::default()).expect("a record").parts).collect();
-    let raw = snap::raw::Decoder::new().decompress_vec(&body(parts.iter())).expect("one snappy block");
-    let request = Request::decode(&raw[..]).expect("one request");
+    let parts: Vec<Part> = records
+        .iter()
+        .flat_map(|r| encoder.split(r, SplitOptions::default()).expect("the record is valid").parts)
+        .collect();
+    let raw = snap::raw::Decoder::new().decompress_vec(&body(parts.iter())).expect("the body is a valid snappy block");
+    let request = Request::decode(&raw[..]).expect("the body is a valid request");
     assert_eq!(request.series, [one("up", "a", 1.0), one("up", "b", 1.0)]);
 }
 
@@ -257,12 +266,13 @@ fn the_series_wins_over_an_external_label_and_rules_come_after_both() {
         [rule("cluster", "c1", crate::relabel::Action::Keep), rule("job", "noise", crate::relabel::Action::Drop)];
     let mut options = options(Protocol::One);
     options.external_labels = [("cluster".into(), "c1".into()), ("job".into(), "mine".into())].into();
-    options.relabel = Rules::new(&rules).expect("good rules");
+    options.relabel = Rules::new(&rules).expect("the rules are valid");
     let record = Request { series: vec![one("up", "node", 1.0), one("up", "noise", 1.0)], families: vec![] };
-    let cuts = Encoder::new(options).split(&record.encode_to_vec(), SplitOptions::default()).expect("a record");
-    let got = read(Protocol::One, &cuts.parts[0]);
+    let result =
+        Encoder::new(options).split(&record.encode_to_vec(), SplitOptions::default()).expect("the record is valid");
+    let got = read(Protocol::One, &result.parts[0]);
     assert_eq!(got[0].labels, labels(&[("__name__", "up"), ("cluster", "c1"), ("job", "node")]));
-    assert_eq!((got.len(), cuts.dropped), (1, [(RELABELLED, 1)].into()));
+    assert_eq!((got.len(), result.dropped), (1, [(RELABELLED, 1)].into()));
 }
 
 #[test]
@@ -273,14 +283,14 @@ fn histograms_are_sent_only_where_enabled_and_supported() {
         ..one("h", "node", 0.0)
     };
     let record = Request { series: vec![histogram(3), histogram(-53)], families: vec![] }.encode_to_vec();
-    let go = |options| {
-        let cuts = Encoder::new(options).split(&record, SplitOptions::default()).expect("a record");
-        (cuts.parts.iter().map(|p| p.tally.histograms).sum::<u32>(), cuts.dropped)
+    let split = |options| {
+        let result = Encoder::new(options).split(&record, SplitOptions::default()).expect("the record is valid");
+        (result.parts.iter().map(|p| p.tally.histograms).sum::<u32>(), result.dropped)
     };
-    assert_eq!(go(options(Protocol::One)), (1, [(CUSTOM_BUCKETS_DROPPED, 1)].into()));
-    assert_eq!(go(options(Protocol::Two)), (2, BTreeMap::new()));
+    assert_eq!(split(options(Protocol::One)), (1, [(CUSTOM_BUCKETS_DROPPED, 1)].into()));
+    assert_eq!(split(options(Protocol::Two)), (2, BTreeMap::new()));
     let off = Options { native_histograms: false, ..options(Protocol::Two) };
-    assert_eq!(go(off), (0, [(HISTOGRAMS_OFF, 2)].into()));
+    assert_eq!(split(off), (0, [(HISTOGRAMS_OFF, 2)].into()));
 }
 
 #[test]
@@ -292,18 +302,19 @@ fn families_are_sent_separately_in_v1_and_with_each_series_in_v2() {
     let mut encoder = Encoder::new(options(Protocol::One));
     for _ in 0..2 {
         for _ in 0..3 {
-            let cuts = encoder.split(&record, SplitOptions::default()).expect("a record");
-            let request = Request::decode(&unpack(&cuts.parts[0])[..]).expect("a request");
+            let result = encoder.split(&record, SplitOptions::default()).expect("the record is valid");
+            let request = Request::decode(&unpack(&result.parts[0])[..]).expect("the body is a valid request");
             assert_eq!((request.series.len(), request.families.len()), (2, 0));
         }
         let parts = encoder.families();
-        let request = Request::decode(&unpack(&parts[0])[..]).expect("a request");
+        let request = Request::decode(&unpack(&parts[0])[..]).expect("the body is a valid request");
         assert_eq!((parts.len(), request.series.len(), request.families), (1, 0, vec![family.clone()]));
-        assert_eq!(encoder.families(), [], "each once between two calls");
+        assert_eq!(encoder.families(), [], "each family is returned only once");
     }
-    let cuts = Encoder::new(options(Protocol::Two)).split(&record, SplitOptions::default()).expect("a record");
-    let request = RequestTwo::decode(&unpack(&cuts.parts[0])[..]).expect("a request");
-    let described = request.series[0].family.clone().expect("a description");
+    let result =
+        Encoder::new(options(Protocol::Two)).split(&record, SplitOptions::default()).expect("the record is valid");
+    let request = RequestTwo::decode(&unpack(&result.parts[0])[..]).expect("the body is a valid request");
+    let described = request.series[0].family.clone().expect("the series has metadata");
     assert_eq!((described.kind, request.symbols[described.help as usize].as_str()), (3, "how long"));
     assert_eq!(request.series[1].family, None);
 }
@@ -313,24 +324,24 @@ fn many_families_are_several_requests_and_their_number_is_bounded() {
     let family = |n: usize| Family { kind: 1, name: format!("m_{n}"), help: "h".into() };
     let mut encoder = Encoder::new(options(Protocol::One));
     let record = Request { series: vec![], families: (0..25_000).map(family).collect() }.encode_to_vec();
-    encoder.split(&record, SplitOptions::default()).expect("a record");
+    encoder.split(&record, SplitOptions::default()).expect("the record is valid");
     let parts = encoder.families();
     assert_eq!(parts.iter().map(|part| part.tally.families).collect::<Vec<_>>(), [2_000; 10]);
-    let last = Request::decode(&unpack(&parts[9])[..]).expect("a request");
+    let last = Request::decode(&unpack(&parts[9])[..]).expect("the body is a valid request");
     assert_eq!(last.families, (18_000..20_000).map(family).collect::<Vec<_>>());
 }
 
 #[test]
-fn exemplars_of_a_histogram_that_is_left_out_are_left_out_too() {
+fn exemplars_of_a_dropped_histogram_are_dropped_too() {
     let exemplars = vec![Exemplar { labels: labels(&[("trace_id", "t")]), value: 1.0, at_ms: 5 }];
     let histograms = vec![Histogram { count: 3, schema: 3, at_ms: 5 }];
     let lone = Series { histograms, samples: vec![], exemplars, ..one("h", "node", 0.0) };
     let record = Request { series: vec![lone, one("x", "node", 1.0)], families: vec![] }.encode_to_vec();
     for protocol in [Protocol::One, Protocol::Two] {
         let off = Options { native_histograms: false, ..options(protocol) };
-        let cuts = Encoder::new(off).split(&record, SplitOptions::default()).expect("a record");
-        assert_eq!(read(protocol, &cuts.parts[0]), [one("x", "node", 1.0)]);
-        assert_eq!((cuts.parts[0].tally.exemplars, cuts.dropped), (0, [(HISTOGRAMS_OFF, 1)].into()));
+        let result = Encoder::new(off).split(&record, SplitOptions::default()).expect("the record is valid");
+        assert_eq!(read(protocol, &result.parts[0]), [one("x", "node", 1.0)]);
+        assert_eq!((result.parts[0].tally.exemplars, result.dropped), (0, [(HISTOGRAMS_OFF, 1)].into()));
     }
 }
 
@@ -340,7 +351,7 @@ fn a_series_and_its_target_are_identified_alike_in_both_protocols() {
     let record = Request { series, families: vec![] }.encode_to_vec();
     let [one, two] = [Protocol::One, Protocol::Two].map(|protocol| {
         let late = SplitOptions { late: true, ..SplitOptions::default() };
-        let parts = Encoder::new(options(protocol)).split(&record, late).expect("a record").parts;
+        let parts = Encoder::new(options(protocol)).split(&record, late).expect("the record is valid").parts;
         assert!(parts[0].is_late && parts[0].first_labels(protocol).contains("job=\"j\""));
         parts[0].series_ids(protocol)
     });
@@ -350,15 +361,15 @@ fn a_series_and_its_target_are_identified_alike_in_both_protocols() {
 }
 
 #[test]
-fn a_series_that_comes_twice_begins_a_new_part_where_that_matters() {
+fn repeated_series_starts_a_new_part_if_once_is_set() {
     let all = vec![one("a", "x", 1.0), one("b", "x", 1.0), one("a", "x", 2.0), one("c", "x", 1.0)];
     let record = Request { series: all, families: vec![] }.encode_to_vec();
-    let cuts = Encoder::new(options(Protocol::One))
+    let result = Encoder::new(options(Protocol::One))
         .split(&record, SplitOptions { once: true, ..SplitOptions::default() })
-        .expect("a record");
-    let sizes: Vec<usize> = cuts.parts.iter().map(|p| p.series.len()).collect();
+        .expect("the record is valid");
+    let sizes: Vec<usize> = result.parts.iter().map(|p| p.series.len()).collect();
     assert_eq!(sizes, [2, 2]);
-    assert!(cuts.parts[1].series.contains(&cuts.parts[0].series[0]));
+    assert!(result.parts[1].series.contains(&result.parts[0].series[0]));
 }
 
 #[test]

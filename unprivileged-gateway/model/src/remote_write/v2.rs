@@ -1,17 +1,17 @@
-//! Remote write 2.0: each text is written once and referred to by its number.
+//! Encodes remote write 2.0, in which each string is stored once in a symbol table and referred to by index.
 //!
-//! The symbol table is filled while the series are written, and put in front at the end. Each series carries its family's metadata.
+//! The table is filled while the series are written, and then prepended. Each series carries its family's metadata.
 
 use super::{HistogramRules, fits, read_label, text};
 use crate::wire::{self, Fields, Value, WireError};
 use std::collections::HashMap;
 
-/// Suffixes that series add to the name of their family.
-const ENDINGS: [&str; 6] = ["_bucket", "_count", "_sum", "_total", "_created", "_info"];
+/// The suffixes that series add to the name of their family.
+const SUFFIXES: [&str; 6] = ["_bucket", "_count", "_sum", "_total", "_created", "_info"];
 
-/// The names that the family of a series may have: the series' own, and then that without its suffix.
+/// Returns the possible family names of a series: its own name, and then that name without its suffix.
 pub(super) fn family_names(name: &str) -> impl Iterator<Item = &str> {
-    std::iter::once(name).chain(ENDINGS.iter().filter_map(move |ending| name.strip_suffix(ending)))
+    std::iter::once(name).chain(SUFFIXES.iter().filter_map(move |suffix| name.strip_suffix(suffix)))
 }
 
 /// The metadata of a family.
@@ -25,7 +25,7 @@ struct Family {
 #[derive(Default)]
 pub(super) struct Symbols {
     numbers: HashMap<String, u32>,
-    /// `Request.symbols`, encoded.
+    /// The encoded `Request.symbols`.
     written: Vec<u8>,
     families: Vec<Family>,
     by_name: HashMap<String, usize>,
@@ -46,18 +46,18 @@ impl Symbols {
         }
     }
 
-    /// The family of a series: by its own name, or without its suffix.
+    /// Finds the family of a series by its name, with or without the suffix.
     pub(super) fn family_of(&self, labels: &[(&str, &str)]) -> Option<usize> {
         let (_, name) = labels.iter().find(|(label, _)| *label == crate::labels::NAME)?;
         family_names(name).find_map(|name| self.by_name.get(name)).copied()
     }
 
-    /// Encoded bytes of the symbol table so far.
+    /// Returns the encoded size of the symbol table.
     pub(super) fn bytes(&self) -> usize {
         self.written.len()
     }
 
-    /// The symbol table of the finished part; the next one begins with an empty table.
+    /// Returns the symbol table of the finished part, and starts an empty one.
     pub(super) fn take(&mut self) -> Vec<u8> {
         self.numbers.clear();
         std::mem::take(&mut self.written)
@@ -68,7 +68,7 @@ impl Symbols {
             return 0;
         }
         if self.numbers.is_empty() {
-            // Number 0 is the empty text, always.
+            // Symbol 0 is always the empty string.
             wire::put_bytes(&mut self.written, 4, b"");
         }
         if let Some(number) = self.numbers.get(text) {
@@ -90,7 +90,7 @@ impl Symbols {
         wire::close(out, at);
     }
 
-    /// One `io.prometheus.write.v2.TimeSeries`. Samples and histograms have the same fields as in 1.0 and are copied.
+    /// Appends an `io.prometheus.write.v2.TimeSeries`. Samples and histograms are copied, since their fields match 1.0.
     pub(super) fn write(
         &mut self,
         out: &mut Vec<u8>,

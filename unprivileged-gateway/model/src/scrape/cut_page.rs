@@ -1,9 +1,9 @@
-//! Makes the beginning of a page that is too large for the memory into a page of its own.
+//! Turns the start of a metrics page that is too large for memory into a valid body.
 
 use super::Format;
 use crate::wire;
 
-/// Removes the incomplete line or family at the end of `page`, and adds the end that its format requires.
+/// Removes the incomplete line or family at the end of `page`, and appends the terminator that its format requires.
 pub fn end_cut_page(page: &mut Vec<u8>, format: Format) {
     let length = match format {
         Format::Text | Format::OpenMetrics => memchr::memrchr(b'\n', page).map_or(0, |at| at + 1),
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_page_ends_after_its_last_whole_line_or_family() {
+    fn truncated_body_ends_after_its_last_complete_line_or_family() {
         let table: [(Format, &[u8], &[u8]); 4] = [
             (Format::Text, b"a 1\nb 12", b"a 1\n"),
             (Format::Text, b"a 1", b""),

@@ -1,7 +1,7 @@
 //! Splits the series of a large scrape into frames that the WAL and its readers accept.
 //!
-//! Every series repeats the labels of its target, so a scrape can be many times larger than its page. Beyond
-//! [`COMPLETE_BYTES`] series are therefore held with placeholders for those labels, and completed one frame at a time.
+//! Every series repeats the labels of its target, so a scrape can be many times larger than the response. Beyond
+//! [`COMPLETE_BYTES`], series therefore hold placeholders for those labels, which are expanded one frame at a time.
 
 use super::labels::TargetLabels;
 use crate::labels::Labels;
@@ -10,12 +10,12 @@ use std::borrow::Cow;
 
 /// A frame ends with the series that reaches this size.
 const FRAME_BYTES: usize = 8 << 20;
-/// The size up to which a scrape holds complete series. It is more than a frame, so only split scrapes have others.
+/// The size up to which a scrape holds complete series. It exceeds a frame, so only split scrapes have placeholders.
 pub(super) const COMPLETE_BYTES: usize = 2 * FRAME_BYTES;
-/// Fields of `prometheus.WriteRequest`.
+/// The field numbers of `prometheus.WriteRequest`.
 pub(super) const SERIES: u8 = 1;
 const FAMILY: u8 = 3;
-/// The field of a series with placeholders. It never reaches a frame.
+/// The field number of a series with placeholders. It never appears in a frame.
 pub(super) const SERIES_WITH_PLACEHOLDERS: u8 = 15;
 
 /// A `prometheus.WriteRequest` with `items` samples.
@@ -25,8 +25,8 @@ pub struct Frame<'a> {
     pub items: u32,
 }
 
-/// Returns the frames of a scrape of `target` with `items` samples. Each also gets the descriptions of the families
-/// next to it, which may have series in it.
+/// Returns the frames of a scrape of `target` with `items` samples. Each frame also gets the metadata of the adjacent
+/// families, which may have series in it.
 pub fn frames<'a>(scrape: &'a [u8], items: u32, target: &'a Labels) -> impl Iterator<Item = Frame<'a>> {
     let is_small = scrape.len() <= FRAME_BYTES;
     let whole = is_small.then_some(Frame { request: Cow::Borrowed(scrape), items });
@@ -43,7 +43,7 @@ struct Splitter<'a> {
     fields: Fields<'a>,
     target: TargetLabels,
     family_before: &'a [u8],
-    /// Stands at the family that was last found after a frame, so that no part of the scrape is searched twice.
+    /// The position of the family that was last found after a frame, so that no part of the scrape is searched twice.
     family_after: Fields<'a>,
 }
 

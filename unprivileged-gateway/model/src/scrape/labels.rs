@@ -1,7 +1,7 @@
-//! From what a target wrote to what is sent, once per series.
+//! Computes the final labels of a scraped series, once per series.
 //!
-//! The target's labels ([`TargetLabels`]) are encoded once per scrape; a series caches its own labels and, where the target's belong between them, a
-//! placeholder that specifies which ([`encode`]). [`TargetLabels::write`] puts both together.
+//! The target's labels ([`TargetLabels`]) are encoded once per scrape. A series caches only its own labels, with
+//! placeholders where the target's labels belong ([`encode`]). [`TargetLabels::write`] combines the two.
 
 use super::{Limits, ScrapeError, ScrapeOptions};
 use crate::labels::{Labels, LabelsBuilder, NAME};
@@ -10,45 +10,45 @@ use crate::series::{SERIES_LABELS_MAX, is_carried, put_label};
 use crate::wire;
 use std::borrow::Cow;
 
-/// A placeholder for labels of the target; two bytes follow: start and exclusive end. No encoded label begins with it.
-const FORM: u8 = 0;
-/// Labels of a target that one byte can count; further ones are written out for every series.
-const FORM_LABELS_MAX: usize = 255;
+/// Marks a placeholder for target labels. Their start and end index follow. No encoded label begins with it.
+const PLACEHOLDER: u8 = 0;
+/// The number of target labels that a one-byte index can address. Further labels are stored with every series.
+const PLACEHOLDER_LABELS_MAX: usize = 255;
 
-/// The labels of a target, encoded.
+/// The encoded labels of a target.
 #[derive(Debug)]
 pub(super) struct TargetLabels {
     encoded: Vec<u8>,
-    /// Where each label begins; one more for the end.
+    /// The offset of each label, followed by the total length.
     begins: Vec<usize>,
-    /// How many are before a series' name.
+    /// The number of labels that sort before `__name__`.
     before_name: u8,
 }
 
 impl TargetLabels {
     pub(super) fn new(target: &Labels) -> TargetLabels {
-        let mut form =
+        let mut labels =
             TargetLabels { encoded: Vec::with_capacity(256), begins: Vec::with_capacity(16), before_name: 0 };
-        form.begins.push(0);
-        for (name, value) in target.iter().take(FORM_LABELS_MAX) {
-            put_label(&mut form.encoded, name, value);
-            form.begins.push(form.encoded.len());
-            form.before_name += u8::from(name < NAME);
+        labels.begins.push(0);
+        for (name, value) in target.iter().take(PLACEHOLDER_LABELS_MAX) {
+            put_label(&mut labels.encoded, name, value);
+            labels.begins.push(labels.encoded.len());
+            labels.before_name += u8::from(name < NAME);
         }
-        form
+        labels
     }
 
-    /// Returns the size of all of them.
+    /// Returns the encoded size of the labels.
     pub(super) fn bytes(&self) -> usize {
         self.encoded.len()
     }
 
-    /// What [`encode`] made, with the target's labels in their places. Samples may follow the labels.
+    /// Appends the output of [`encode`] with its placeholders expanded. Samples may follow the labels.
     #[inline]
     pub(super) fn write(&self, out: &mut Vec<u8>, labels: &[u8]) {
         let (mut from, mut at) = (0, 0);
         while let Some(first) = labels.get(at) {
-            if *first == FORM {
+            if *first == PLACEHOLDER {
                 out.extend_from_slice(&labels[from..at]);
                 let [begin, end] = [1, 2].map(|byte| self.begins[usize::from(labels[at + byte])]);
                 out.extend_from_slice(&self.encoded[begin..end]);
@@ -63,9 +63,9 @@ impl TargetLabels {
         out.extend_from_slice(&labels[from..]);
     }
 
-    /// Labels of a series that has only a name and the target's labels.
+    /// Encodes the labels of a series that has only a name and the target's labels.
     pub(super) fn named(&self, name: &str, target: &Labels) -> Vec<u8> {
-        if target.len() > FORM_LABELS_MAX {
+        if target.len() > PLACEHOLDER_LABELS_MAX {
             let mut labels = target.edit();
             labels.set(NAME, name);
             return encode(&labels, target);
@@ -73,53 +73,53 @@ impl TargetLabels {
         let mut out = Vec::with_capacity(64);
         let all = (self.begins.len() - 1) as u8;
         if self.before_name > 0 {
-            out.extend([FORM, 0, self.before_name]);
+            out.extend([PLACEHOLDER, 0, self.before_name]);
         }
         put_label(&mut out, NAME, name);
         if self.before_name < all {
-            out.extend([FORM, self.before_name, all]);
+            out.extend([PLACEHOLDER, self.before_name, all]);
         }
         out
     }
 }
 
-/// A label set as bytes, with placeholders for the target's labels.
+/// Encodes a label set, with placeholders for the target's labels.
 fn encode(labels: &LabelsBuilder, target: &Labels) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
-    let mut form = target.iter().take(FORM_LABELS_MAX).enumerate().peekable();
-    let mut mark = None;
+    let mut target_labels = target.iter().take(PLACEHOLDER_LABELS_MAX).enumerate().peekable();
+    let mut placeholder_end = None;
     for label in labels.iter() {
-        while form.next_if(|(_, known)| known.0 < label.0).is_some() {}
-        let Some((index, _)) = form.next_if(|(_, known)| *known == label) else {
+        while target_labels.next_if(|(_, other)| other.0 < label.0).is_some() {}
+        let Some((index, _)) = target_labels.next_if(|(_, other)| *other == label) else {
             put_label(&mut out, label.0, label.1);
-            mark = None;
+            placeholder_end = None;
             continue;
         };
         let end = index as u8 + 1;
-        match mark {
-            // The previous label was the target's too, and adjacent: extend the placeholder.
+        match placeholder_end {
+            // The previous label is the adjacent target label, so its placeholder is extended.
             Some(at) if out[at] == index as u8 => out[at] = end,
             _ => {
-                out.extend([FORM, index as u8, end]);
-                mark = Some(out.len() - 1);
+                out.extend([PLACEHOLDER, index as u8, end]);
+                placeholder_end = Some(out.len() - 1);
             }
         }
     }
     out
 }
 
-/// What becomes of a scraped series.
+/// The result of resolving the labels of a scraped series.
 pub(super) enum Resolved {
     Labels(Vec<u8>),
-    /// A rule drops it.
+    /// A relabelling rule drops the series.
     Dropped,
-    /// No record can carry it. This is the beginning of its name.
+    /// The series exceeds the limits of a WAL record. This holds the start of its name.
     TooLarge(Box<str>),
 }
 
 /// A series with this many labels is too large even if rules would remove most of them.
 const SCRAPED_LABELS_MAX: usize = 4 * SERIES_LABELS_MAX;
-/// Maximum length of a name in a message.
+/// The maximum length of a name in an error message.
 const SHOWN_CHARS: usize = 100;
 
 pub(super) fn shortened(name: &str) -> Box<str> {
@@ -128,23 +128,23 @@ pub(super) fn shortened(name: &str) -> Box<str> {
 
 type Pair<'a> = (Cow<'a, str>, Cow<'a, str>);
 
-/// Joins a series' labels with its target's, relabels and encodes them. Errors: the whole scrape fails.
+/// Merges a series' labels with its target's, then relabels and encodes them. An error fails the whole scrape.
 pub(super) fn resolve<'a>(
-    how: &ScrapeOptions,
+    options: &ScrapeOptions,
     target: &Labels,
     scraped: impl Iterator<Item = Pair<'a>>,
 ) -> Result<Resolved, ScrapeError> {
     let scraped: Vec<_> = scraped.take(SCRAPED_LABELS_MAX).collect();
     let is_cut = scraped.len() == SCRAPED_LABELS_MAX;
     let mut labels = target.edit();
-    join(&mut labels, how.honor_labels, sorted(scraped, how.names)?);
-    if !how.rules.is_empty() {
-        if !how.rules.apply(&mut labels) || labels.is_empty() {
+    join(&mut labels, options.honor_labels, sorted(scraped, options.names)?);
+    if !options.rules.is_empty() {
+        if !options.rules.apply(&mut labels) || labels.is_empty() {
             return Ok(Resolved::Dropped);
         }
-        how.names.escape_all(&mut labels);
+        options.names.escape_all(&mut labels);
     }
-    check(&labels, &how.limits)?;
+    check(&labels, &options.limits)?;
     Ok(match is_carried(&labels) && !is_cut {
         true => Resolved::Labels(encode(&labels, target)),
         false => Resolved::TooLarge(shortened(labels.get(NAME))),
@@ -171,8 +171,8 @@ fn sorted(mut pairs: Vec<Pair<'_>>, names: Names) -> Result<Vec<Pair<'_>>, Scrap
     Ok(empty.map(|name| (name.into(), "".into())).chain(filled).collect())
 }
 
-/// Puts a series' labels among its target's. `honor`: the series wins, even with an empty value. Otherwise what clashes is kept as
-/// `exported_NAME`.
+/// Merges a series' labels into its target's. With `honor`, the series wins a conflict, even with an empty value.
+/// Otherwise its label is renamed to `exported_NAME`.
 fn join(labels: &mut LabelsBuilder, honor: bool, scraped: Vec<Pair<'_>>) {
     let mut clashes = Vec::new();
     for (name, value) in scraped {
@@ -185,7 +185,7 @@ fn join(labels: &mut LabelsBuilder, honor: bool, scraped: Vec<Pair<'_>>) {
             }
         }
     }
-    // The shortest first, as in Prometheus: `a` and `exported_a` may both clash.
+    // Shorter names go first, as in Prometheus, because both `a` and `exported_a` may conflict.
     clashes.sort_by_key(|(name, _)| name.len());
     for (name, value) in clashes {
         let mut name = format!("exported_{name}");
@@ -243,9 +243,9 @@ mod tests {
         labels.iter().map(|(name, value)| (Cow::Borrowed(*name), Cow::Borrowed(*value))).collect()
     }
 
-    /// The final labels, read back from bytes.
-    fn shown(how: &ScrapeOptions, target: &Labels, series: &[(&str, &str)]) -> Result<String, ScrapeError> {
-        let Resolved::Labels(labels) = resolve(how, target, pairs(series).into_iter())? else {
+    /// Returns the final labels as text, decoded from their encoded form.
+    fn shown(options: &ScrapeOptions, target: &Labels, series: &[(&str, &str)]) -> Result<String, ScrapeError> {
+        let Resolved::Labels(labels) = resolve(options, target, pairs(series).into_iter())? else {
             return Ok("dropped".to_owned());
         };
         let mut out = Vec::new();
@@ -265,15 +265,16 @@ mod tests {
             (
                 false,
                 vec![("job", "x"), ("exported_job", "y")],
-                "Zone=z __name__=m exported_exported_exported_job=y exported_exported_job=x exported_job=e instance=i job=j",
+                "Zone=z __name__=m exported_exported_exported_job=y exported_exported_job=x exported_job=e instance=i \
+                 job=j",
             ),
             (true, vec![("job", "x"), ("a", "b")], "Zone=z __name__=m a=b exported_job=e instance=i job=x"),
             (true, vec![("instance", "")], "Zone=z __name__=m exported_job=e job=j"),
         ];
         for (honor_labels, mut series, expected) in table {
             series.insert(0, ("__name__", "m"));
-            let how = ScrapeOptions { honor_labels, ..ScrapeOptions::default() };
-            assert_eq!(shown(&how, &target, &series).unwrap(), expected);
+            let options = ScrapeOptions { honor_labels, ..ScrapeOptions::default() };
+            assert_eq!(shown(&options, &target, &series).unwrap(), expected);
         }
     }
 
@@ -290,10 +291,10 @@ mod tests {
         };
         let rules = Rules::new(&[rule(Action::Drop, "__name__", "go_.*"), rule(Action::Replace, "pod", "(.*)")]);
         let limits = Limits { labels: 3, label_value: 5, ..Limits::default() };
-        let how = ScrapeOptions { rules: rules.unwrap().into(), limits, ..ScrapeOptions::default() };
-        assert_eq!(shown(&how, &target, &[("__name__", "go_x"), ("a", "too long")]).unwrap(), "dropped");
-        assert_eq!(shown(&how, &target, &[("__name__", "m")]).unwrap(), "__name__=m job=j pod=q-p");
-        let reason = |series: &[(&str, &str)]| shown(&how, &target, series).unwrap_err().reason;
+        let options = ScrapeOptions { rules: rules.unwrap().into(), limits, ..ScrapeOptions::default() };
+        assert_eq!(shown(&options, &target, &[("__name__", "go_x"), ("a", "too long")]).unwrap(), "dropped");
+        assert_eq!(shown(&options, &target, &[("__name__", "m")]).unwrap(), "__name__=m job=j pod=q-p");
+        let reason = |series: &[(&str, &str)]| shown(&options, &target, series).unwrap_err().reason;
         assert_eq!(reason(&[("__name__", "m"), ("a", "b")]), "label_limit");
         assert_eq!(reason(&[("__name__", "m_long")]), "label_limit");
         assert_eq!(reason(&[("a", "b"), ("a", "b")]), "malformed");
@@ -315,9 +316,9 @@ mod tests {
                     expected.set(name, value);
                 }
             }
-            let how = ScrapeOptions { honor_labels: true, ..ScrapeOptions::default() };
-            let wanted: Vec<String> = expected.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            prop_assert_eq!(shown(&how, &target, &all), Ok(wanted.join(" ")));
+            let options = ScrapeOptions { honor_labels: true, ..ScrapeOptions::default() };
+            let expected_pairs: Vec<String> = expected.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            prop_assert_eq!(shown(&options, &target, &all), Ok(expected_pairs.join(" ")));
         }
     }
 }

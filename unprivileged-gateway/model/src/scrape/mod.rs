@@ -1,12 +1,12 @@
 //! Turns one scraped body into one WAL record.
 //!
-//! [`TargetCache`] holds a target's series in the order of its last body. While the next body repeats that order, a series costs one hash, a
-//! copy of its labels and parsing its value. A new series is parsed, relabelled and cached; a missing one gets a staleness marker.
-//! As in Prometheus, a scrape succeeds or fails as a whole. Only a limit that the user has set fails it: a series that
-//! exceeds a built-in limit is left out alone, and counted.
+//! [`TargetCache`] holds a target's series in the order of its last body. As long as the next body has the same order,
+//! a series costs one hash, a copy of its labels and parsing its value. A new series is parsed, relabelled and cached,
+//! and a missing one gets a staleness marker. As in Prometheus, a scrape succeeds or fails as a whole. Only limits that
+//! the user has set fail it; a series that exceeds a built-in limit is skipped and counted.
 //!
-//! Limitation: a target that shuffles its series at every scrape is looked up through a table that has to be built again each time,
-//! which costs about three times as much.
+//! Limitation: if a target shuffles its series at every scrape, a lookup table is built each time, which costs about
+//! three times as much.
 
 mod cut_page;
 mod frames;
@@ -26,38 +26,38 @@ pub use cut_page::end_cut_page;
 pub use frames::{Frame, frames};
 pub use scrape_pass::{AHEAD_MAX_MS, REPORT};
 
-/// Added to a cache key to invalidate it; repeated additions never restore it.
-const RENEWED: u64 = 0x9e37_79b9_7f4a_7c15;
+/// This is added to a cache key to invalidate it. Repeated additions never restore the key.
+const INVALIDATION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// How a body is written.
+/// The exposition format of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Length-prefixed `io.prometheus.client.MetricFamily` messages.
     Protobuf,
-    /// 0.0.1 and 1.0.0.
+    /// OpenMetrics 0.0.1 and 1.0.0.
     OpenMetrics,
-    /// 0.0.4 and 1.0.0.
+    /// The Prometheus text format 0.0.4 and 1.0.0.
     Text,
 }
 
-/// How a job's bodies are processed.
+/// The settings that control how a job's bodies are processed.
 #[derive(Clone, Debug)]
 pub struct ScrapeOptions {
-    /// Metric relabelling.
+    /// The metric relabelling rules.
     pub rules: Arc<Rules>,
     pub limits: Limits,
-    /// Applied before and after the rules.
+    /// The escaping of names, which is applied before and after the rules.
     pub names: Names,
-    /// Where series and target name a label alike, the series wins.
+    /// Whether a series' label overrides a target label with the same name.
     pub honor_labels: bool,
-    /// Times that the target gives are kept.
+    /// Whether timestamps from the target are kept.
     pub honor_timestamps: bool,
-    /// Series with times of their own get staleness markers, too.
+    /// Whether series with explicit timestamps also get staleness markers.
     pub track_timestamps_staleness: bool,
     pub native_histograms: bool,
-    /// Keep the classic buckets of a histogram that has native ones.
+    /// Whether the classic buckets of a native histogram are kept.
     pub classic_histograms: bool,
-    /// Send the target's created timestamp with each value: a field that only remote write 2.0 has.
+    /// Whether the created timestamp is sent with each value. Only remote write 2.0 has this field.
     pub beginnings: bool,
 }
 
@@ -77,185 +77,192 @@ impl Default for ScrapeOptions {
     }
 }
 
-/// Beyond these a whole scrape fails; 0: no limit.
+/// The limits above which a whole scrape fails. 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// After relabelling.
+    /// The maximum number of samples after relabelling.
     pub samples: u64,
-    /// Of one series, its name and the target's included.
+    /// The maximum number of labels of a series, including its name and the target's labels.
     pub labels: u64,
-    /// Unit: bytes.
+    /// The maximum length of a label name in bytes.
     pub label_name: u64,
-    /// Unit: bytes.
+    /// The maximum length of a label value in bytes.
     pub label_value: u64,
-    /// Uncompressed. Unit: bytes.
+    /// The maximum uncompressed size of the body in bytes.
     pub body: u64,
-    /// Of a native histogram. A finer one is made coarser; the scrape fails only if that does not help.
+    /// The maximum number of buckets of a native histogram. Larger ones first have their resolution reduced.
     pub buckets: u64,
 }
 
-/// When a scrape began and how long it took.
+/// The start time and duration of a scrape.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScrapeTime {
-    /// Unix milliseconds.
+    /// The start time in Unix milliseconds.
     pub at_ms: i64,
     pub duration: Duration,
 }
 
-/// What was done, for the counters.
+/// The counts of one scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrapeCounts {
-    /// Samples and histograms in the record, markers and report series included; 0: nothing was written, append no record.
+    /// The samples and histograms written, including markers and report series. If it is 0, append no record.
     pub items: u32,
-    /// In the body.
+    /// The samples in the body.
     pub scraped: u32,
-    /// After relabelling.
+    /// The samples that remain after relabelling.
     pub kept: u32,
-    /// Series that were not there before.
+    /// The series that are new in this scrape.
     pub added: u32,
-    /// Written; those of the last scrape are not written again.
+    /// The exemplars that were written. Those of the last scrape are not written again.
     pub exemplars: u32,
-    /// Left out: a series occurs twice in the body.
+    /// The samples that were skipped because their series occurs twice in the body.
     pub duplicates: u32,
-    /// Left out: older than what was written of the series before.
+    /// The samples that were skipped because they are older than the last sample of their series.
     pub out_of_order: u32,
-    /// Left out: more than ten minutes ahead.
+    /// The samples that were skipped because they are more than ten minutes in the future.
     pub too_far_ahead: u32,
-    /// Left out: the series has more labels, longer labels or more buckets than a record can carry.
+    /// The samples that were skipped because their labels or buckets exceed the limits of a WAL record.
     pub too_large: u32,
-    /// Left out: the earlier series of the body have used up the memory of one scrape.
+    /// The samples that were skipped because the scrape reached its memory limit.
     pub too_many: u32,
 }
 
 impl ScrapeCounts {
-    /// Returns the samples that no rule drops and that are lost all the same.
+    /// Returns the number of samples that were lost although no rule drops them.
     pub fn left_out(&self) -> u32 {
         self.duplicates + self.out_of_order + self.too_far_ahead + self.too_large + self.too_many
     }
 }
 
-/// Why a scrape failed.
+/// The reason why a scrape failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ScrapeError {
-    /// `malformed`, `body_limit`, `sample_limit`, `label_limit` or `bucket_limit`: a label for counters.
+    /// The metric label value: `malformed`, `body_limit`, `sample_limit`, `label_limit` or `bucket_limit`.
     pub reason: &'static str,
-    /// For users: what, where, what to do.
+    /// The message for users.
     pub text: String,
 }
 
-/// A target's state between scrapes: some thirty bytes per series. Belongs to one label set; when a target's labels change, call
-/// [`TargetCache::end_series`] and begin with a new one.
+/// A target's state between scrapes, which takes about 30 bytes per series. It belongs to one label set. When a
+/// target's labels change, call [`TargetCache::end_series`] and create a new cache.
 #[derive(Debug, Default)]
 pub struct TargetCache {
-    /// Keeps untrusted targets from crafting hash collisions.
+    /// A secret hash seed, which keeps untrusted targets from crafting collisions.
     seed: u64,
     cache: SeriesCache,
-    /// Times and exemplars of the cached series; empty as long as the target has neither.
-    extra: Vec<SeriesTimestamps>,
-    /// The trailing cache entries that were not in the last body: kept in case the WAL refuses its record.
-    gone: usize,
-    /// The settings that the cached labels were made with.
-    made_with: Option<(Arc<Rules>, Limits, bool, Names)>,
-    /// Time of the last record, Unix milliseconds.
+    /// The last sample and exemplar times of the cached series. It is empty until the target sends either.
+    timestamps: Vec<SeriesTimestamps>,
+    /// The number of trailing entries that were not in the last body. They are kept in case the WAL refuses its record.
+    vanished: usize,
+    /// The settings with which the cached labels were computed.
+    built_with: Option<(Arc<Rules>, Limits, bool, Names)>,
+    /// The time of the last record in Unix milliseconds.
     last_ms: Option<i64>,
-    /// Whether the report series are live: now, and before the last record.
+    /// Whether the report series are live now, and whether they were live before the last record.
     reported: (bool, bool),
-    /// Series scraped, kept and added by a scrape that failed, for its report.
-    tried: [u32; 3],
-    /// The beginning of the name of a series that was too large.
+    /// The scraped, kept and added counts of a failed scrape, for its report series.
+    failed_counts: [u32; 3],
+    /// The start of the name of a series that was too large.
     too_large: Box<str>,
 }
 
 impl TargetCache {
-    /// `seed`: a secret random number; one for the whole process will do.
+    /// `seed` must be a secret random number. It can be shared by the whole process.
     pub fn new(seed: u64) -> TargetCache {
         TargetCache { seed, ..TargetCache::default() }
     }
 
-    /// Appends `prometheus.WriteRequest` bytes to `out`: samples, histograms, exemplars, metadata, staleness markers, the report series.
-    /// Read them with [`frames`], which completes the series of a large scrape.
-    /// `target`: the labels of all its series. On errors nothing was written and the cache is unchanged: call [`TargetCache::failed`].
+    /// Appends a `prometheus.WriteRequest` to `out`, with samples, histograms, exemplars, metadata, staleness markers
+    /// and the report series. Read it with [`frames`], which expands the series of a large scrape. `target` holds the
+    /// labels of all series. On error, `out` and the cache are unchanged, and the caller must call
+    /// [`TargetCache::failed`].
     pub fn scraped(
         &mut self,
-        how: &ScrapeOptions,
+        options: &ScrapeOptions,
         target: &Labels,
         body: &[u8],
         format: Format,
-        stamp: ScrapeTime,
+        time: ScrapeTime,
         out: &mut Vec<u8>,
     ) -> Result<ScrapeCounts, ScrapeError> {
-        let read = self.read(how, target, body, format, stamp, out);
+        let read = self.read(options, target, body, format, time, out);
         let is_malformed =
             format != Format::Protobuf && read.as_ref().is_err_and(|failure| failure.reason == "malformed");
-        match is_malformed.then(|| tidied(body)).flatten() {
-            Some(body) => self.read(how, target, &body, format, stamp, out),
+        match is_malformed.then(|| normalized(body)).flatten() {
+            Some(body) => self.read(options, target, &body, format, time, out),
             None => read,
         }
     }
 
     fn read(
         &mut self,
-        how: &ScrapeOptions,
+        options: &ScrapeOptions,
         target: &Labels,
         body: &[u8],
         format: Format,
-        stamp: ScrapeTime,
+        time: ScrapeTime,
         out: &mut Vec<u8>,
     ) -> Result<ScrapeCounts, ScrapeError> {
-        self.tried = [0; 3];
-        self.settle();
-        self.follow_clock(stamp.at_ms);
-        self.renew(how);
-        let mut round = ScrapePass::new(self, how, target, stamp, out);
-        let read = round.body(body, format);
-        match read.and_then(|()| round.finish()) {
-            Ok(sums) => Ok(sums),
+        self.failed_counts = [0; 3];
+        self.commit();
+        self.follow_clock(time.at_ms);
+        self.invalidate_on_change(options);
+        let mut pass = ScrapePass::new(self, options, target, time, out);
+        let read = pass.body(body, format);
+        match read.and_then(|()| pass.finish()) {
+            Ok(counts) => Ok(counts),
             Err(failure) => {
-                let sums = round.give_up();
-                self.tried = [sums.scraped, sums.kept, sums.added];
+                let counts = pass.abort();
+                self.failed_counts = [counts.scraped, counts.kept, counts.added];
                 Err(failure)
             }
         }
     }
 
-    /// The target gave nothing usable: markers for all its series, `up` is 0.
+    /// Records a failed scrape by writing staleness markers for all series and setting `up` to 0.
     pub fn failed(
         &mut self,
-        how: &ScrapeOptions,
+        options: &ScrapeOptions,
         target: &Labels,
-        stamp: ScrapeTime,
+        time: ScrapeTime,
         out: &mut Vec<u8>,
     ) -> ScrapeCounts {
-        self.settle();
-        self.follow_clock(stamp.at_ms);
-        let [scraped, kept, added] = std::mem::take(&mut self.tried);
-        let mut round = ScrapePass::new(self, how, target, stamp, out);
-        round.end_series();
-        round.report(false, [scraped, kept, added]);
-        round.sums()
+        self.commit();
+        self.follow_clock(time.at_ms);
+        let [scraped, kept, added] = std::mem::take(&mut self.failed_counts);
+        let mut pass = ScrapePass::new(self, options, target, time, out);
+        pass.end_series();
+        pass.report(false, [scraped, kept, added]);
+        pass.counts()
     }
 
-    /// The target is gone: markers for all its series and the report series.
-    pub fn end_series(&mut self, how: &ScrapeOptions, target: &Labels, at_ms: i64, out: &mut Vec<u8>) -> ScrapeCounts {
-        self.settle();
+    /// Writes staleness markers for all series and the report series of a target that was removed.
+    pub fn end_series(
+        &mut self,
+        options: &ScrapeOptions,
+        target: &Labels,
+        at_ms: i64,
+        out: &mut Vec<u8>,
+    ) -> ScrapeCounts {
+        self.commit();
         // A staleness marker must be later than the last sample, unless that is too far ahead for any receiver.
         let last_ms = self.last_ms.filter(|last| *last <= at_ms.saturating_add(AHEAD_MAX_MS));
         let at_ms = last_ms.map_or(at_ms, |last| at_ms.max(last.saturating_add(1)));
         self.follow_clock(at_ms);
-        let mut round = ScrapePass::new(self, how, target, ScrapeTime { at_ms, duration: Duration::ZERO }, out);
-        round.end_series();
-        round.end_report();
-        round.sums()
+        let mut pass = ScrapePass::new(self, options, target, ScrapeTime { at_ms, duration: Duration::ZERO }, out);
+        pass.end_series();
+        pass.end_report();
+        pass.counts()
     }
 
-    /// The WAL refused the last record: no series has begun or ended.
+    /// Restores the state before the last record, because the WAL refused that record.
     pub fn roll_back(&mut self) {
-        self.cache.marks.iter_mut().for_each(|mark| *mark = scrape_pass::before(*mark));
-        self.gone = 0;
+        self.cache.flags.iter_mut().for_each(|flags| *flags = scrape_pass::rolled_back(*flags));
+        self.vanished = 0;
         self.reported.0 = self.reported.1;
-        // When the series were last written is no longer known; repeating a sample is better than losing one.
-        self.extra.fill(SeriesTimestamps::default());
+        // The last sample times are no longer known. Repeating a sample is better than losing one.
+        self.timestamps.fill(SeriesTimestamps::default());
     }
 
     /// Returns the name of a series that [`ScrapeCounts::too_large`] has counted.
@@ -263,51 +270,51 @@ impl TargetCache {
         &self.too_large
     }
 
-    /// Series that are remembered.
+    /// Returns the number of cached series.
     pub fn series(&self) -> usize {
-        self.cache.len() - self.gone
+        self.cache.len() - self.vanished
     }
 
-    /// Bytes that this takes, its own and on the heap.
+    /// Returns the memory usage in bytes, including the heap.
     pub fn bytes(&self) -> usize {
-        size_of::<TargetCache>() + self.cache.bytes() + self.extra.capacity() * size_of::<SeriesTimestamps>()
+        size_of::<TargetCache>() + self.cache.bytes() + self.timestamps.capacity() * size_of::<SeriesTimestamps>()
     }
 
-    /// The last record was accepted: discards what only a rollback would need.
-    fn settle(&mut self) {
-        if self.gone > 0 {
-            self.cache.drop_last(self.gone);
+    /// Discards the rollback state, because the last record was accepted.
+    fn commit(&mut self) {
+        if self.vanished > 0 {
+            self.cache.drop_last(self.vanished);
             self.cache.shrink();
-            self.extra.truncate(self.cache.len());
-            self.gone = 0;
+            self.timestamps.truncate(self.cache.len());
+            self.vanished = 0;
         }
-        self.cache.marks.iter_mut().for_each(|mark| *mark = scrape_pass::settled(*mark));
+        self.cache.flags.iter_mut().for_each(|flags| *flags = scrape_pass::committed(*flags));
         self.reported.1 = self.reported.0;
     }
 
     /// Forgets the times of all series if the clock was set back. The receiver then decides which samples it accepts.
     fn follow_clock(&mut self, now_ms: i64) {
         if self.last_ms.is_some_and(|last| now_ms <= last) {
-            self.extra.fill(SeriesTimestamps::default());
+            self.timestamps.fill(SeriesTimestamps::default());
         }
     }
 
-    /// Invalidates labels made under other settings; they are rebuilt as their series are scraped.
-    fn renew(&mut self, how: &ScrapeOptions) {
-        let same = self.made_with.as_ref().is_some_and(|(rules, limits, honor, names)| {
-            let rules = Arc::ptr_eq(rules, &how.rules) || (rules.is_empty() && how.rules.is_empty());
-            rules && *limits == how.limits && *honor == how.honor_labels && *names == how.names
+    /// Invalidates labels that were computed with other settings. They are rebuilt as their series are scraped.
+    fn invalidate_on_change(&mut self, options: &ScrapeOptions) {
+        let same = self.built_with.as_ref().is_some_and(|(rules, limits, honor, names)| {
+            let rules = Arc::ptr_eq(rules, &options.rules) || (rules.is_empty() && options.rules.is_empty());
+            rules && *limits == options.limits && *honor == options.honor_labels && *names == options.names
         });
         if !same {
-            self.cache.keys.iter_mut().for_each(|key| *key = key.wrapping_add(RENEWED));
+            self.cache.keys.iter_mut().for_each(|key| *key = key.wrapping_add(INVALIDATION_STEP));
             self.cache.lengths.fill(0);
-            self.made_with = Some((how.rules.clone(), how.limits, how.honor_labels, how.names));
+            self.built_with = Some((options.rules.clone(), options.limits, options.honor_labels, options.names));
         }
     }
 }
 
-/// The body without a byte order mark, carriage returns at line ends and blanks after a type. None: it has none of them.
-fn tidied(body: &[u8]) -> Option<Vec<u8>> {
+/// Removes a byte order mark, trailing carriage returns and whitespace after a type. Returns `None` if there are none.
+fn normalized(body: &[u8]) -> Option<Vec<u8>> {
     let lines = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).split(|byte| *byte == b'\n');
     let lines = lines.map(|line| match line.starts_with(b"# TYPE") {
         true => line.trim_ascii_end(),

@@ -1,36 +1,37 @@
-//! The series known of one target, in the order of its last body.
+//! The cached series of one target, in the order of its last body.
 //!
-//! Entries are prefix-compressed to some ten bytes; every sixteenth is complete, so random access reads up to fifteen others. Each has
-//! the hash of the series as the target wrote it ([`SeriesCache::keys`]) and a byte of flags. Entries can only be appended.
+//! Entries are prefix-compressed to about ten bytes. Every sixteenth entry is complete, so random access reads up to
+//! fifteen others. Each entry has a hash of the series as it was exposed ([`SeriesCache::keys`]) and a byte of flags.
+//! Entries can only be appended.
 
 use crate::wire;
 
-/// Distance between two complete entries.
+/// The distance between two complete entries.
 const BLOCK: usize = 16;
-/// Length of the prefix that an entry may share with the previous one; it is stored in one byte.
+/// The maximum length of the prefix that an entry shares with the previous one. It is stored in one byte.
 const SHARED_MAX: usize = u8::MAX as usize;
 
-/// Entries, column by column.
+/// The cache entries, stored by column.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeriesCache {
-    /// Hash of the series as it was written.
+    /// The hash of each series as the target exposed it.
     pub(super) keys: Vec<u64>,
-    /// The length of its text; 0: no text, or too long to be worth predicting.
+    /// The length of each series' text, or 0 if it has no text or is too long for prediction.
     pub(super) lengths: Vec<u16>,
-    pub(super) marks: Vec<u8>,
-    /// A byte for what is shared, a varint for the length of the rest, the rest.
+    pub(super) flags: Vec<u8>,
+    /// Each entry has a byte with the shared prefix length, a varint with the suffix length, and the suffix.
     coded: Vec<u8>,
-    /// Where every sixteenth entry begins.
+    /// The offset of every sixteenth entry.
     blocks: Vec<u32>,
 }
 
 /// A read position in the cache.
 #[derive(Debug, Default)]
 pub(super) struct CacheCursor {
-    /// The entry to be read next, and where it begins.
+    /// The index and the offset of the next entry.
     index: usize,
     offset: usize,
-    /// The labels of the last entry.
+    /// The labels of the entry that was read last.
     pub(super) labels: Vec<u8>,
 }
 
@@ -55,17 +56,17 @@ impl SeriesCache {
         self.coded.len() - end.coded
     }
 
-    /// Bytes on the heap.
+    /// Returns the heap usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.keys.capacity() * size_of::<u64>()
             + self.lengths.capacity() * size_of::<u16>()
-            + self.marks.capacity()
+            + self.flags.capacity()
             + self.coded.capacity()
             + self.blocks.capacity() * size_of::<u32>()
     }
 
-    /// Appends an entry; `before` has the previous entry's labels and is updated to this one's.
-    pub(super) fn push(&mut self, key: u64, length: u16, mark: u8, labels: &[u8], before: &mut Vec<u8>) {
+    /// Appends an entry. `before` holds the previous entry's labels, and is updated to the new ones.
+    pub(super) fn push(&mut self, key: u64, length: u16, flags: u8, labels: &[u8], before: &mut Vec<u8>) {
         let mut shared = 0;
         if self.len().is_multiple_of(BLOCK) {
             // A target's record is far below 4 GiB, and its entries are smaller.
@@ -80,41 +81,41 @@ impl SeriesCache {
         before.extend_from_slice(&labels[shared..]);
         self.keys.push(key);
         self.lengths.push(length);
-        self.marks.push(mark);
+        self.flags.push(flags);
     }
 
     /// Reads the next entry. There must be one.
     #[inline]
-    pub(super) fn step(&self, walk: &mut CacheCursor) {
-        let mut rest = &self.coded[walk.offset..];
+    pub(super) fn step(&self, cursor: &mut CacheCursor) {
+        let mut rest = &self.coded[cursor.offset..];
         let begin = rest.len();
-        let Some((shared, behind)) = rest.split_first() else { return };
-        rest = behind;
+        let Some((shared, after)) = rest.split_first() else { return };
+        rest = after;
         let length = wire::varint(&mut rest).unwrap_or_default() as usize;
-        walk.labels.truncate(usize::from(*shared));
-        walk.labels.extend_from_slice(&rest[..length]);
-        walk.offset += begin - rest.len() + length;
-        walk.index += 1;
+        cursor.labels.truncate(usize::from(*shared));
+        cursor.labels.extend_from_slice(&rest[..length]);
+        cursor.offset += begin - rest.len() + length;
+        cursor.index += 1;
     }
 
-    /// Reads the entry at `index`, wherever the reader is.
+    /// Reads the entry at `index`, and seeks there first if necessary.
     #[inline]
-    pub(super) fn read(&self, walk: &mut CacheCursor, index: usize) {
-        if walk.index != index {
-            self.go(walk, index);
+    pub(super) fn read(&self, cursor: &mut CacheCursor, index: usize) {
+        if cursor.index != index {
+            self.seek(cursor, index);
         }
-        self.step(walk);
+        self.step(cursor);
     }
 
     #[cold]
-    fn go(&self, walk: &mut CacheCursor, index: usize) {
+    fn seek(&self, cursor: &mut CacheCursor, index: usize) {
         let block = index / BLOCK;
-        if walk.index > index || walk.index < block * BLOCK {
-            walk.index = block * BLOCK;
-            walk.offset = self.blocks[block] as usize;
+        if cursor.index > index || cursor.index < block * BLOCK {
+            cursor.index = block * BLOCK;
+            cursor.offset = self.blocks[block] as usize;
         }
-        while walk.index < index {
-            self.step(walk);
+        while cursor.index < index {
+            self.step(cursor);
         }
     }
 
@@ -122,7 +123,7 @@ impl SeriesCache {
     pub(super) fn truncate(&mut self, end: CacheLength) {
         self.keys.truncate(end.slots);
         self.lengths.truncate(end.slots);
-        self.marks.truncate(end.slots);
+        self.flags.truncate(end.slots);
         self.coded.truncate(end.coded);
         self.blocks.truncate(end.slots.div_ceil(BLOCK));
     }
@@ -130,18 +131,18 @@ impl SeriesCache {
     /// Removes the last `count` entries.
     pub(super) fn drop_last(&mut self, count: usize) {
         let slots = self.len() - count;
-        let mut walk = CacheCursor::default();
+        let mut cursor = CacheCursor::default();
         if slots > 0 {
-            self.read(&mut walk, slots - 1);
+            self.read(&mut cursor, slots - 1);
         }
-        self.truncate(CacheLength { slots, coded: walk.offset });
+        self.truncate(CacheLength { slots, coded: cursor.offset });
     }
 
     /// Releases spare capacity.
     pub(super) fn shrink(&mut self) {
         self.keys.shrink_to_fit();
         self.lengths.shrink_to_fit();
-        self.marks.shrink_to_fit();
+        self.flags.shrink_to_fit();
         self.coded.shrink_to_fit();
         self.blocks.shrink_to_fit();
     }
@@ -170,18 +171,18 @@ mod tests {
                 cache.push(at as u64, 1, 2, slot.as_bytes(), &mut before);
                 prop_assert_eq!(&before[..], slot.as_bytes());
             }
-            let mut walk = CacheCursor::default();
+            let mut cursor = CacheCursor::default();
             for index in path.iter().map(|index| index.index(slots.len())) {
-                cache.read(&mut walk, index);
-                prop_assert_eq!(&walk.labels[..], slots[index].as_bytes(), "entry {}", index);
+                cache.read(&mut cursor, index);
+                prop_assert_eq!(&cursor.labels[..], slots[index].as_bytes(), "entry {}", index);
             }
-            // Cut and written again, it is the same cache.
+            // Truncating and appending again gives the same cache.
             let whole = cache.clone();
             cache.truncate(end);
             let mut before = Vec::new();
             if cut > 0 {
-                cache.read(&mut walk, cut - 1);
-                before.clone_from(&walk.labels);
+                cache.read(&mut cursor, cut - 1);
+                before.clone_from(&cursor.labels);
             }
             for (at, slot) in slots.iter().enumerate().skip(cut) {
                 cache.push(at as u64, 1, 2, slot.as_bytes(), &mut before);

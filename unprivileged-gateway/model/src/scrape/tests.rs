@@ -1,14 +1,14 @@
-//! The records that a target's bodies produce, scrape after scrape.
+//! Tests the records that successive scrapes of a target produce.
 
 use super::*;
 use crate::relabel::{Action, Rule};
 use crate::series::{Part, SERIES_BYTES_MAX, SERIES_LABELS_MAX, STALE, parts};
 use crate::wire::{self, Fields, Value};
 
-/// A target and its cache. Each call is a scrape, ten seconds after the one before.
+/// A target and its cache. Each call is a scrape, ten seconds after the previous one.
 struct Target {
-    memory: TargetCache,
-    how: ScrapeOptions,
+    cache: TargetCache,
+    options: ScrapeOptions,
     labels: Labels,
     at_ms: i64,
     format: Format,
@@ -17,9 +17,9 @@ struct Target {
 const FIRST_MS: i64 = 1_700_000_000_000;
 
 impl Target {
-    fn new(how: ScrapeOptions) -> Target {
+    fn new(options: ScrapeOptions) -> Target {
         let labels = Labels::new([("job", "j"), ("instance", "i")]);
-        Target { memory: TargetCache::new(7), how, labels, at_ms: FIRST_MS - 10_000, format: Format::Text }
+        Target { cache: TargetCache::new(7), options, labels, at_ms: FIRST_MS - 10_000, format: Format::Text }
     }
 
     fn stamp(&mut self) -> ScrapeTime {
@@ -29,29 +29,29 @@ impl Target {
 
     fn scrape(&mut self, body: &str) -> Result<(ScrapeCounts, Vec<String>), ScrapeError> {
         let (stamp, mut out) = (self.stamp(), b"before".to_vec());
-        let sums = self.memory.scraped(&self.how, &self.labels, body.as_bytes(), self.format, stamp, &mut out);
-        assert!(sums.is_ok() || out == b"before", "a failure must not write");
-        Ok((sums?, self.shown(&out[6..])))
+        let counts = self.cache.scraped(&self.options, &self.labels, body.as_bytes(), self.format, stamp, &mut out);
+        assert!(counts.is_ok() || out == b"before", "a failure must not write");
+        Ok((counts?, self.shown(&out[6..])))
     }
 
-    /// The rows of a body that is fine.
+    /// Returns the rows of a valid body.
     fn rows(&mut self, body: &str) -> Vec<String> {
         self.scrape(body).unwrap().1
     }
 
     fn failed(&mut self) -> Vec<String> {
         let (stamp, mut out) = (self.stamp(), Vec::new());
-        self.memory.failed(&self.how, &self.labels, stamp, &mut out);
+        self.cache.failed(&self.options, &self.labels, stamp, &mut out);
         self.shown(&out)
     }
 
     fn ended(&mut self) -> Vec<String> {
         let (stamp, mut out) = (self.stamp(), Vec::new());
-        self.memory.end_series(&self.how, &self.labels, stamp.at_ms, &mut out);
+        self.cache.end_series(&self.options, &self.labels, stamp.at_ms, &mut out);
         self.shown(&out)
     }
 
-    /// `name{labels} value` without the labels of the target; a time only where it is not that of the scrape.
+    /// Formats each sample as `name{labels} value`, without the target's labels. The scrape time is omitted.
     fn shown(&self, raw: &[u8]) -> Vec<String> {
         let mut rows = Vec::new();
         for part in parts(raw) {
@@ -83,7 +83,7 @@ impl Target {
     }
 }
 
-/// The series that report on the scrape itself.
+/// Returns the expected report series.
 fn report(up: u32, [scraped, kept, added]: [u32; 3], seconds: f64) -> Vec<String> {
     let values = [f64::from(up), seconds, scraped.into(), kept.into(), added.into()];
     REPORT.iter().zip(values).map(|(name, value)| format!("{name}{{}} {value}")).collect()
@@ -94,16 +94,20 @@ fn with(rows: &[&str], up: u32, counts: [u32; 3]) -> Vec<String> {
 }
 
 #[test]
-fn series_come_go_and_come_again() {
+fn series_disappear_and_reappear() {
     let mut target = Target::new(ScrapeOptions::default());
     let both = "# TYPE a gauge\na{x=\"1\"} 1\na{x=\"2\"} 2\n";
     assert_eq!(target.rows(both), with(&["a{x=1} 1", "a{x=2} 2"], 1, [2, 2, 2]));
     assert_eq!(target.rows(both), with(&["a{x=1} 1", "a{x=2} 2"], 1, [2, 2, 0]));
     assert_eq!(target.rows("a{x=\"1\"} 3\n"), with(&["a{x=1} 3", "a{x=2} stale"], 1, [1, 1, 0]));
-    assert_eq!(target.rows("a{x=\"1\"} 4\n"), with(&["a{x=1} 4"], 1, [1, 1, 0]), "ended once, not at each scrape");
+    assert_eq!(
+        target.rows("a{x=\"1\"} 4\n"),
+        with(&["a{x=1} 4"], 1, [1, 1, 0]),
+        "the staleness marker is written only once"
+    );
     assert_eq!(target.rows(both), with(&["a{x=1} 1", "a{x=2} 2"], 1, [2, 2, 1]));
     assert_eq!(target.rows("a{x=\"2\"} 5\n"), with(&["a{x=2} 5", "a{x=1} stale"], 1, [1, 1, 0]));
-    assert_eq!(target.memory.series(), 1);
+    assert_eq!(target.cache.series(), 1);
 }
 
 #[test]
@@ -111,10 +115,10 @@ fn failed_scrape_marks_all_series_stale_and_reports_its_counts() {
     let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 2\n");
     let failure = target.scrape("a 1\nc 3\nb x\n").unwrap_err();
-    assert_eq!((failure.reason, &*failure.text), ("malformed", r#"line 3: this value is no number: "b x""#));
+    assert_eq!((failure.reason, &*failure.text), ("malformed", r#"line 3: the value is not a number: "b x""#));
     assert_eq!(target.failed(), with(&["a{} stale", "b{} stale"], 0, [2, 2, 1]));
     assert_eq!(target.failed(), with(&[], 0, [0, 0, 0]), "markers are written once");
-    assert_eq!(target.rows("a 1\nb 2\n"), with(&["a{} 1", "b{} 2"], 1, [2, 2, 0]), "known from before");
+    assert_eq!(target.rows("a 1\nb 2\n"), with(&["a{} 1", "b{} 2"], 1, [2, 2, 0]), "the series are still cached");
     let ended = target.ended();
     assert_eq!(ended[..2], ["a{} stale", "b{} stale"]);
     assert_eq!(ended[2..], REPORT.map(|name| format!("{name}{{}} stale")));
@@ -126,13 +130,13 @@ fn record_that_the_wal_refused_is_rolled_back() {
     let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 1\nc 1\n");
     assert_eq!(target.rows("a 2\nd 2\n")[..4], ["a{} 2", "d{} 2", "b{} stale", "c{} stale"]);
-    target.memory.roll_back();
+    target.cache.roll_back();
     // For the WAL, b is still live, c still needs its marker, and d never existed.
     assert_eq!(target.rows("a 3\nb 3\n")[..3], ["a{} 3", "b{} 3", "c{} stale"]);
     target.failed();
-    target.memory.roll_back();
+    target.cache.roll_back();
     assert_eq!(target.ended()[..2], ["a{} stale", "b{} stale"]);
-    target.memory.roll_back();
+    target.cache.roll_back();
     assert_eq!(target.ended().len(), 2 + REPORT.len());
 }
 
@@ -141,17 +145,17 @@ fn order_does_not_matter_and_a_series_counts_once() {
     let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb{x=\"1\",y=\"2\"} 1\nc 1\n");
     assert_eq!(target.rows("c 2\na 2\nb{x=\"1\",y=\"2\"} 2\n")[..3], ["c{} 2", "a{} 2", "b{x=1,y=2} 2"]);
-    let (sums, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
+    let (counts, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
     assert_eq!(rows, with(&["c{} 3", "a{} 3", "b{x=1,y=2} 3"], 1, [5, 5, 1]));
-    assert_eq!((sums.duplicates, sums.items), (2, 8));
-    // The same body again takes the fast path and must yield the same.
-    let (sums, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
-    assert_eq!((sums.duplicates, &rows[2]), (2, &"b{x=1,y=2} 3".to_owned()));
-    // The first of the duplicates is gone: the other takes over, and nothing is marked stale.
+    assert_eq!((counts.duplicates, counts.items), (2, 8));
+    // A repeat of the body takes the fast path, and must give the same result.
+    let (counts, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
+    assert_eq!((counts.duplicates, &rows[2]), (2, &"b{x=1,y=2} 3".to_owned()));
+    // When the first duplicate disappears, the other takes over and nothing is marked stale.
     assert_eq!(target.rows("c 5\na 5\nb{x=\"1\",y=\"2\"} 5\n")[..4], ["c{} 5", "a{} 5", "b{x=1,y=2} 5", "up{} 1"]);
     // A target's own `up` series does not override the report.
-    let (sums, rows) = target.scrape("c 6\nup 0\n").unwrap();
-    assert_eq!((sums.duplicates, rows.iter().filter(|row| row.starts_with("up{}")).count()), (1, 1));
+    let (counts, rows) = target.scrape("c 6\nup 0\n").unwrap();
+    assert_eq!((counts.duplicates, rows.iter().filter(|row| row.starts_with("up{}")).count()), (1, 1));
 }
 
 #[test]
@@ -159,18 +163,22 @@ fn times_of_the_target_are_kept_in_order() {
     let mut target = Target::new(ScrapeOptions::default());
     let at = |ms: i64| format!("a 1 {}\nb 2\n", FIRST_MS + ms);
     assert_eq!(target.rows(&at(-5))[..2], ["a{} 1 @-5", "b{} 2"]);
-    assert_eq!(target.rows(&at(-5))[..2], ["b{} 2", "up{} 1"], "the same sample again is none");
-    let (sums, rows) = target.scrape(&at(-6)).unwrap();
-    assert_eq!((sums.out_of_order, &*rows[0]), (1, "b{} 2"));
-    let (sums, _) = target.scrape(&at(30_000 + AHEAD_MAX_MS + 1)).unwrap();
-    assert_eq!(sums.too_far_ahead, 1);
+    assert_eq!(target.rows(&at(-5))[..2], ["b{} 2", "up{} 1"], "a repeated sample is skipped");
+    let (counts, rows) = target.scrape(&at(-6)).unwrap();
+    assert_eq!((counts.out_of_order, &*rows[0]), (1, "b{} 2"));
+    let (counts, _) = target.scrape(&at(30_000 + AHEAD_MAX_MS + 1)).unwrap();
+    assert_eq!(counts.too_far_ahead, 1);
     assert_eq!(target.rows(&at(40_000 + AHEAD_MAX_MS))[0], format!("a{{}} 1 @{AHEAD_MAX_MS}"));
-    assert_eq!(target.rows("b 3\n")[..2], ["b{} 3", "up{} 1"], "no marker for a series with times of its own");
-    target.how.track_timestamps_staleness = true;
+    assert_eq!(
+        target.rows("b 3\n")[..2],
+        ["b{} 3", "up{} 1"],
+        "a series with explicit timestamps gets no staleness marker"
+    );
+    target.options.track_timestamps_staleness = true;
     let at = |ms: i64| format!("c 1 {}\nb 2\n", FIRST_MS + ms);
     target.rows(&at(60_000));
     assert_eq!(target.rows("b 3\n")[..2], ["b{} 3", "c{} stale"]);
-    target.how.honor_timestamps = false;
+    target.options.honor_timestamps = false;
     assert_eq!(target.rows(&at(5))[..2], ["c{} 1", "b{} 2"]);
 }
 
@@ -189,11 +197,15 @@ fn after_the_clock_is_set_back_samples_and_markers_have_the_new_time() {
     assert_eq!(target.ended()[..2], ["a{} stale", "up{} stale"]);
     target.rows("a 4\n");
     target.at_ms -= 15_000;
-    assert_eq!(target.ended()[0], "a{} stale @5001", "the receiver may have accepted a sample that is little ahead");
+    assert_eq!(
+        target.ended()[0],
+        "a{} stale @5001",
+        "the receiver may have accepted a sample that is slightly in the future"
+    );
 }
 
 #[test]
-fn a_wide_series_is_written_and_one_that_no_record_carries_is_left_out_alone() {
+fn only_series_above_the_record_limits_are_skipped() {
     let labels = |count: usize| (0..count).rev().map(|n| format!("l{n}=\"v\",")).collect::<String>();
     let value = |bytes: usize| format!("l=\"{}\"", "v".repeat(bytes));
     // The name, `job` and `instance` are labels too.
@@ -207,12 +219,12 @@ fn a_wide_series_is_written_and_one_that_no_record_carries_is_left_out_alone() {
         let mut target = Target::new(ScrapeOptions::default());
         // The second scrape finds the series in the cache.
         for _ in 0..2 {
-            let (sums, mut rows) = target.scrape(&format!("a 1\nwide{{{labels}}} 1\nb 1\n")).unwrap();
-            assert_eq!((sums.too_large, sums.kept, sums.items), (too_large, 3, 8 - too_large));
+            let (counts, mut rows) = target.scrape(&format!("a 1\nwide{{{labels}}} 1\nb 1\n")).unwrap();
+            assert_eq!((counts.too_large, counts.kept, counts.items), (too_large, 3, 8 - too_large));
             rows.retain(|row| !row.starts_with("wide"));
             assert_eq!(rows[..3], ["a{} 1", "b{} 1", "up{} 1"]);
         }
-        assert_eq!(target.memory.name_of_too_large(), if too_large > 0 { "wide" } else { "" });
+        assert_eq!(target.cache.name_of_too_large(), if too_large > 0 { "wide" } else { "" });
     }
 }
 
@@ -226,13 +238,13 @@ fn a_target_with_hundreds_of_labels_has_all_of_them_in_its_report() {
 }
 
 #[test]
-fn names_are_kept_or_escaped_as_the_job_says() {
+fn names_are_escaped_as_configured() {
     let page = "{\"a.b\",\"c.d\"=\"1\",c_d=\"2\"} 1\n";
     let mut target = Target::new(ScrapeOptions::default());
     assert_eq!(target.rows(page)[0], "a_b{c_d=1;2} 1");
-    target.how.names = Names::Utf8;
+    target.options.names = Names::Utf8;
     assert_eq!(target.rows(page)[..2], ["a.b{c.d=1,c_d=2} 1", "a_b{c_d=1;2} stale"]);
-    target.how.names = Names::Dots;
+    target.options.names = Names::Dots;
     assert_eq!(target.rows(page)[0], "a_dot_b{c_d=2,c_dot_d=1} 1");
 
     let rename = Rule { target_label: "__name__".to_owned(), replacement: "x.y".to_owned(), ..Rule::default() };
@@ -266,7 +278,7 @@ fn new_rules_apply_to_cached_series() {
     target.rows("a 1\nb 2\nc 3\n");
     let source_labels = vec!["__name__".to_owned()];
     let rule = Rule { action: Action::Drop, source_labels, regex: "b".to_owned(), ..Rule::default() };
-    target.how.rules = Rules::new(&[rule]).unwrap().into();
+    target.options.rules = Rules::new(&[rule]).unwrap().into();
     let expected = with(&["a{} 1", "c{} 3", "b{} stale"], 1, [3, 2, 2]);
     assert_eq!(target.rows("a 1\nb 2\nc 3\n"), expected);
     assert_eq!(target.rows("a 1\nb 2\nc 3\n"), with(&["a{} 1", "c{} 3"], 1, [3, 2, 0]));
@@ -288,10 +300,10 @@ fn an_exemplar_is_written_when_it_is_new() {
 }
 
 #[test]
-fn a_series_costs_some_thirty_bytes() {
+fn cached_series_takes_about_thirty_bytes() {
     let mut target = Target::new(ScrapeOptions::default());
     let mut body = String::new();
-    // In the order of the labels, as client libraries write them.
+    // The series are in label order, as client libraries write them.
     for code in [200, 404, 500, 503] {
         for method in ["DELETE", "GET", "PATCH", "POST", "PUT"] {
             for route in 100..150 {
@@ -301,15 +313,15 @@ fn a_series_costs_some_thirty_bytes() {
         }
     }
     target.rows(&body);
-    let each = target.memory.bytes() as f64 / 1000.0;
-    assert!(each < 40.0, "{each} bytes a series");
+    let each = target.cache.bytes() as f64 / 1000.0;
+    assert!(each < 40.0, "{each} bytes per series");
     // Vanished series are freed by the next scrape.
     target.rows("a 1\n");
     target.rows("a 1\n");
-    assert!(target.memory.bytes() < 1000, "{} bytes", target.memory.bytes());
+    assert!(target.cache.bytes() < 1000, "{} bytes", target.cache.bytes());
 }
 
-/// A protobuf family with one metric, whose message in `field` is `value`.
+/// Encodes a protobuf family with one metric that has `value` in `field`.
 fn family(name: &str, kind: u8, field: u8, value: &[u8]) -> Vec<u8> {
     let (mut raw, mut out) = (Vec::new(), Vec::new());
     wire::put_bytes(&mut raw, 1, name.as_bytes());
@@ -329,14 +341,14 @@ fn created_timestamp_is_written_where_requested() {
     wire::put_varint(&mut began, 250_000_000);
     let mut counter = [&[1 << 3 | wire::FIXED64][..], &5f64.to_le_bytes()].concat();
     wire::put_bytes(&mut counter, 3, &began);
-    // One observation, in the zero bucket.
+    // The histogram has one observation, in the zero bucket.
     let mut histogram = vec![1 << 3 | wire::VARINT, 1, 7 << 3 | wire::VARINT, 1];
     wire::put_bytes(&mut histogram, 15, &began);
     let body = [family("a_total", 0, 3, &counter), family("h", 4, 7, &histogram)].concat();
     for (beginnings, expected) in [(false, vec![]), (true, vec![1_600_000_000_250; 2])] {
         let mut target = Target::new(ScrapeOptions { beginnings, ..ScrapeOptions::default() });
         let (stamp, mut out) = (target.stamp(), Vec::new());
-        target.memory.scraped(&target.how, &target.labels, &body, Format::Protobuf, stamp, &mut out).unwrap();
+        target.cache.scraped(&target.options, &target.labels, &body, Format::Protobuf, stamp, &mut out).unwrap();
         assert_eq!(target.shown(&out)[..2], ["a_total{} 5", "h{} histogram of 1 sum 0 in 0"]);
         let mut found = Vec::new();
         for series in Fields(&out).map(Result::unwrap) {
@@ -363,13 +375,13 @@ fn bodies_from_windows_give_the_same_series() {
     }
 }
 
-/// Scrapes a large page, and checks that each frame has whole series and their help. Returns the counts, the bytes
-/// that were held, and the bytes of all frames.
+/// Scrapes a large body, and checks that each frame has complete series and their help text. Returns the counts, the
+/// size in memory, and the total size of the frames.
 fn in_frames(target: &mut Target, series: &str) -> (ScrapeCounts, usize, usize) {
     let (body, stamp, mut out) = (format!("# HELP a Its help.\n{series}"), target.stamp(), Vec::new());
-    let sums = target.memory.scraped(&target.how, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out);
-    let (sums, mut items, mut bytes) = (sums.expect("it is accepted"), 0, 0);
-    for Frame { request, items: stated } in frames(&out, sums.items, &target.labels) {
+    let counts = target.cache.scraped(&target.options, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out);
+    let (counts, mut items, mut bytes) = (counts.expect("the scrape succeeds"), 0, 0);
+    for Frame { request, items: stated } in frames(&out, counts.items, &target.labels) {
         assert!(request.len() < 9 << 20 && memchr::memmem::find(&request, b"Its help.").is_some());
         let is_whole = |series: &crate::series::Series<'_>| {
             series.samples.len() == 1 && target.labels.iter().all(|label| series.labels.contains(&label))
@@ -378,40 +390,40 @@ fn in_frames(target: &mut Target, series: &str) -> (ScrapeCounts, usize, usize) 
         assert_eq!(whole.count(), stated as usize);
         (items, bytes) = (items + stated, bytes + request.len());
     }
-    assert_eq!(items, sums.items);
-    (sums, out.len(), bytes)
+    assert_eq!(items, counts.items);
+    (counts, out.len(), bytes)
 }
 
 #[test]
 fn scrape_larger_than_a_wal_record_is_split_into_frames_with_their_metadata() {
     let series: String = (0..32_000).map(|n| format!("a{{n=\"{n}\",pad=\"{}\"}} 1\n", "x".repeat(2_000))).collect();
-    let (sums, _, bytes) = in_frames(&mut Target::new(ScrapeOptions::default()), &series);
-    assert!(sums.items == 32_005 && bytes > 60 << 20);
+    let (counts, _, bytes) = in_frames(&mut Target::new(ScrapeOptions::default()), &series);
+    assert!(counts.items == 32_005 && bytes > 60 << 20);
 }
 
 #[test]
-fn long_labels_of_the_target_cost_no_series_and_little_memory() {
+fn long_target_labels_lose_no_series_and_use_little_memory() {
     let mut target = Target::new(ScrapeOptions::default());
     target.labels = Labels::new([("job", "j"), ("z", &*"x".repeat(10_000))]);
     let series: String = (0..10_000).map(|n| format!("a{{n=\"{n}\"}} 1\n")).collect();
-    let (sums, held, bytes) = in_frames(&mut target, &series);
-    assert!(sums.items == 10_005 && held < 18 << 20 && bytes > 95 << 20, "{sums:?} {held} {bytes}");
+    let (counts, held, bytes) = in_frames(&mut target, &series);
+    assert!(counts.items == 10_005 && held < 18 << 20 && bytes > 95 << 20, "{counts:?} {held} {bytes}");
 }
 
 #[test]
-fn series_beyond_the_memory_of_a_scrape_are_left_out_and_counted() {
+fn series_beyond_the_memory_limit_are_skipped_and_counted() {
     let pad = Rule { target_label: "pad".to_owned(), replacement: "x".repeat(100_000), ..Rule::default() };
     let mut target = Target::new(ScrapeOptions { rules: Rules::new(&[pad]).unwrap().into(), ..Default::default() });
     let series: String = (0..1_000).map(|n| format!("a{{n=\"{n}\"}} 1\n")).collect();
-    let (sums, held, _) = in_frames(&mut target, &series);
-    assert!(sums.too_many > 100 && sums.items + sums.too_many == 1_005, "{sums:?}");
-    assert!(held < 81 << 20 && target.memory.bytes() < 81 << 20);
+    let (counts, held, _) = in_frames(&mut target, &series);
+    assert!(counts.too_many > 100 && counts.items + counts.too_many == 1_005, "{counts:?}");
+    assert!(held < 81 << 20 && target.cache.bytes() < 81 << 20);
 }
 
 #[test]
-fn an_endless_help_text_is_cut() {
+fn oversized_help_text_is_truncated() {
     let (mut target, mut out) = (Target::new(ScrapeOptions::default()), Vec::new());
     let (body, stamp) = (format!("# HELP a {}\na 1\n", "é".repeat(1 << 20)), target.stamp());
-    target.memory.scraped(&target.how, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out).unwrap();
+    target.cache.scraped(&target.options, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out).unwrap();
     assert!(out.len() < 300 << 10 && target.shown(&out)[0] == "a{} 1");
 }

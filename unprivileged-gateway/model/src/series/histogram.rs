@@ -1,23 +1,23 @@
-//! A native histogram: one sample that holds a whole distribution.
+//! Native histograms, which hold a whole distribution in one sample.
 //!
-//! [`Span`]s locate the filled buckets and [`Buckets`] holds their counts. [`Histogram::coarser`] merges adjacent buckets, except
-//! custom ones (schema -53). The form is `prometheus.Histogram` of remote write; 1.0 and 2.0 share it.
+//! [`Span`]s locate the populated buckets, and [`Buckets`] holds their counts. [`Histogram::coarser`] merges adjacent
+//! buckets, except custom ones (schema -53). The encoding is `prometheus.Histogram` in both protocols.
 
 use crate::Malformed;
 use crate::wire::{self, Fields, Value, WireError};
 
-/// Buckets whose bounds are listed in [`Histogram::custom_values`].
+/// The schema of histograms whose bounds are listed in [`Histogram::custom_values`].
 pub const CUSTOM_BUCKETS: i32 = -53;
-/// The coarsest schema with computed bounds: one bucket for sixteen doublings.
+/// The coarsest exponential schema, in which one bucket spans 16 powers of two.
 pub const SCHEMA_MIN: i32 = -4;
-/// The finest: 256 buckets a doubling.
+/// The finest supported schema, with 256 buckets per power of two.
 pub const SCHEMA_MAX: i32 = 8;
-/// Finer ones are defined up to here, but no receiver takes them as they are.
+/// Schemas are defined up to this value, but receivers accept none above [`SCHEMA_MAX`].
 const SCHEMA_DEFINED_MAX: i32 = 52;
-/// Buckets, spans or bounds of one histogram that are read.
+/// The maximum number of buckets, spans or bounds in a histogram that is parsed.
 pub(crate) const PARTS_MAX: usize = 1 << 16;
 
-/// Observations; float counts come from rates and gauges.
+/// A number of observations. Float counts come from rates and gauges.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Count {
     Whole(u64),
@@ -39,15 +39,15 @@ impl Count {
     }
 }
 
-/// A row of buckets without a gap.
+/// A run of consecutive buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// From the end of the span before; of the first span: the index of its first bucket.
+    /// The gap after the previous span or, for the first span, the index of its first bucket.
     pub offset: i32,
     pub length: u32,
 }
 
-/// The buckets of one sign. One of the two lists is in use: integer counts are encoded as deltas, float counts as they are.
+/// The buckets of one sign. Integer counts are stored in `deltas`, and float counts in `counts`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Buckets {
     pub spans: Vec<Span>,
@@ -70,23 +70,23 @@ pub enum Reset {
 /// One native histogram at one time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Histogram {
-    /// Unix milliseconds.
+    /// The timestamp in Unix milliseconds.
     pub at_ms: i64,
-    /// Zero buckets included. Decides whether the other counts are integers.
+    /// The total count, including the zero bucket. Its variant determines whether the other counts are integers.
     pub count: Count,
-    /// Of all observations; with the bits of a staleness marker: the series has ended.
+    /// The sum of all observations, or a staleness marker if the series has ended.
     pub sum: f64,
-    /// 2^schema buckets a doubling, from [`SCHEMA_MIN`] to [`SCHEMA_MAX`], or [`CUSTOM_BUCKETS`].
+    /// There are 2^schema buckets per power of two. It is [`SCHEMA_MIN`] to [`SCHEMA_MAX`], or [`CUSTOM_BUCKETS`].
     pub schema: i32,
-    /// Observations between minus this and this are in the zero bucket.
+    /// The zero bucket holds the observations whose absolute value is at most this.
     pub zero_threshold: f64,
     pub zero_count: Count,
     pub negative: Buckets,
     pub positive: Buckets,
     pub reset: Reset,
-    /// Upper bounds of custom buckets.
+    /// The upper bounds of custom buckets.
     pub custom_values: Vec<f64>,
-    /// When counting began, Unix milliseconds; a field of remote write 2.0 only.
+    /// The created timestamp in Unix milliseconds, which only remote write 2.0 has.
     pub began_ms: Option<i64>,
 }
 
@@ -105,7 +105,8 @@ impl Buckets {
         self.counts.clear();
     }
 
-    /// Merges each 2^`shift` adjacent buckets and drops empty ones. The spans must describe the lists ([`Histogram::check`]).
+    /// Merges groups of 2^`shift` adjacent buckets and drops empty ones. The spans must be valid
+    /// ([`Histogram::check`]).
     fn regroup(&mut self, shift: u32) {
         if self.deltas.is_empty() {
             let counts = std::mem::take(&mut self.counts);
@@ -127,12 +128,12 @@ impl Buckets {
         });
     }
 
-    /// Returns the sum of the counts. Errors: why these spans and counts are invalid.
+    /// Validates the spans and counts, and returns the sum of the counts.
     fn check(&self, float: bool) -> Result<f64, &'static str> {
         let length: u64 = self.spans.iter().map(|span| u64::from(span.length)).sum();
         let held = if float { self.counts.len() } else { self.deltas.len() };
         if length != held as u64 {
-            return Err("a histogram's spans do not fit its buckets");
+            return Err("a histogram's spans do not match its number of buckets");
         }
         if self.spans.iter().skip(1).any(|span| span.offset < 0) {
             return Err("a histogram's spans overlap");
@@ -144,13 +145,13 @@ impl Buckets {
         });
         let counts: Vec<f64> = if float { self.counts.clone() } else { whole.collect() };
         if counts.iter().any(|count| *count < 0.0) {
-            return Err("a histogram has a bucket with less than nothing in it");
+            return Err("a histogram has a bucket with a negative count");
         }
         Ok(counts.iter().sum())
     }
 }
 
-/// New spans in place, new counts returned.
+/// Merges buckets, updates `spans` in place, and returns the new counts.
 fn regrouped<T: Copy + Default + PartialEq + std::ops::AddAssign>(
     spans: &mut Vec<Span>,
     counts: &[T],
@@ -163,7 +164,7 @@ fn regrouped<T: Copy + Default + PartialEq + std::ops::AddAssign>(
         index = index.wrapping_add(span.offset);
         for _ in 0..span.length {
             let Some(count) = counts.next() else { break };
-            // Bucket i ends at base^i: of a pair, the upper one keeps its bound.
+            // Bucket i ends at base^i, so a merged pair keeps the bound of its upper bucket.
             let target = (index.wrapping_sub(1) >> shift).wrapping_add(1);
             index = index.wrapping_add(1);
             if *count == T::default() {
@@ -193,7 +194,7 @@ fn regrouped<T: Copy + Default + PartialEq + std::ops::AddAssign>(
 }
 
 impl Histogram {
-    /// Buckets of both signs, without the zero bucket.
+    /// Returns the number of positive and negative buckets, excluding the zero bucket.
     pub fn buckets(&self) -> usize {
         self.negative.len() + self.positive.len()
     }
@@ -204,7 +205,7 @@ impl Histogram {
         self.positive.regroup(0);
     }
 
-    /// Halves the resolution. False: it is as coarse as can be, and unchanged.
+    /// Halves the resolution. Returns `false` without a change if the resolution cannot be reduced.
     pub fn coarser(&mut self) -> bool {
         if self.schema <= SCHEMA_MIN {
             return false;
@@ -215,23 +216,23 @@ impl Histogram {
         true
     }
 
-    /// Checks that Prometheus would accept it. Errors: why not.
+    /// Checks that Prometheus would accept the histogram.
     pub fn check(&self) -> Result<(), &'static str> {
         if self.schema != CUSTOM_BUCKETS && !(SCHEMA_MIN..=SCHEMA_DEFINED_MAX).contains(&self.schema) {
-            return Err("a histogram has a schema that does not exist");
+            return Err("a histogram has an invalid schema");
         }
         let float = matches!(self.count, Count::Float(_));
         let buckets = self.negative.check(float)? + self.positive.check(float)? + self.zero_count.value();
         let count = self.count.value();
         if count < 0.0 || self.zero_count.value() < 0.0 {
-            return Err("a histogram has a count below zero");
+            return Err("a histogram has a negative count");
         }
         // NaN observations are counted, but are in no bucket.
         let fits = float || if self.sum.is_nan() { buckets <= count } else { buckets == count };
         if fits { Ok(()) } else { Err("a histogram's buckets do not add up to its count") }
     }
 
-    /// Appends it as a length-delimited field.
+    /// Appends the histogram as a length-delimited field.
     pub fn put(&self, out: &mut Vec<u8>, field: u8) {
         let message = wire::open(out, field);
         match self.count {
@@ -252,30 +253,30 @@ impl Histogram {
         }
         put_number(out, 15, self.at_ms as u64);
         if !self.custom_values.is_empty() {
-            // Field 16: the first one whose key takes two bytes.
+            // This is the key of field 16, which takes two bytes.
             out.extend([0x82, 0x01]);
             put_doubles(out, &self.custom_values);
         }
         if let Some(began_ms) = self.began_ms {
-            // Field 17.
+            // This is the key of field 17.
             out.extend([0x88, 0x01]);
             wire::put_varint(out, began_ms as u64);
         }
         wire::close(out, message);
     }
 
-    /// Reads one message. Errors: it is malformed.
+    /// Decodes a `prometheus.Histogram`.
     pub fn read(raw: &[u8]) -> Result<Histogram, Malformed> {
-        let wrong = |what| Malformed { part: "native histogram", what, at: 0 };
-        let mut it = Histogram::default();
+        let malformed = |what| Malformed { part: "native histogram", what, at: 0 };
+        let mut histogram = Histogram::default();
         for field in Fields(raw) {
-            let (number, value) = field.map_err(|fault| wrong(fault.text()))?;
-            it.take(number, value).map_err(|fault| wrong(fault.text()))?;
+            let (number, value) = field.map_err(|error| malformed(error.text()))?;
+            histogram.read_field(number, value).map_err(|error| malformed(error.text()))?;
         }
-        Ok(it)
+        Ok(histogram)
     }
 
-    fn take(&mut self, number: u32, value: Value<'_>) -> Result<(), WireError> {
+    fn read_field(&mut self, number: u32, value: Value<'_>) -> Result<(), WireError> {
         match number {
             1 => self.count = Count::Whole(varint(value)?),
             2 => self.count = Count::Float(double(value)?),
@@ -320,7 +321,7 @@ fn put_doubles(out: &mut Vec<u8>, values: &[f64]) {
     values.iter().for_each(|value| out.extend(value.to_le_bytes()));
 }
 
-/// Spans, deltas and counts in three fields from `field` on.
+/// Appends the spans, deltas and counts as three consecutive fields, starting at `field`.
 fn put_buckets(out: &mut Vec<u8>, field: u8, buckets: &Buckets) {
     for span in &buckets.spans {
         let message = wire::open(out, field);
@@ -339,7 +340,7 @@ fn put_buckets(out: &mut Vec<u8>, field: u8, buckets: &Buckets) {
     }
 }
 
-/// Zigzag encoding (`sint64`).
+/// Applies the zigzag encoding of `sint64`.
 fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
@@ -356,7 +357,7 @@ pub(crate) fn double(value: Value<'_>) -> Result<f64, WireError> {
     if let Value::Fixed64(bits) = value { Ok(f64::from_bits(bits)) } else { Err(WireError::Type) }
 }
 
-/// A `BucketSpan`: the same in what targets expose and in remote write.
+/// Decodes a `BucketSpan`, which is the same in expositions and in remote write.
 pub(crate) fn span(value: Value<'_>) -> Result<Span, WireError> {
     let Value::Bytes(raw) = value else { return Err(WireError::Type) };
     let mut span = Span::default();
@@ -370,7 +371,7 @@ pub(crate) fn span(value: Value<'_>) -> Result<Span, WireError> {
     Ok(span)
 }
 
-/// `repeated sint64`, packed or one by one.
+/// Decodes a `repeated sint64`, packed or unpacked.
 pub(crate) fn deltas(value: Value<'_>, into: &mut Vec<i64>) -> Result<(), WireError> {
     match value {
         Value::Varint(value) => into.push(unzigzag(value)),
@@ -384,7 +385,7 @@ pub(crate) fn deltas(value: Value<'_>, into: &mut Vec<i64>) -> Result<(), WireEr
     Ok(())
 }
 
-/// `repeated double`, packed or one by one.
+/// Decodes a `repeated double`, packed or unpacked.
 pub(crate) fn doubles(value: Value<'_>, into: &mut Vec<f64>) -> Result<(), WireError> {
     match value {
         Value::Fixed64(bits) => into.push(f64::from_bits(bits)),
@@ -415,43 +416,43 @@ mod tests {
     fn adjacent_buckets_are_merged_and_empty_ones_dropped() {
         // Buckets 1, 2, 3, 4 hold 1, 2, 0, 4; bucket 9 holds 5.
         let positive = whole(&[(1, 4), (4, 1), (3, 0)], &[1, 2, 0, 4, 5]);
-        let mut it = Histogram { count: Count::Whole(12), schema: 0, positive, ..Histogram::default() };
-        assert_eq!(it.check(), Ok(()));
-        it.compact();
-        assert_eq!(it.positive, whole(&[(1, 2), (1, 1), (4, 1)], &[1, 2, 4, 5]));
-        assert!(it.coarser());
-        // 1 and 2 end at base^1 now, 3 and 4 at base^2, 9 at base^5.
-        assert_eq!((it.schema, &it.positive), (-1, &whole(&[(1, 2), (2, 1)], &[3, 4, 5])));
-        assert_eq!(it.check(), Ok(()));
-        while it.coarser() {}
-        assert_eq!((it.schema, &it.positive), (-4, &whole(&[(1, 1)], &[12])));
+        let mut histogram = Histogram { count: Count::Whole(12), schema: 0, positive, ..Histogram::default() };
+        assert_eq!(histogram.check(), Ok(()));
+        histogram.compact();
+        assert_eq!(histogram.positive, whole(&[(1, 2), (1, 1), (4, 1)], &[1, 2, 4, 5]));
+        assert!(histogram.coarser());
+        // Buckets 1 and 2 now end at base^1, 3 and 4 at base^2, and 9 at base^5.
+        assert_eq!((histogram.schema, &histogram.positive), (-1, &whole(&[(1, 2), (2, 1)], &[3, 4, 5])));
+        assert_eq!(histogram.check(), Ok(()));
+        while histogram.coarser() {}
+        assert_eq!((histogram.schema, &histogram.positive), (-4, &whole(&[(1, 1)], &[12])));
     }
 
     #[test]
     fn float_buckets_are_merged_too() {
         let spans = vec![Span { offset: -1, length: 3 }];
         let negative = Buckets { spans, counts: vec![0.5, 0.25, 1.0], ..Buckets::default() };
-        let mut it = Histogram { count: Count::Float(1.75), schema: 3, negative, ..Histogram::default() };
-        assert!(it.coarser());
+        let mut histogram = Histogram { count: Count::Float(1.75), schema: 3, negative, ..Histogram::default() };
+        assert!(histogram.coarser());
         // Buckets -1 and 0 end at base^0, bucket 1 at base^1.
-        assert_eq!(it.negative.spans, [Span { offset: 0, length: 2 }]);
-        assert_eq!(it.negative.counts, [0.75, 1.0]);
+        assert_eq!(histogram.negative.spans, [Span { offset: 0, length: 2 }]);
+        assert_eq!(histogram.negative.counts, [0.75, 1.0]);
     }
 
     #[test]
-    fn inconsistent_histogram_is_refused() {
-        let fine = Histogram { count: Count::Whole(3), positive: whole(&[(0, 2)], &[1, 2]), ..Histogram::default() };
-        assert_eq!(fine.check(), Ok(()));
+    fn inconsistent_histogram_is_rejected() {
+        let valid = Histogram { count: Count::Whole(3), positive: whole(&[(0, 2)], &[1, 2]), ..Histogram::default() };
+        assert_eq!(valid.check(), Ok(()));
         let cases = [
-            (Histogram { count: Count::Whole(4), ..fine.clone() }, "add up"),
-            (Histogram { schema: -5, ..fine.clone() }, "does not exist"),
-            (Histogram { positive: whole(&[(0, 3)], &[1, 2]), ..fine.clone() }, "fit"),
-            (Histogram { positive: whole(&[(0, 1), (-1, 1)], &[1, 2]), ..fine.clone() }, "overlap"),
-            (Histogram { positive: whole(&[(0, 2)], &[4, -1]), ..fine.clone() }, "less than nothing"),
+            (Histogram { count: Count::Whole(4), ..valid.clone() }, "add up"),
+            (Histogram { schema: -5, ..valid.clone() }, "invalid schema"),
+            (Histogram { positive: whole(&[(0, 3)], &[1, 2]), ..valid.clone() }, "do not match"),
+            (Histogram { positive: whole(&[(0, 1), (-1, 1)], &[1, 2]), ..valid.clone() }, "overlap"),
+            (Histogram { positive: whole(&[(0, 2)], &[4, -1]), ..valid.clone() }, "negative count"),
         ];
         for (histogram, why) in cases {
             assert!(histogram.check().is_err_and(|text| text.contains(why)), "{histogram:?}");
         }
-        assert_eq!(Histogram { count: Count::Whole(4), sum: f64::NAN, ..fine }.check(), Ok(()));
+        assert_eq!(Histogram { count: Count::Whole(4), sum: f64::NAN, ..valid }.check(), Ok(()));
     }
 }

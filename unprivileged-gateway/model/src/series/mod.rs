@@ -1,8 +1,8 @@
-//! One scrape as a remote-write request, and back.
+//! Encodes and decodes the series of a scrape as a remote-write request.
 //!
-//! [`SeriesWriter`] encodes series with samples, native histograms, exemplars and metadata as an uncompressed `prometheus.WriteRequest` of
-//! protocol 1.0; [`parts`] iterates over one. Labels are sorted by name, as receivers demand; times are Unix milliseconds. Labels
-//! repeat in every scrape, which compression mostly removes.
+//! [`SeriesWriter`] encodes series and metadata as an uncompressed `prometheus.WriteRequest` of protocol 1.0, and
+//! [`parts`] iterates over one. Labels are sorted by name, as receivers require, and times are Unix milliseconds.
+//! Labels are repeated in every scrape, but compression removes most of that cost.
 
 mod histogram;
 mod read;
@@ -15,26 +15,26 @@ pub use read::{Exemplar, Family, NativeHistogram, Part, Series, parts};
 use crate::labels::LabelsBuilder;
 use crate::wire;
 
-/// Bytes of one request; what does not fit is left out and counted.
+/// The maximum size of a request that [`SeriesWriter`] writes. Further samples are skipped and counted.
 pub const REQUEST_BYTES_MAX: usize = 8 << 20;
-/// Maximum number of labels of any series in a record.
+/// The maximum number of labels of any series in a record.
 pub const SERIES_LABELS_MAX: usize = 16_384;
-/// Maximum size of the names and values of any series in a record, together.
+/// The maximum total size of the label names and values of any series in a record.
 pub const SERIES_BYTES_MAX: usize = 4 << 20;
-/// Labels of one series that the gateway makes itself.
+/// The maximum number of labels of a series that the gateway creates itself.
 pub const LABELS_MAX: usize = 128;
-/// Bytes of the name and value of one label of such a series.
+/// The maximum size of one label's name and value in a series that the gateway creates itself.
 pub const LABEL_BYTES_MAX: usize = 16 << 10;
-/// Samples of one series in one request.
+/// The maximum number of samples of one series in one request.
 pub const SERIES_SAMPLES_MAX: usize = 100_000;
 
-/// The label that holds a series' name.
+/// The label that holds the metric name.
 pub const NAME: &str = "__name__";
 
-/// The value that means "this series has ended": a NaN with these bits. In a native histogram it is in the sum.
+/// The bits of the NaN that marks a series as stale. A native histogram has the marker in its sum.
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
-/// Whether a record can carry a series with these labels.
+/// Whether these labels are within the limits of a series in a WAL record.
 pub fn is_carried(labels: &LabelsBuilder) -> bool {
     labels.len() <= SERIES_LABELS_MAX && labels.bytes() <= SERIES_BYTES_MAX
 }
@@ -55,7 +55,7 @@ pub enum Type {
 }
 
 impl Type {
-    /// Lower case, as in exposition text; empty for unknown.
+    /// Returns the lower-case name that text expositions use, or an empty string for an unknown type.
     pub const fn name(self) -> &'static str {
         match self {
             Type::Unknown => "",
@@ -69,7 +69,7 @@ impl Type {
         }
     }
 
-    /// The type that a text exposition names after `# TYPE`; anything else is unknown.
+    /// Parses the type name of a `# TYPE` line. Other names give [`Type::Unknown`].
     pub fn of_name(name: &str) -> Type {
         let all = [Type::Counter, Type::Gauge, Type::Histogram, Type::GaugeHistogram, Type::Summary, Type::Info];
         all.into_iter().find(|kind| kind.name() == name).unwrap_or_default()
@@ -93,14 +93,14 @@ impl Type {
 #[derive(Debug)]
 pub struct SeriesWriter {
     out: Vec<u8>,
-    /// Of the target: put on every series, over a label of the same name.
+    /// The target's labels, which are added to every series and take priority over its own.
     target: Vec<(String, String)>,
     samples: u32,
     cut: u32,
 }
 
 impl SeriesWriter {
-    /// `target`: labels of the target, such as `job` and `instance`.
+    /// `target` holds the target's labels, such as `job` and `instance`.
     pub fn new(target: &[(&str, &str)]) -> SeriesWriter {
         let target = target.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         SeriesWriter { out: Vec::new(), target, samples: 0, cut: 0 }
@@ -114,8 +114,8 @@ impl SeriesWriter {
         put_family(&mut self.out, name, kind, help, "");
     }
 
-    /// One series with one sample. A label that the target has too is kept as `exported_NAME`; an empty one is no label. What does
-    /// not fit the limits above is left out and counted by [`SeriesWriter::cut`].
+    /// Writes a series with one sample. A label that the target also has is renamed to `exported_NAME`, and empty
+    /// labels are omitted. A series that exceeds the limits above is skipped and counted by [`SeriesWriter::cut`].
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64, at_ms: i64) {
         let renamed: Vec<String> = labels
             .iter()
@@ -143,7 +143,7 @@ impl SeriesWriter {
         self.samples += 1;
     }
 
-    /// One series with all its labels, those of the target included: what [`parts`] gave of an earlier request. Counts as a sample.
+    /// Writes a sample whose labels are sorted and include the target's, such as those that [`parts`] returns.
     pub fn series(&mut self, labels: &[(&str, &str)], value: f64, at_ms: i64) {
         let bytes: usize = labels.iter().map(|(label, value)| label.len() + value.len() + 16).sum();
         let sorted = labels.is_sorted_by(|a, b| a.0 < b.0);
@@ -155,28 +155,27 @@ impl SeriesWriter {
         self.samples += 1;
     }
 
-    /// The request so far.
+    /// Returns the request that is written so far.
     pub fn written(&self) -> &[u8] {
         &self.out
     }
 
-    /// Samples written so far.
+    /// Returns the number of samples written.
     pub fn samples(&self) -> u32 {
         self.samples
     }
 
-    /// Samples left out: labels that are too many, too long or given twice, or a request that is full.
+    /// Returns the number of samples that were skipped because of invalid or oversized labels, or a full request.
     pub fn cut(&self) -> u32 {
         self.cut
     }
 
-    /// The request's bytes.
     pub fn finish(self) -> Vec<u8> {
         self.out
     }
 }
 
-/// One `prometheus.MetricMetadata`.
+/// Appends a `prometheus.MetricMetadata`.
 pub fn put_family(out: &mut Vec<u8>, name: &str, kind: Type, help: &str, unit: &str) {
     let at = wire::open(out, 3);
     out.extend([1 << 3 | wire::VARINT, kind as u8]);
@@ -188,7 +187,7 @@ pub fn put_family(out: &mut Vec<u8>, name: &str, kind: Type, help: &str, unit: &
     wire::close(out, at);
 }
 
-/// One `prometheus.Label` as field 1, which it is of series and of exemplars.
+/// Appends a `prometheus.Label` as field 1, which is its number in both series and exemplars.
 pub fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
     let length =
         2 + wire::varint_len(name.len() as u64) + name.len() + wire::varint_len(value.len() as u64) + value.len();
@@ -198,10 +197,10 @@ pub fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
     wire::put_bytes(out, 2, value.as_bytes());
 }
 
-/// One `prometheus.Sample` of a series.
+/// Appends a `prometheus.Sample` to a series.
 #[inline]
 pub fn put_sample(out: &mut Vec<u8>, at_ms: i64, value: f64) {
-    // Two keys, eight bytes and a time.
+    // The sample has two keys, an eight-byte value and the timestamp.
     let length = 10 + wire::varint_len(at_ms as u64);
     out.extend([wire::len_key(2), length as u8, 1 << 3 | wire::FIXED64]);
     out.extend(value.to_le_bytes());
@@ -209,7 +208,7 @@ pub fn put_sample(out: &mut Vec<u8>, at_ms: i64, value: f64) {
     wire::put_varint(out, at_ms as u64);
 }
 
-/// The same with a created timestamp, as in remote write 2.0; receivers of 1.0 skip the field.
+/// Appends a sample with a created timestamp, as in remote write 2.0. Receivers of 1.0 skip that field.
 pub fn put_counted(out: &mut Vec<u8>, at_ms: i64, value: f64, began_ms: i64) {
     let at = wire::open(out, 2);
     out.push(1 << 3 | wire::FIXED64);
@@ -221,7 +220,7 @@ pub fn put_counted(out: &mut Vec<u8>, at_ms: i64, value: f64, began_ms: i64) {
     wire::close(out, at);
 }
 
-/// One `prometheus.Exemplar` of a series; `labels`: what [`put_label`] wrote.
+/// Appends a `prometheus.Exemplar` to a series. `labels` is the output of [`put_label`].
 pub fn put_exemplar(out: &mut Vec<u8>, labels: &[u8], at_ms: i64, value: f64) {
     let at = wire::open(out, 3);
     out.extend_from_slice(labels);
@@ -232,7 +231,7 @@ pub fn put_exemplar(out: &mut Vec<u8>, labels: &[u8], at_ms: i64, value: f64) {
     wire::close(out, at);
 }
 
-/// One `prometheus.TimeSeries`; the labels are sorted already.
+/// Appends a `prometheus.TimeSeries`. The labels must be sorted.
 fn put_series(out: &mut Vec<u8>, labels: &[(&str, &str)], samples: &[(i64, f64)]) {
     let series = wire::open(out, 1);
     labels.iter().for_each(|(name, value)| put_label(out, name, value));

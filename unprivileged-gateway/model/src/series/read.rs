@@ -1,10 +1,10 @@
-//! Reads a remote-write request in place: see [`super`].
+//! Parses a remote-write request without copying its strings.
 
 use super::{Histogram, NAME, SERIES_BYTES_MAX, SERIES_LABELS_MAX, SERIES_SAMPLES_MAX, Type, double, unzigzag, varint};
 use crate::Malformed;
 use crate::wire::{self, Fields, Value};
 
-/// Exemplars of one series in one request.
+/// The maximum number of exemplars of one series in one request.
 pub(crate) const EXEMPLARS_MAX: usize = 1000;
 
 /// One part of a request.
@@ -20,16 +20,16 @@ pub struct Family<'a> {
     pub name: &'a str,
     pub kind: Type,
     pub help: &'a str,
-    /// Such as `seconds`; mostly empty.
+    /// The unit, such as `seconds`. It is usually empty.
     pub unit: &'a str,
 }
 
 /// One series with its samples, histograms and exemplars.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series<'a> {
-    /// Sorted by name, [`NAME`] among them; no name twice.
+    /// The labels, including [`NAME`], sorted by name and without duplicates.
     pub labels: Vec<(&'a str, &'a str)>,
-    /// Unix milliseconds and value, in the order in which they were written.
+    /// Pairs of Unix milliseconds and value, in the order in which they were written.
     pub samples: Vec<(i64, f64)>,
     /// The index and the start time of each sample that states one.
     pub starts: Vec<(usize, i64)>,
@@ -37,60 +37,60 @@ pub struct Series<'a> {
     pub histograms: Vec<NativeHistogram<'a>>,
 }
 
-/// One observation with its own labels, such as the id of its trace.
+/// One observation with its own labels, such as its trace ID.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exemplar<'a> {
     pub labels: Vec<(&'a str, &'a str)>,
-    /// Unix milliseconds.
+    /// The timestamp in Unix milliseconds.
     pub at_ms: i64,
     pub value: f64,
 }
 
-/// An encoded native histogram: a caller that only forwards it need not decode it.
+/// An encoded native histogram. A caller that only forwards it need not decode it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct NativeHistogram<'a> {
     /// A `prometheus.Histogram` of remote write 1.0; 2.0 has the same fields.
     pub raw: &'a [u8],
-    /// Unix milliseconds.
+    /// The timestamp in Unix milliseconds.
     pub at_ms: i64,
     pub count: f64,
-    /// With the bits of [`super::STALE`]: the series has ended.
+    /// The sum of all observations, or [`super::STALE`] if the series has ended.
     pub sum: f64,
     pub schema: i32,
 }
 
 impl NativeHistogram<'_> {
-    /// Decodes it with its buckets. Errors: it is malformed.
+    /// Decodes the histogram with its buckets.
     pub fn open(&self) -> Result<Histogram, Malformed> {
         Histogram::read(self.raw)
     }
 }
 
 impl<'a> Series<'a> {
-    /// Empty if the series has none.
+    /// Returns the metric name, or an empty string if the series has none.
     pub fn name(&self) -> &'a str {
         self.labels.iter().find(|(label, _)| *label == NAME).map_or("", |(_, value)| value)
     }
 }
 
-/// Walks a request. Fields that this program does not know are stepped over. After an error nothing
-/// more comes. Memory: what one series takes, at most a few MiB by the limits above.
+/// Iterates over the series and metadata of a request, skips unknown fields, and stops after an error. Only one series
+/// is in memory at a time, which takes at most a few MiB.
 pub fn parts(raw: &[u8]) -> impl Iterator<Item = Result<Part<'_>, Malformed>> {
     let mut fields = Fields(raw);
     let mut ended = false;
     std::iter::from_fn(move || {
         while !ended {
             let at = raw.len() - fields.0.len();
-            let wrong = |what| Malformed { part: "remote-write request", what, at };
+            let malformed = |what| Malformed { part: "remote-write request", what, at };
             let part = match fields.next()? {
                 Ok((1, Value::Bytes(series))) => read_series(series).map(Part::Series),
                 Ok((3, Value::Bytes(family))) => read_family(family).map(Part::Family),
                 Ok((1 | 3, _)) => Err(wire::WireError::Type.text()),
                 Ok(_) => continue,
-                Err(fault) => Err(fault.text()),
+                Err(error) => Err(error.text()),
             };
             ended = part.is_err();
-            return Some(part.map_err(wrong));
+            return Some(part.map_err(malformed));
         }
         None
     })
@@ -165,23 +165,23 @@ fn read_exemplar(raw: &[u8]) -> Result<Exemplar<'_>, &'static str> {
     Ok(exemplar)
 }
 
-/// Reads the most used fields, without the buckets.
+/// Reads the commonly used fields, without the buckets.
 fn read_histogram(raw: &[u8]) -> Result<NativeHistogram<'_>, &'static str> {
-    let mut it = NativeHistogram { raw, at_ms: 0, count: 0.0, sum: 0.0, schema: 0 };
+    let mut summary = NativeHistogram { raw, at_ms: 0, count: 0.0, sum: 0.0, schema: 0 };
     for field in Fields(raw) {
         let (number, value) = field.map_err(wire::WireError::text)?;
         let number_of = || varint(value).map_err(wire::WireError::text);
         let double_of = || double(value).map_err(wire::WireError::text);
         match number {
-            1 => it.count = number_of()? as f64,
-            2 => it.count = double_of()?,
-            3 => it.sum = double_of()?,
-            4 => it.schema = unzigzag(number_of()?) as i32,
-            15 => it.at_ms = number_of()? as i64,
+            1 => summary.count = number_of()? as f64,
+            2 => summary.count = double_of()?,
+            3 => summary.sum = double_of()?,
+            4 => summary.schema = unzigzag(number_of()?) as i32,
+            15 => summary.at_ms = number_of()? as i64,
             _ => {}
         }
     }
-    Ok(it)
+    Ok(summary)
 }
 
 fn read_sample(raw: &[u8]) -> Result<(i64, f64, Option<i64>), &'static str> {

@@ -1,4 +1,4 @@
-//! The form of a translation's state on disk: a header, the state as MessagePack, and a checksum.
+//! The on-disk format of a translator's state: a header, the state as MessagePack, and a checksum.
 //!
 //! Structs are written as lists, so a new field goes at the end and needs a default.
 
@@ -24,13 +24,15 @@ pub(super) fn write(header: &Header, state: Option<&impl Serialize>) -> Vec<u8> 
     out
 }
 
-/// Returns `None` for a checkpoint without a state. Errors: it is damaged, or was written by another version.
+/// Returns `None` for a checkpoint without a state. Fails if it is damaged or was written by another version.
 pub(super) fn read<T: DeserializeOwned>(header: &Header, checkpoint: &[u8]) -> Result<Option<T>, Malformed> {
-    let bad = |what| Malformed { part: "checkpoint", what, at: 0 };
-    let (content, sum) = checkpoint.split_last_chunk().ok_or(bad("it is cut off"))?;
+    let malformed = |what| Malformed { part: "checkpoint", what, at: 0 };
+    let (content, sum) = checkpoint.split_last_chunk().ok_or(malformed("the file is truncated"))?;
     if xxh3_64(content) != u64::from_le_bytes(*sum) {
-        return Err(bad("its checksum is wrong"));
+        return Err(malformed("the checksum does not match"));
     }
-    let state = content.strip_prefix(header).ok_or(bad("it was written by another version"))?;
-    (!state.is_empty()).then(|| rmp_serde::from_slice(state).map_err(|_| bad("it cannot be read"))).transpose()
+    let state = content.strip_prefix(header).ok_or(malformed("the file was written by another version"))?;
+    (!state.is_empty())
+        .then(|| rmp_serde::from_slice(state).map_err(|_| malformed("the state cannot be decoded")))
+        .transpose()
 }

@@ -1,4 +1,4 @@
-//! Histograms with explicit bounds: OpenTelemetry's count for each bucket becomes Prometheus' cumulative counter for each bound.
+//! Translates histograms with explicit bounds from OpenTelemetry's per-bucket counts to Prometheus' cumulative buckets.
 
 use super::point::Common;
 use super::series_writer::TimeSeriesWriter;
@@ -6,16 +6,16 @@ use crate::loki::value::EncodeError;
 use crate::wire::{self, Value, WireError};
 use serde::{Deserialize, Serialize};
 
-/// Bounds of one point.
+/// The maximum number of bounds of one point.
 pub(super) const BOUNDS_MAX: usize = 16 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct ExplicitHistogram {
     pub(super) count: u64,
     pub(super) sum: Option<f64>,
-    /// Inclusive upper bounds, ascending.
+    /// The inclusive upper bounds, in ascending order.
     pub(super) bounds: Vec<f64>,
-    /// Not cumulative; the last bucket has no bound.
+    /// The count of each bucket, which is not cumulative. The last bucket has no bound.
     pub(super) counts: Vec<u64>,
 }
 
@@ -58,7 +58,7 @@ impl ExplicitHistogram {
         let (mut floor, mut below) = (f64::NEG_INFINITY, 0_u64);
         for (bound, count) in self.bounds.iter().zip(&self.counts) {
             below = below.saturating_add(*count);
-            // One bound twice, or one out of order, would be one series twice. The last bucket is written below, even if the sender lists it.
+            // A duplicate or unordered bound would duplicate a series. `+Inf` is always written below.
             if *bound > floor && bound.is_finite() {
                 let le = bound.to_string();
                 bucket(writer, name, &le, below, point, (floor, *bound))?;
@@ -79,14 +79,14 @@ fn bucket(
     point: &Common<'_>,
     (above, up_to): (f64, f64),
 ) -> Result<(), EncodeError> {
-    let begun = writer.begin((name, "_bucket"), Some(("le", le)));
+    let series = writer.begin((name, "_bucket"), Some(("le", le)));
     writer.value(point.unless_ended(count as f64), point.at_ms);
     writer.exemplars(point, |value| value > above && value <= up_to)?;
-    writer.end(begun);
+    writer.end(series);
     Ok(())
 }
 
-/// Takes the values of a repeated 64-bit field, packed or one by one. False: there are more than [`BOUNDS_MAX`].
+/// Appends the values of a repeated 64-bit field, packed or unpacked. Returns `false` if they exceed [`BOUNDS_MAX`].
 pub(super) fn numbers<T>(list: &mut Vec<T>, value: Value<'_>, of: impl Fn(u64) -> T) -> Result<bool, WireError> {
     let mut packed = match value {
         Value::Fixed64(one) => {

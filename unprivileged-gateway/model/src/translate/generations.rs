@@ -1,8 +1,8 @@
 //! A bounded map for the state of series and resources.
 //!
-//! There are two generations. A used entry moves to the new one; when that is full or an hour old, the old one is
-//! discarded. This bounds memory without a search for the oldest entry. Times are times of receipt and are never read
-//! from a clock, so the same records always give the same map.
+//! There are two generations, and a used entry moves to the new one. When that is full or an hour old, the old one is
+//! discarded. This bounds memory without a search for the oldest entry. All times are receive times and no clock is
+//! read, so the same records always give the same map.
 //!
 //! Limitation: keys are 128-bit hashes, and two label sets with one hash would share an entry.
 
@@ -14,7 +14,7 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 /// A generation is closed after this time, so an idle entry is evicted after one to two such periods.
 const IDLE_MS: i64 = 3_600_000;
 
-/// XXH3-128 of a label set.
+/// The XXH3-128 hash of a label set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Key(u64, u64);
 
@@ -30,7 +30,7 @@ impl Hash for Key {
     }
 }
 
-/// The bytes that an entry takes in a generation.
+/// The memory in bytes that an entry takes in a generation.
 pub(super) trait Weight {
     fn weight(&self) -> usize;
 }
@@ -42,7 +42,7 @@ pub(super) struct TwoGenerationMap<V> {
     new: Generation<V>,
     last: Generation<V>,
     new_bytes: usize,
-    /// When the new generation was begun. Unix milliseconds.
+    /// The start time of the new generation in Unix milliseconds.
     begun_ms: i64,
 }
 
@@ -53,7 +53,7 @@ impl<V> Default for TwoGenerationMap<V> {
 }
 
 impl<V: Weight> TwoGenerationMap<V> {
-    /// Closes the new generation if its time is over. A clock that was set back begins the hour again.
+    /// Closes the new generation if it has expired. If the clock was set back, the period starts again.
     pub(super) fn at(&mut self, now_ms: i64) {
         let age = now_ms.saturating_sub(self.begun_ms);
         if age >= IDLE_MS {
@@ -64,11 +64,11 @@ impl<V: Weight> TwoGenerationMap<V> {
         }
     }
 
-    /// Starts a new generation; returns how many entries were evicted with the old one.
+    /// Starts a new generation, and returns the number of entries that were evicted with the old one.
     fn close(&mut self) -> usize {
-        let gone = std::mem::replace(&mut self.last, std::mem::take(&mut self.new)).len();
+        let evicted = std::mem::replace(&mut self.last, std::mem::take(&mut self.new)).len();
         self.new_bytes = 0;
-        gone
+        evicted
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -93,13 +93,13 @@ impl<V: Weight> TwoGenerationMap<V> {
         self.last.remove(&key)
     }
 
-    /// Returns how many entries were evicted for it.
+    /// Inserts an entry, and returns the number of entries that were evicted to make space.
     pub(super) fn put(&mut self, key: Key, value: V, capacity: usize) -> usize {
         let weight = value.weight();
         let full = !self.new.is_empty() && self.new_bytes + weight > capacity;
-        let gone = if full { self.close() } else { 0 };
+        let evicted = if full { self.close() } else { 0 };
         self.new_bytes += weight;
         self.new.insert(key, value);
-        gone
+        evicted
     }
 }

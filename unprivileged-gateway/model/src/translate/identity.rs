@@ -1,6 +1,6 @@
-//! Derives `job` and `instance` from a resource, and the qualifier that tells it from others with the same two.
+//! Derives `job` and `instance` from a resource, and a qualifier that distinguishes resources for which both are equal.
 //!
-//! All three are functions of the resource and the settings alone, so they are the same on every gateway.
+//! All three depend only on the resource and the settings, so they are the same on every gateway.
 //! [`super::writers`] decides whether the qualifier is added to `instance`.
 
 use super::TranslateOptions;
@@ -17,30 +17,30 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
 /// These attributes become `job` and `instance`, and are not labels of `target_info`.
 pub(super) const SERVICE: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
-/// These attributes make `instance` where `service.instance.id` is missing.
+/// These attributes form `instance` if `service.instance.id` is missing.
 const ORIGIN: [&str; 6] =
     ["k8s.namespace.name", "k8s.pod.name", "k8s.container.name", "k8s.pod.uid", "host.name", "container.id"];
-/// The longest `job` or `instance`.
+/// The maximum length of `job` or `instance`.
 const PART_BYTES_MAX: usize = LABEL_BYTES_MAX - "instance".len();
-/// The maximum number of attributes in a qualifier, and the longest name or value of one.
+/// The maximum number of attributes in a qualifier, and the maximum length of their names and values.
 const QUALIFIERS_MAX: usize = 16;
 const QUALIFIER_BYTES_MAX: usize = 256;
 
-/// How an attribute tells resources with the same `job` and `instance` apart.
+/// The way in which an attribute distinguishes resources with the same `job` and `instance`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It names one run of a program, and changes with a restart.
+    /// The attribute identifies one run of a program, and changes with a restart.
     Run,
-    /// It names an environment, or a part of what a collector reports on.
+    /// The attribute identifies an environment, or one of the objects that a collector reports on.
     Part,
-    /// It names a place or a workload, which a pod's name and `service.instance.id` already imply.
+    /// The attribute identifies a server or workload, which a pod name or `service.instance.id` already implies.
     Place,
-    /// The settings make it a part of `instance`.
+    /// The attribute is configured to be part of `instance`.
     Configured,
 }
 
 fn role(name: &[u8]) -> Option<Role> {
-    /// The Collector's receivers for databases, brokers and volumes end the names of their attributes in these.
+    /// The Collector's receivers for databases, brokers and volumes use these attribute name suffixes.
     const PARTS: [&str; 9] = [
         ".database.name",
         ".schema.name",
@@ -69,13 +69,13 @@ pub(super) struct Identity {
     pub(super) service: [Vec<u8>; SERVICE.len()],
     pub(super) job: Vec<u8>,
     instance: Vec<u8>,
-    /// For example `deployment.environment=prod/process.pid=11`. It is empty if no attribute has a [`Role`].
+    /// The qualifier, such as `deployment.environment=prod/process.pid=11`. It is empty if no attribute has a [`Role`].
     qualifier: Vec<u8>,
     /// A hash of the part of the qualifier that a restart does not change, or 0 if there is none.
     pub(super) lasting: u64,
 }
 
-/// The attributes that an [`Identity`] is made of.
+/// The attributes from which an [`Identity`] is built.
 #[derive(Default)]
 struct Collected {
     service: [Vec<u8>; SERVICE.len()],
@@ -110,8 +110,8 @@ fn shortened(value: Vec<u8>) -> Vec<u8> {
 }
 
 impl Identity {
-    /// `enrichment` counts for `job` and `instance`. It is no part of the qualifier, because it may come and go while a
-    /// program runs.
+    /// `enrichment` is used for `job` and `instance`. It is not part of the qualifier, because it may appear or
+    /// disappear while a program runs.
     pub(super) fn read<'a>(
         resource: &[u8],
         enrichment: impl Iterator<Item = (&'a str, &'a str)>,
@@ -175,7 +175,7 @@ impl Identity {
         instance
     }
 
-    /// A hash of the qualifier, or 0 if there is none.
+    /// Returns a hash of the qualifier, or 0 if there is none.
     pub(super) fn qualifier(&self) -> u64 {
         if self.qualifier.is_empty() { 0 } else { xxh3_64(&self.qualifier) }
     }
@@ -194,7 +194,7 @@ fn append(text: &mut Vec<u8>, part: &[u8]) {
     text.extend_from_slice(part);
 }
 
-/// Calls `take` with each `KeyValue` of a resource, and again with its merged form if it has a field twice.
+/// Calls `take` with each `KeyValue` of a resource, and retries with the merged form if it has a duplicate field.
 pub(super) fn each_attribute(
     resource: &[u8],
     mut take: impl FnMut(&[u8]) -> Result<(), EncodeError>,

@@ -1,7 +1,7 @@
-//! The labels of a series while they are put together.
+//! Builds the labels of a series from OTLP attributes.
 //!
-//! Point overrides scope, which overrides resource; an empty value removes a label. Attributes whose names give
-//! the same label are joined with `;` in the order of their names, as in Prometheus. Labels are sorted for each point.
+//! The point overrides the scope, which overrides the resource, and an empty value removes a label. As in Prometheus,
+//! attributes that map to the same label are joined with `;` in name order. Labels are sorted for each point.
 
 use crate::loki::value::{Any, EncodeError, key_value, text};
 use crate::metric_names::put_label;
@@ -9,13 +9,13 @@ use crate::otlp;
 use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, NAME};
 use crate::wire::{LEN, put_bytes, put_varint, varint_len};
 
-/// Two more labels come with the name and with `le` or `quantile`.
+/// Two labels are reserved for `__name__` and for `le` or `quantile`.
 const OWN_LABELS_MAX: usize = LABELS_MAX - 2;
 
-/// Places in the text: where the attribute's own name begins, the label's name, the value, and what follows.
+/// The offsets in the text of the attribute name, the label name, the value, and the end of the value.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
-    /// It equals `name` if the label is not made of an attribute.
+    /// This equals `name` if the label does not come from an attribute.
     key: u32,
     name: u32,
     value: u32,
@@ -27,8 +27,8 @@ pub(super) struct LabelBuilder {
     text: Vec<u8>,
     pairs: Vec<Pair>,
     /// The effective `pairs`, sorted by name.
-    settled: Vec<Pair>,
-    /// The same as labels of a series, and where each ends: series of one point differ in two labels at most.
+    sorted: Vec<Pair>,
+    /// The encoded form of `sorted`, with the end offset of each label. All series of a point reuse it.
     written: Vec<u8>,
     ends: Vec<usize>,
 }
@@ -54,7 +54,7 @@ impl LabelBuilder {
         self.pairs.truncate(mark.pairs);
     }
 
-    /// `name` is a label's name already; with an empty value nothing happens.
+    /// Adds a label whose name is already sanitised. An empty value is ignored.
     pub(super) fn set(&mut self, name: impl AsRef<[u8]>, value: &[u8]) {
         if value.is_empty() {
             return;
@@ -66,12 +66,12 @@ impl LabelBuilder {
         self.pairs.push(self.pair([from, from, middle]));
     }
 
-    /// The names and values that the last [`LabelBuilder::sort_and_dedup`] has left.
+    /// Returns the names and values that resulted from the last [`LabelBuilder::sort_and_dedup`].
     pub(super) fn labels(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.settled.iter().map(|pair| (self.name(*pair), self.value(*pair)))
+        self.sorted.iter().map(|pair| (self.name(*pair), self.value(*pair)))
     }
 
-    /// An OTLP `KeyValue`: its name is made a label's, its value a text.
+    /// Adds an OTLP `KeyValue`, with its name sanitised and its value formatted as text.
     pub(super) fn attribute(&mut self, kv: &[u8]) -> Result<(), EncodeError> {
         match self.plain_attribute(kv) {
             Err(EncodeError::DuplicateField) => self.plain_attribute(&otlp::merged_attribute(kv)?),
@@ -115,54 +115,54 @@ impl LabelBuilder {
         self.text.get(pair.value as usize..pair.end as usize).unwrap_or_default()
     }
 
-    /// Sorts, and leaves one label of each name. False: there are more or longer labels than receivers take.
+    /// Sorts the labels and keeps one per name. Returns `false` if they exceed the limits of receivers.
     pub(super) fn sort_and_dedup(&mut self) -> bool {
-        self.settle();
+        self.resolve();
         self.write();
-        let is_long = self.settled.iter().any(|pair| (pair.end - pair.name) as usize > LABEL_BYTES_MAX);
-        !is_long && self.settled.len() <= OWN_LABELS_MAX
+        let is_long = self.sorted.iter().any(|pair| (pair.end - pair.name) as usize > LABEL_BYTES_MAX);
+        !is_long && self.sorted.len() <= OWN_LABELS_MAX
     }
 
-    /// Like [`LabelBuilder::sort_and_dedup`], but cuts long values and skips the last labels if there are too many.
-    /// The labels named in `kept` are never skipped.
+    /// Like [`LabelBuilder::sort_and_dedup`], but truncates long values and skips the last labels if there are too
+    /// many. The labels named in `kept` are never skipped.
     pub(super) fn sort_and_cut(&mut self, kept: &[&str]) {
-        self.settle();
-        let (mut settled, mut room) = (std::mem::take(&mut self.settled), OWN_LABELS_MAX - kept.len());
-        settled.retain_mut(|pair| {
+        self.resolve();
+        let (mut sorted, mut remaining) = (std::mem::take(&mut self.sorted), OWN_LABELS_MAX - kept.len());
+        sorted.retain_mut(|pair| {
             let length = cut(self.value(*pair), LABEL_BYTES_MAX.saturating_sub(self.name(*pair).len())).len();
             pair.end = pair.value + length as u32;
             if kept.iter().any(|name| name.as_bytes() == self.name(*pair)) {
                 return true;
             }
-            let fits = length > 0 && room > 0;
-            room -= usize::from(fits);
+            let fits = length > 0 && remaining > 0;
+            remaining -= usize::from(fits);
             fits
         });
-        self.settled = settled;
+        self.sorted = sorted;
         self.write();
     }
 
-    fn settle(&mut self) {
-        let mut settled = std::mem::take(&mut self.settled);
-        settled.clear();
-        settled.extend_from_slice(&self.pairs);
-        // Stable: of equal names the one appended last stays last.
-        settled.sort_by(|a, b| self.name(*a).cmp(self.name(*b)));
+    fn resolve(&mut self) {
+        let mut sorted = std::mem::take(&mut self.sorted);
+        sorted.clear();
+        sorted.extend_from_slice(&self.pairs);
+        // The sort is stable, so the last of several equal names stays last.
+        sorted.sort_by(|a, b| self.name(*a).cmp(self.name(*b)));
         let (mut kept, mut at) = (0, 0);
-        while let Some(&first) = settled.get(at) {
-            let more = settled[at + 1..].iter().take_while(|next| self.name(**next) == self.name(first)).count();
-            let pair = if more == 0 { first } else { self.joined(&mut settled[at..=at + more]) };
+        while let Some(&first) = sorted.get(at) {
+            let more = sorted[at + 1..].iter().take_while(|next| self.name(**next) == self.name(first)).count();
+            let pair = if more == 0 { first } else { self.joined(&mut sorted[at..=at + more]) };
             if pair.value < pair.end && self.name(pair) != NAME.as_bytes() {
-                settled[kept] = pair;
+                sorted[kept] = pair;
                 kept += 1;
             }
             at += more + 1;
         }
-        settled.truncate(kept);
-        self.settled = settled;
+        sorted.truncate(kept);
+        self.sorted = sorted;
     }
 
-    /// Returns the label that several pairs of one name become. Of two attributes with the same name the later counts.
+    /// Joins several pairs that have the same label name. Of two attributes with the same name, the later one wins.
     #[cold]
     fn joined(&mut self, same: &mut [Pair]) -> Pair {
         let last = same[same.len() - 1];
@@ -189,33 +189,33 @@ impl LabelBuilder {
         let (mut written, mut ends) = (std::mem::take(&mut self.written), std::mem::take(&mut self.ends));
         written.clear();
         ends.clear();
-        ends.extend(self.settled.iter().map(|pair| {
+        ends.extend(self.sorted.iter().map(|pair| {
             put_pair(&mut written, self.name(*pair), self.value(*pair), b"");
             written.len()
         }));
         (self.written, self.ends) = (written, ends);
     }
 
-    /// Bytes that [`LabelBuilder::put`] writes, without the name and the extra label.
+    /// Returns the size that [`LabelBuilder::put`] writes, excluding the metric name and the extra label.
     pub(super) fn bytes(&self) -> usize {
         self.written.len()
     }
 
-    /// Writes the result of [`LabelBuilder::sort_and_dedup`] as labels (field 1), with the metric's name and `more` in sorted order. `more` replaces
-    /// a label of its name, which must sort after `__name__`.
+    /// Writes the result of [`LabelBuilder::sort_and_dedup`] as labels (field 1), with the metric's name and `more` in
+    /// sorted order. `more` replaces a label of its name, which must sort after `__name__`.
     pub(super) fn put(&self, out: &mut Vec<u8>, (first, second): Name<'_>, more: Option<(&str, &str)>) {
-        let place = |name: &str| self.settled.partition_point(|pair| self.name(*pair) < name.as_bytes());
+        let position_of = |name: &str| self.sorted.partition_point(|pair| self.name(*pair) < name.as_bytes());
         let end = |pairs: usize| pairs.checked_sub(1).and_then(|last| self.ends.get(last)).copied().unwrap_or(0);
         let labels = |from: usize, to: usize| self.written.get(end(from)..end(to)).unwrap_or_default();
-        let name = place(NAME);
+        let name = position_of(NAME);
         out.extend_from_slice(labels(0, name));
         put_pair(out, NAME.as_bytes(), first.as_bytes(), second.as_bytes());
-        let Some((own, value)) = more else { return out.extend_from_slice(labels(name, self.settled.len())) };
-        let at = place(own);
-        let covered = self.settled.get(at).is_some_and(|pair| self.name(*pair) == own.as_bytes());
+        let Some((own, value)) = more else { return out.extend_from_slice(labels(name, self.sorted.len())) };
+        let at = position_of(own);
+        let covered = self.sorted.get(at).is_some_and(|pair| self.name(*pair) == own.as_bytes());
         out.extend_from_slice(labels(name, at));
         put_pair(out, own.as_bytes(), value.as_bytes(), b"");
-        out.extend_from_slice(labels(at + usize::from(covered), self.settled.len()));
+        out.extend_from_slice(labels(at + usize::from(covered), self.sorted.len()));
     }
 
     /// Writes only the result of [`LabelBuilder::sort_and_dedup`] as labels.
@@ -223,20 +223,20 @@ impl LabelBuilder {
         out.extend_from_slice(&self.written);
     }
 
-    /// Characters of all names and values.
+    /// Returns the number of characters in all names and values.
     pub(super) fn characters(&self) -> usize {
         let count = |bytes: &[u8]| bytes.iter().filter(|byte| **byte & 0xc0 != 0x80).count();
-        self.settled.iter().map(|pair| count(self.name(*pair)) + count(self.value(*pair))).sum()
+        self.sorted.iter().map(|pair| count(self.name(*pair)) + count(self.value(*pair))).sum()
     }
 }
 
-/// Returns the longest start of a text that has at most `max` bytes and ends between characters.
+/// Truncates a text to at most `max` bytes at a character boundary.
 pub(super) fn cut(text: &[u8], max: usize) -> &[u8] {
     let is_boundary = |at: &usize| text.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
     &text[..(0..=max.min(text.len())).rfind(is_boundary).unwrap_or(0)]
 }
 
-/// One `prometheus.Label`, its value in two parts.
+/// Appends a `prometheus.Label` whose value is given in two parts.
 fn put_pair(out: &mut Vec<u8>, name: &[u8], first: &[u8], second: &[u8]) {
     let value = first.len() + second.len();
     let size = 2 + varint_len(name.len() as u64) + name.len() + varint_len(value as u64) + value;

@@ -1,22 +1,24 @@
-//! OTLP metrics as Prometheus' series: `ExportMetricsServiceRequest` in, `prometheus.WriteRequest` out.
+//! Translates OTLP metrics (`ExportMetricsServiceRequest`) to Prometheus series (`prometheus.WriteRequest`).
 //!
 //! The mapping is that of Prometheus' own OTLP receiver. Deltas become running sums ([`series_state`]), resources that
 //! would share an `instance` are kept apart ([`writers`]), and counters begin with a zero ([`start_zero`]). [`to_otlp`]
 //! is the other direction.
 //!
-//! **Deltas.** A running sum must survive a restart, or the receiver sees a false reset; and a request that is made a second time must have the same
-//! bytes. So the state depends only on the records read and their order: not on a clock, the backend's responses, or randomness. A reader of the WAL
-//! follows three rules:
-//! 1. each record goes through [`Translator::request`] once and in WAL order, sent or not; a retry sends the bytes made then;
-//! 2. before the first record of a segment, [`Translator::checkpoint`] is written to disk together with that record's number,
-//!    before the cursor may enter the segment; older ones are deleted when the synced cursor has passed that number;
-//! 3. a start takes the newest checkpoint that is not beyond the cursor, reads from there to the cursor, and sends nothing of it.
+//! **Deltas.** A running sum must survive a restart, or the receiver sees a false reset, and a request that is built
+//! again must have the same bytes. The state therefore depends only on the records and their order, not on a clock, the
+//! backend's responses or randomness. A reader of the WAL follows three rules:
+//! 1. Each record goes through [`Translator::request`] once, in WAL order, even if it is not sent. A retry reuses the
+//!    same bytes.
+//! 2. Before the cursor enters a segment, [`Translator::checkpoint`] is written to disk with the number of the first
+//!    record of that segment. Older checkpoints are deleted once the synced cursor has passed that number.
+//! 3. At startup, the newest checkpoint that is not beyond the cursor is restored, and the records up to the cursor are
+//!    replayed without being sent.
 //!
-//! The WAL holds every segment from the cursor's on, so what rule 3 reads is always there. Without a checkpoint sums begin at zero, which
-//! is a counter reset to every receiver: rates stay right but for the first interval.
+//! The WAL keeps the cursor's segment and all later ones, so the records for rule 3 are always available. Without a
+//! checkpoint, sums start at zero. Receivers see a counter reset, so only the first interval's rate is wrong.
 //!
-//! Limitation: a request can become much larger than it was, since labels of the resource go out with each series. So output comes in rounds
-//! of some MiB ([`ResumePoint`]), and walking to the place of the next round costs time again.
+//! Limitation: a request can grow a lot, because the resource's labels are sent with each series. The output is
+//! therefore produced in rounds of a few MiB ([`ResumePoint`]), and each round walks the request again up to its start.
 
 mod checkpoint;
 mod classic;
@@ -47,40 +49,40 @@ use walk::RequestState;
 
 const STALE: f64 = f64::from_bits(crate::series::STALE);
 
-/// Output after which a round ends. One point more may follow, of at most [`POINT_BYTES_MAX`].
+/// The output size after which a round ends. The last point may add up to [`POINT_BYTES_MAX`].
 pub const ROUND_BYTES: usize = 4 << 20;
-/// A point that would become larger is not translated.
+/// The maximum output size of one point. Larger points are not translated.
 pub const POINT_BYTES_MAX: usize = 4 << 20;
 
-/// Where in a request the next round begins. The default is its start.
+/// The position in a request at which the next round begins. The default is the start of the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint(u64);
 
 /// The counts of one round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TranslateCounts {
-    /// Samples and native histograms written, those of `target_info` included.
+    /// The number of samples and native histograms written, including `target_info`.
     pub items: u32,
-    /// Data points translated.
+    /// The number of data points translated.
     pub points: u32,
     pub exemplars: u32,
-    /// Duplicate points, and deltas of a request that was sent again. Nothing of them was written.
+    /// The number of skipped duplicates, including deltas of a request that the sender retried.
     pub repeated: u32,
-    /// Points with a time more than ten minutes after their receipt, as with scraped samples. Nothing of them was written.
+    /// The number of points that were skipped because they are more than ten minutes ahead of their receive time.
     pub too_far_ahead: u32,
-    /// Bytes at the beginning of the output with zeros at start times. A receiver may have newer samples and reject
-    /// them, so they belong in requests of their own, which go first.
+    /// The length of the leading output that holds zeros at start times. A receiver with newer samples may reject them,
+    /// so they must be sent first, in separate requests.
     pub zero_bytes: usize,
-    /// Bytes at the end of the output with the series of non-delta points that are older than the last one of their series. A receiver may reject
-    /// them, so they belong in requests of their own.
+    /// The length of the trailing output that holds non-delta points older than the last one of their series. A
+    /// receiver may reject them, so they must be sent in separate requests.
     pub late_bytes: usize,
-    /// Points that no series can express. Nothing of them was written: the caller quarantines the record.
+    /// The number of points that were skipped because no series can represent them. The caller quarantines the record.
     pub unfit: u32,
-    /// Of the first of them.
+    /// The reason for the first point in `unfit`.
     pub why: Option<&'static str>,
-    /// Running sums that were evicted, or restarted because bounds changed: receivers see a counter reset.
+    /// The number of running sums that were evicted, or restarted because their bounds changed. Receivers see a reset.
     pub restarted: u32,
-    /// There is more of the request.
+    /// The start of the next round, if the request is not finished.
     pub next: Option<ResumePoint>,
 }
 
@@ -93,20 +95,19 @@ pub struct Collision {
     pub attribute: String,
 }
 
-/// Default size of a translator's state: some 130,000 series, plus 130,000 delta counters or 25,000 delta histograms. Unit: bytes.
+/// The default state size, which holds about 130,000 series plus 130,000 delta counters or 25,000 delta histograms.
 pub const STATE_BYTES_MAX: usize = 48 << 20;
 
 /// Translates the requests of one WAL for one of its readers.
 #[derive(Debug)]
 pub struct Translator {
     options: TranslateOptions,
-    memory: SeriesState,
-    row: LabelBuilder,
-    /// Labels of exemplars.
-    beside: LabelBuilder,
+    series_state: SeriesState,
+    point_labels: LabelBuilder,
+    exemplar_labels: LabelBuilder,
     classic: ExplicitHistogram,
     native: ExponentialHistogram,
-    /// Zeros at start times, and series of late points, until the round ends.
+    /// Buffers for the zeros at start times and for the late points of the current round.
     zeros: Vec<u8>,
     late: Vec<u8>,
     request: RequestState,
@@ -121,13 +122,13 @@ impl Default for Translator {
 }
 
 impl Translator {
-    /// An empty translator whose series never take more than `capacity` bytes; see [`STATE_BYTES_MAX`].
+    /// Creates a translator whose series state takes at most `capacity` bytes; see [`STATE_BYTES_MAX`].
     pub fn new(capacity: usize, options: TranslateOptions) -> Translator {
         Translator {
             options: options.with_label_names(),
-            memory: SeriesState::new(capacity),
-            row: LabelBuilder::default(),
-            beside: LabelBuilder::default(),
+            series_state: SeriesState::new(capacity),
+            point_labels: LabelBuilder::default(),
+            exemplar_labels: LabelBuilder::default(),
             classic: ExplicitHistogram::default(),
             native: ExponentialHistogram::default(),
             zeros: Vec::new(),
@@ -136,12 +137,14 @@ impl Translator {
         }
     }
 
-    /// Appends one round of a request to `out`, as `prometheus.WriteRequest`: series with sorted labels, and the metadata of their families.
+    /// Appends one round of a request to `out`, as `prometheus.WriteRequest`: series with sorted labels, and the
+    /// metadata of their families.
     ///
-    /// `intake_meta`: a resource's enrichment counts as its attributes, but never overrides the sender's; the receive time is that of `target_info`
-    /// and of points without one. `from`: the default, then the last round's `next`.
+    /// A resource's enrichment in `intake_meta` is treated like its attributes, but never overrides them. The receive
+    /// time is used for `target_info` and for points without a time. `from` is the default at first, and then the
+    /// previous round's `next`.
     ///
-    /// Errors: the request is malformed; `out` is unchanged, and a retry will not help.
+    /// Fails if the request is malformed. `out` is then unchanged, and a retry will not help.
     pub fn request(
         &mut self,
         raw: &[u8],
@@ -150,27 +153,27 @@ impl Translator {
         out: &mut Vec<u8>,
     ) -> Result<TranslateCounts, Malformed> {
         let before = out.len();
-        let made = walk::request(self, raw, intake_meta, from, out);
-        if made.is_err() {
+        let result = walk::request(self, raw, intake_meta, from, out);
+        if result.is_err() {
             out.truncate(before);
         }
-        made
+        result
     }
 
-    /// The collisions that the rounds of the last request have shown, or the first of them if there are many.
+    /// Returns the collisions that were found in the last request, up to a limit.
     pub fn collisions(&self) -> &[Collision] {
         &self.request.collisions
     }
 
-    /// Everything that later requests depend on; at most some tens of MiB, none if there is nothing to remember.
+    /// Serialises all state that later requests depend on. It takes at most some tens of MiB.
     pub fn checkpoint(&self) -> Vec<u8> {
-        checkpoint::write(CHECKPOINT, Some(&self.memory).filter(|memory| !memory.is_empty()))
+        checkpoint::write(CHECKPOINT, Some(&self.series_state).filter(|series_state| !series_state.is_empty()))
     }
 
-    /// Gives a new translator the state of a checkpoint. Errors: it is damaged, or was written by another version.
+    /// Restores the state of a new translator. Fails if the checkpoint is damaged or was written by another version.
     pub fn restore(&mut self, checkpoint: &[u8]) -> Result<(), Malformed> {
-        if let Some(memory) = checkpoint::read(CHECKPOINT, checkpoint)? {
-            self.memory = memory;
+        if let Some(series_state) = checkpoint::read(CHECKPOINT, checkpoint)? {
+            self.series_state = series_state;
         }
         Ok(())
     }

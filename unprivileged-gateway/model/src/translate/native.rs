@@ -1,36 +1,35 @@
-//! Exponential histograms of OpenTelemetry as native histograms of Prometheus.
+//! Translates OpenTelemetry's exponential histograms to Prometheus native histograms.
 //!
-//! OpenTelemetry's bucket `i` is Prometheus' `i + 1`. Scales above 8 are reduced by merging pairs. Buckets are held as a list of
-//! (index, count) without the empty ones; on the wire they become runs (*spans*) of counts, each written as the difference to the one
-//! before.
+//! OpenTelemetry's bucket `i` is Prometheus' bucket `i + 1`. Scales above 8 are reduced by merging pairs. The non-empty
+//! buckets are held as a list of index and count. On the wire they become spans of delta-encoded counts.
 //!
-//! Limitation: a sender whose histogram has more than 16,384 filled buckets is not translated.
+//! Limitation: a histogram with more than 16,384 populated buckets of one sign is not translated.
 
 use crate::wire::{self, FIXED64, Fields, VARINT, Value, WireError, len_key, put_varint};
 use serde::{Deserialize, Serialize};
 
-/// Prometheus' range of schemas.
+/// The range of schemas that Prometheus supports.
 const SCHEMA_MAX: i32 = 8;
 const SCHEMA_MIN: i32 = -4;
-/// What counts as zero if the sender does not specify it.
+/// The zero threshold that is used if the sender specifies none.
 const ZERO_THRESHOLD: f64 = 1e-128;
-/// Filled buckets of one side of one point.
+/// The maximum number of populated buckets per sign in one point.
 const BUCKETS_MAX: usize = 16 << 10;
-/// Filled buckets of one side of a running sum; with more, pairs of them are put together.
+/// The maximum number of populated buckets per sign in a running sum. Above it, the resolution is halved.
 const SUMMED_MAX: usize = 640;
 /// No 64-bit float falls into a bucket beyond this index, at any schema.
 const INDEX_MAX: i64 = 1100 << SCHEMA_MAX;
-/// Empty buckets that are written as zeros rather than by a new span.
+/// The maximum number of empty buckets that are written as zeros instead of starting a new span.
 const GAP_MAX: i64 = 2;
 
-/// `prometheus.Histogram.ResetHint`.
+/// The values of `prometheus.Histogram.ResetHint`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reset {
     Unknown = 0,
     Yes = 1,
 }
 
-/// A histogram with buckets of growing width. Indexes are OpenTelemetry's; lists are sorted and hold no empty bucket.
+/// An exponential histogram with OpenTelemetry's bucket indices. The lists are sorted and have no empty buckets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct ExponentialHistogram {
     pub(super) scale: i32,
@@ -42,7 +41,8 @@ pub(super) struct ExponentialHistogram {
 }
 
 impl ExponentialHistogram {
-    /// Reads the buckets of a point; several `Buckets` messages are merged. Inner error: why Prometheus cannot represent it.
+    /// Reads the buckets of a point, and merges repeated `Buckets` messages. The inner error means that Prometheus
+    /// cannot represent the histogram.
     pub(super) fn read(
         &mut self,
         scale: i32,
@@ -50,15 +50,18 @@ impl ExponentialHistogram {
         negative: &[&[u8]],
     ) -> Result<Result<(), &'static str>, WireError> {
         if scale < SCHEMA_MIN {
-            return Ok(Err("a histogram is coarser than scale -4"));
+            return Ok(Err("a histogram has a scale below -4"));
         }
-        let finer = u32::try_from(scale.saturating_sub(SCHEMA_MAX)).unwrap_or(0).min(63);
+        let shift = u32::try_from(scale.saturating_sub(SCHEMA_MAX)).unwrap_or(0).min(63);
         self.scale = scale.min(SCHEMA_MAX);
         if self.zero_threshold <= 0.0 {
             self.zero_threshold = ZERO_THRESHOLD;
         }
-        let fine = read_side(&mut self.positive, positive, finer)? && read_side(&mut self.negative, negative, finer)?;
-        Ok(fine.then_some(()).ok_or("a histogram has more than 16,384 filled buckets, or one beyond all numbers"))
+        let is_valid =
+            read_side(&mut self.positive, positive, shift)? && read_side(&mut self.negative, negative, shift)?;
+        Ok(is_valid
+            .then_some(())
+            .ok_or("a histogram has more than 16,384 populated buckets, or a bucket index out of range"))
     }
 
     /// Returns a histogram with the same layout and no observations.
@@ -81,7 +84,7 @@ impl ExponentialHistogram {
         self.sum += other.sum;
     }
 
-    /// Merges each `2^levels` adjacent buckets; none if `levels` is below 1.
+    /// Merges groups of `2^levels` adjacent buckets. It does nothing if `levels` is below 1.
     fn coarsen(&mut self, levels: i32) {
         if levels <= 0 {
             return;
@@ -97,12 +100,12 @@ impl ExponentialHistogram {
         }
     }
 
-    /// The sum of all buckets, which receivers require `count` to equal.
+    /// Returns the sum of all buckets, which receivers require `count` to equal.
     fn count(&self) -> u64 {
         self.positive.iter().chain(&self.negative).fold(self.zero, |sum, bucket| sum.saturating_add(bucket.1))
     }
 
-    /// Writes it as field 4 of a `prometheus.TimeSeries`.
+    /// Writes the histogram as field 4 of a `prometheus.TimeSeries`.
     pub(super) fn put(&self, out: &mut Vec<u8>, reset: Reset, at_ms: i64) {
         let whole = wire::open(out, 4);
         put_number(out, 1, self.count());
@@ -119,7 +122,7 @@ impl ExponentialHistogram {
         wire::close(out, whole);
     }
 
-    /// The stale marker of a native histogram.
+    /// Writes the staleness marker of a native histogram.
     pub(super) fn put_stale(out: &mut Vec<u8>, at_ms: i64) {
         let whole = wire::open(out, 4);
         put_number(out, 1, 0);
@@ -130,7 +133,7 @@ impl ExponentialHistogram {
     }
 }
 
-fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], finer: u32) -> Result<bool, WireError> {
+fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], shift: u32) -> Result<bool, WireError> {
     side.clear();
     let fields = || buckets.iter().flat_map(|part| Fields(part));
     let mut offset = 0;
@@ -141,7 +144,7 @@ fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], finer: u32) -> Resul
     }
     let mut at = offset;
     let mut take = |count: u64| {
-        let index = i32::try_from(at >> finer).ok().filter(|index| i64::from(*index).abs() <= INDEX_MAX);
+        let index = i32::try_from(at >> shift).ok().filter(|index| i64::from(*index).abs() <= INDEX_MAX);
         at += 1;
         let Some(index) = index.filter(|_| count > 0) else { return count == 0 };
         match side.last_mut() {
@@ -167,7 +170,7 @@ fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], finer: u32) -> Resul
     Ok(true)
 }
 
-/// Two sorted lists become one; `more` may name a bucket several times in a row.
+/// Merges two sorted lists. `more` may contain a bucket several times in a row.
 fn merge(out: &mut Vec<(i32, u64)>, own: &[(i32, u64)], more: impl Iterator<Item = (i32, u64)>) {
     let mut own = own.iter().copied().peekable();
     let mut more = more.peekable();
@@ -183,7 +186,7 @@ fn merge(out: &mut Vec<(i32, u64)>, own: &[(i32, u64)], more: impl Iterator<Item
     }
 }
 
-/// Spans as field `field`, deltas of counts as the next field.
+/// Writes the spans as field `field`, and the delta-encoded counts as the next field.
 fn put_side(out: &mut Vec<u8>, side: &[(i32, u64)], field: u8) {
     let Some(first) = side.first() else { return };
     let gap = |at: usize| match at {
@@ -231,7 +234,7 @@ pub(super) fn zigzag(value: i64) -> u64 {
     (value << 1 ^ value >> 63) as u64
 }
 
-/// A `sint32`, which is read as 32 bits.
+/// Decodes a `sint32`, using only the low 32 bits.
 pub(super) fn unzigzag(value: u64) -> i32 {
     let value = value as u32;
     (value >> 1) as i32 ^ -((value & 1) as i32)

@@ -3,7 +3,7 @@
 /// In [`TranslateOptions::promoted`], this name stands for every attribute.
 pub const ALL_ATTRIBUTES: &str = "*";
 
-/// Which counters, histograms and summaries get a sample of 0 at their start time.
+/// Selects the counters, histograms and summaries that get a sample of 0 at their start time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -16,7 +16,7 @@ pub enum StartZeros {
     All,
 }
 
-/// How one reader of the WAL wants its series. An attribute may be named as it is sent or as its label.
+/// The translation settings of one WAL reader. An attribute may be given by its original name or its label name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TranslateOptions {
     /// These resource attributes become labels of every series.
@@ -26,7 +26,7 @@ pub struct TranslateOptions {
     /// These resource attributes are always part of `instance`.
     pub identifying: Vec<String>,
     pub start_zeros: StartZeros,
-    /// Other gateways translate the requests of the same senders, and meet them in another order.
+    /// Whether other gateways translate requests of the same senders, and may see them in another order.
     pub has_replicas: bool,
 }
 

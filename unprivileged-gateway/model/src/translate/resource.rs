@@ -1,4 +1,4 @@
-//! What a resource contributes to series: `job`, `instance`, the promoted labels and `target_info`.
+//! Derives `job`, `instance`, the promoted labels and `target_info` from a resource.
 //!
 //! Invariant: a resource changes the state once, in the round that first reaches it. Later rounds only rebuild its
 //! labels.
@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
 const TARGET_INFO: &str = "target_info";
-/// The maximum number of collisions that are reported of one request.
+/// The maximum number of collisions that are reported per request.
 const COLLISIONS_MAX: usize = 16;
 
-/// For each `job` and plain `instance` of a request: the qualifier, or `None` if its resources have several.
+/// Maps each `job` and plain `instance` of a request to its qualifier, or to `None` if its resources have several.
 #[derive(Debug, Default)]
 pub(super) struct Rivals(HashMap<Key, Option<u64>>);
 
@@ -50,7 +50,7 @@ impl Rivals {
 pub(super) struct CurrentResource {
     index: usize,
     is_qualified: bool,
-    /// What to report if it writes to a series of the other resource that this instance had last.
+    /// The collision to report if this resource writes to a series of the instance's previous resource.
     collision: Option<Collision>,
     alternates: bool,
 }
@@ -69,7 +69,7 @@ impl RequestState {
 }
 
 impl Walk<'_, '_> {
-    /// Writes `target_info` if it is due, and leaves the labels that all series of the resource have.
+    /// Writes `target_info` if it is due, and sets the labels that all series of the resource share.
     pub(super) fn begin_resource(
         &mut self,
         metrics: &[u8],
@@ -82,17 +82,20 @@ impl Walk<'_, '_> {
         let naming = was_qualified.is_none().then(|| self.claim(&identity, metrics));
         let is_qualified = was_qualified.unwrap_or(naming == Some(Naming::Qualified));
         let instance = identity.instance(is_qualified);
-        let own = [("job", &identity.job), ("instance", &instance)];
+        let identifying = [("job", &identity.job), ("instance", &instance)];
 
-        let row = &mut *self.writer.row;
-        row.back_to(LayerEnd::default());
+        let point_labels = &mut *self.writer.point_labels;
+        point_labels.back_to(LayerEnd::default());
         let is_service = |name: &[u8]| SERVICE.iter().any(|service| service.as_bytes() == name);
         for (name, value) in intake_meta.known_of(index).filter(|(name, _)| !is_service(name.as_bytes())) {
-            row.set(label(name), value.as_bytes());
+            point_labels.set(label(name), value.as_bytes());
         }
-        each_attribute(&resource, |pair| if is_service(key_value(pair)?.0) { Ok(()) } else { row.attribute(pair) })?;
-        own.iter().for_each(|(name, value)| row.set(name, value));
-        row.sort_and_cut(&own.map(|(name, _)| name));
+        each_attribute(
+            &resource,
+            |pair| if is_service(key_value(pair)?.0) { Ok(()) } else { point_labels.attribute(pair) },
+        )?;
+        identifying.iter().for_each(|(name, value)| point_labels.set(name, value));
+        point_labels.sort_and_cut(&identifying.map(|(name, _)| name));
         let promoted = self.promoted(&identity, intake_meta);
 
         if let Some(naming) = naming {
@@ -104,9 +107,9 @@ impl Walk<'_, '_> {
             let alternates = change.is_some_and(|change| change.alternates);
             self.state.resource = Some(CurrentResource { index, is_qualified, collision, alternates });
         }
-        self.writer.row.back_to(LayerEnd::default());
-        promoted.iter().for_each(|(name, value)| self.writer.row.set(name, value));
-        own.iter().for_each(|(name, value)| self.writer.row.set(name, value));
+        self.writer.point_labels.back_to(LayerEnd::default());
+        promoted.iter().for_each(|(name, value)| self.writer.point_labels.set(name, value));
+        identifying.iter().for_each(|(name, value)| self.writer.point_labels.set(name, value));
         Ok(())
     }
 
@@ -118,7 +121,7 @@ impl Walk<'_, '_> {
             times: point_times(metrics, self.received_ms),
             has_rival: self.state.rivals.0.get(&key) == Some(&None),
         };
-        self.memory.writers.claim(key, &claim, self.options.has_replicas)
+        self.series_state.writers.claim(key, &claim, self.options.has_replicas)
     }
 
     /// Returns those labels of `target_info` that the settings or `kubernetes.metadata` put on every series.
@@ -132,17 +135,17 @@ impl Walk<'_, '_> {
         let service = service.map(|(name, value)| (name.as_bytes(), cut(value, LABEL_BYTES_MAX - name.len())));
         let service = service.filter(|(name, _)| self.options.promotes(name));
         let is_chosen = |name: &[u8]| self.options.promotes(name) || chosen.iter().any(|own| own.as_bytes() == name);
-        let others = self.writer.row.labels().filter(|(name, _)| is_chosen(name));
+        let others = self.writer.point_labels.labels().filter(|(name, _)| is_chosen(name));
         others.chain(service).map(|(name, value)| (name.to_vec(), value.to_vec())).collect()
     }
 
-    /// Writes `target_info` with the current labels, and ends that of a predecessor.
+    /// Writes `target_info` with the current labels, and marks that of a predecessor as stale.
     fn target_info(&mut self, instance: Key, naming: Naming) -> Option<Change> {
-        let begun = self.writer.begin((TARGET_INFO, ""), None);
-        let labels = self.writer.labels(&begun).to_vec();
-        self.writer.discard(begun);
-        self.memory.mark.writer = (xxh3_64(&labels) as u32).max(1);
-        let change = self.memory.writers.describe(instance, &labels, naming);
+        let series = self.writer.begin((TARGET_INFO, ""), None);
+        let labels = self.writer.labels(&series).to_vec();
+        self.writer.discard(series);
+        self.series_state.mark.writer = (xxh3_64(&labels) as u32).max(1);
+        let change = self.series_state.writers.describe(instance, &labels, naming);
         if let Some(change) = change.as_ref().filter(|_| naming == Naming::Successor) {
             self.info_sample(&change.labels, STALE);
         }
@@ -152,26 +155,26 @@ impl Walk<'_, '_> {
         change
     }
 
-    /// Writes a sample at the time of receipt, unless the series has one already. Returns whether it did.
+    /// Writes a sample at the receive time, unless the series already has one. Returns whether it wrote the sample.
     fn info_sample(&mut self, labels: &[u8], value: f64) -> bool {
-        let begun = self.writer.begin_with(labels);
-        let is_new = self.memory.meet(self.writer.key(&begun, 0), self.received_ms).0 == Order::Newer;
+        let series = self.writer.begin_with(labels);
+        let is_new = self.series_state.observe(self.writer.key(&series, 0), self.received_ms).0 == Order::Newer;
         if is_new {
             self.writer.value(value, self.received_ms);
-            self.writer.end(begun);
+            self.writer.end(series);
         } else {
-            self.writer.discard(begun);
+            self.writer.discard(series);
         }
         is_new
     }
 
-    /// Names an attribute in which the current resource differs from the last one, as it is sent if that is known.
+    /// Returns an attribute in which the current resource differs from the last one, by its original name if possible.
     fn differing_attribute(&self, resource: &[u8], change: &Change) -> Option<String> {
         let field = |pair, number| messages(pair, number).next().unwrap_or_default();
         let mut before: BTreeMap<&[u8], &[u8]> =
             messages(&change.labels, 1).map(|pair| (field(pair, 1), field(pair, 2))).collect();
         before.remove(NAME.as_bytes());
-        let changed = self.writer.row.labels().find(|(name, value)| before.remove(name) != Some(value));
+        let changed = self.writer.point_labels.labels().find(|(name, value)| before.remove(name) != Some(value));
         let differing = String::from_utf8_lossy(changed.map(|(name, _)| name).or(before.into_keys().next())?);
         let mut names = messages(resource, 1).map(|pair| String::from_utf8_lossy(field(pair, 1)));
         Some(names.find(|name| label(name) == differing).unwrap_or(differing).into_owned())

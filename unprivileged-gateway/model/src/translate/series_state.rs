@@ -1,6 +1,6 @@
-//! The state of series between requests: when and by whom each was last written, and the running sums of deltas.
+//! The state of series between requests: the time and resource of their last write, and the running sums of deltas.
 //!
-//! The state depends only on the records read so far, so a checkpoint and the records since then give it again.
+//! The state depends only on the records read so far, so a checkpoint and the later records reproduce it.
 
 use super::classic::ExplicitHistogram;
 use super::generations::{Key, TwoGenerationMap, Weight};
@@ -9,10 +9,10 @@ use super::writers::Writers;
 use crate::scrape::AHEAD_MAX_MS;
 use serde::{Deserialize, Serialize};
 
-/// How far the samples of a sum may run ahead of its deltas when more than one comes in a millisecond.
+/// The maximum time by which the samples of a sum may run ahead of its deltas, if several arrive per millisecond.
 const AHEAD_MS: i64 = 10_000;
 
-/// Says which resource wrote a series last, and in which round.
+/// Records the resource and the round that last wrote to a series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Mark {
@@ -29,44 +29,44 @@ impl Mark {
     }
 }
 
-/// What was known of a series before the current point.
+/// The state of a series before the current point.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Before {
     /// The time of its newest sample.
     pub(super) last_ms: i64,
-    /// The current round has already written to it.
+    /// Whether the current round has already written to the series.
     pub(super) is_in_round: bool,
     pub(super) is_other_writer: bool,
 }
 
-/// How the time of a point compares with those of its series before.
+/// The order of a point relative to the earlier points of its series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     Newer,
-    /// Older than the last one, and not known.
+    /// The point is older than the last one, and is not a known duplicate.
     Late,
-    /// The same time again.
+    /// A point with the same time was already seen.
     Repeated,
 }
 
-/// Earlier times that are kept in addition to the last one.
+/// The number of earlier times that are kept in addition to the last one.
 const EARLIER: usize = 2;
 
-/// Times of the last points of a series. Unix milliseconds.
+/// The times of the last points of a series, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Stored")]
 struct Times {
     last: i64,
-    /// How far before `last` the earlier ones are, the nearest first; 0: none. Unit: milliseconds.
+    /// The distances of earlier points from `last` in milliseconds, nearest first. 0 marks an unused element.
     earlier: [u32; EARLIER],
     mark: Mark,
 }
 
-/// The forms that checkpoints have.
+/// The formats in which checkpoints of different releases store [`Times`].
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Stored {
-    /// Only the last time.
+    /// This format has only the last time.
     Last(i64),
     Times(i64, [u32; EARLIER]),
     Marked(i64, [u32; EARLIER], Mark),
@@ -88,7 +88,7 @@ impl Times {
     }
 
     /// Compares a point's time, and remembers it.
-    fn meet(&mut self, at_ms: i64) -> Order {
+    fn observe(&mut self, at_ms: i64) -> Order {
         // A distance of more than 49 days is not remembered.
         let distance = u32::try_from(at_ms.abs_diff(self.last)).unwrap_or(0);
         if at_ms > self.last {
@@ -120,7 +120,7 @@ impl Weight for Times {
 /// The running sum of a delta series.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum CumulativeSum {
-    /// A stale marker was the last that was written.
+    /// The last sample was a staleness marker.
     Ended,
     Number(f64),
     Classic(Box<ExplicitHistogram>),
@@ -146,9 +146,9 @@ impl Weight for Running {
     }
 }
 
-/// A delta after it was added.
+/// The result of adding a delta.
 pub(super) struct Added {
-    /// It is false if the samples are [`AHEAD_MS`] ahead already, so that the sum is sent with a later delta.
+    /// `false` if the samples are already [`AHEAD_MS`] ahead. The sum is then sent with a later delta.
     pub(super) is_written: bool,
     pub(super) before: Option<Before>,
     /// The number of running sums that were evicted for this one.
@@ -157,7 +157,7 @@ pub(super) struct Added {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SeriesState {
-    /// Bytes of a generation of times and of one of running sums.
+    /// The size in bytes of one generation of times, and of one generation of running sums.
     room: [usize; 2],
     times: TwoGenerationMap<Times>,
     sums: TwoGenerationMap<Running>,
@@ -195,31 +195,31 @@ impl SeriesState {
     }
 
     /// Returns the latest time that a series can have. A later one was written before the clock was set back, and
-    /// would hold up the series until the clock has caught up.
+    /// would block the series until the clock has caught up.
     fn horizon_ms(&self) -> i64 {
         if self.received_ms > 0 { self.received_ms.saturating_add(AHEAD_MAX_MS + AHEAD_MS) } else { i64::MAX }
     }
 
     /// Compares the time of a non-delta point with those of its series, and records it.
-    pub(super) fn meet(&mut self, key: Key, at_ms: i64) -> (Order, Option<Before>) {
+    pub(super) fn observe(&mut self, key: Key, at_ms: i64) -> (Order, Option<Before>) {
         let (mark, horizon_ms) = (self.mark, self.horizon_ms());
-        let meet = |times: &mut Times| {
+        let observe = |times: &mut Times| {
             let before = mark.after(std::mem::replace(&mut times.mark, mark), times.last);
             if times.last > horizon_ms {
                 *times = Times { mark, ..Times::of(at_ms) };
                 return (Order::Newer, Some(before));
             }
-            (times.meet(at_ms), Some(before))
+            (times.observe(at_ms), Some(before))
         };
         if let Some(times) = self.times.recent(key) {
-            return meet(times);
+            return observe(times);
         }
-        let (met, times) = match self.times.take(key) {
+        let (result, times) = match self.times.take(key) {
             None => ((Order::Newer, None), Times { mark, ..Times::of(at_ms) }),
-            Some(mut times) => (meet(&mut times), times),
+            Some(mut times) => (observe(&mut times), times),
         };
         self.times.put(key, times, self.room[0]);
-        met
+        result
     }
 
     /// Adds a delta to the running sum of its series, whatever its time, because several workers may feed one series.
@@ -244,7 +244,7 @@ impl SeriesState {
         self.sums.get(key).map(|running| &running.sum)
     }
 
-    /// True if there is no state that could affect the output.
+    /// Whether there is no state that could affect the output.
     pub(super) fn is_empty(&self) -> bool {
         self.times.is_empty() && self.sums.is_empty() && self.writers.is_empty()
     }
@@ -258,22 +258,22 @@ mod tests {
     fn late_times_are_distinguished_from_repeated_ones() {
         let mut times = Times::of(100);
         let orders: Vec<Order> =
-            [100, 160, 220, 160, 100, 130, 130, 40, 40, 280].into_iter().map(|at_ms| times.meet(at_ms)).collect();
+            [100, 160, 220, 160, 100, 130, 130, 40, 40, 280].into_iter().map(|at_ms| times.observe(at_ms)).collect();
         use Order::{Late, Newer, Repeated};
         assert_eq!(
             orders,
             [Repeated, Newer, Newer, Repeated, Repeated, Late, Repeated, Late, Late, Newer],
-            "40 is older than all that are remembered"
+            "40 is older than all remembered times"
         );
         let mut far = Times::of(0);
-        assert_eq!((far.meet(i64::MAX), far.meet(0), far.meet(i64::MIN)), (Newer, Late, Late));
+        assert_eq!((far.observe(i64::MAX), far.observe(0), far.observe(i64::MIN)), (Newer, Late, Late));
     }
 
     #[test]
     fn earlier_forms_of_times_are_read() {
-        let old = rmp_serde::to_vec(&7_i64).expect("a number");
-        let unmarked = rmp_serde::to_vec(&(7_i64, [3_u32, 5])).expect("times");
-        let read = |bytes: &[u8]| rmp_serde::from_slice::<Times>(bytes).expect("times");
+        let old = rmp_serde::to_vec(&7_i64).expect("a number can be encoded");
+        let unmarked = rmp_serde::to_vec(&(7_i64, [3_u32, 5])).expect("a tuple can be encoded");
+        let read = |bytes: &[u8]| rmp_serde::from_slice::<Times>(bytes).expect("the old format is decoded");
         assert_eq!((read(&old), read(&unmarked)), (Times::of(7), Times { earlier: [3, 5], ..Times::of(7) }));
     }
 }

@@ -1,10 +1,10 @@
-//! The sample of 0 with which a counter, histogram or summary begins.
+//! Writes the sample of 0 with which a counter, histogram or summary begins.
 //!
 //! `increase()` sees only differences between samples, so without the zero the first increase of a series is invisible,
 //! and so is a restart after which the counter is already higher than before.
 //!
 //! Invariant: a zero is later than the last sample that this translator knows of its series, and earlier than its
-//! point. The receiver may know more, for example from another gateway, so zeros are sent in requests of their own.
+//! point. The receiver may know more, for example from another gateway, so zeros are sent in separate requests.
 
 use super::StartZeros;
 use super::point::{Common, Family};
@@ -22,9 +22,9 @@ pub(super) struct StartZero {
 }
 
 impl StartZero {
-    /// Returns the zero of a running sum that begins with this delta. The sum is ours, so it is 0 at any earlier time.
+    /// Returns the zero of a running sum that starts with this delta. Such a sum is 0 at any earlier time.
     pub(super) fn of_delta(
-        wanted: StartZeros,
+        setting: StartZeros,
         family: &Family<'_>,
         point: &Common<'_>,
         before: Option<Before>,
@@ -32,12 +32,12 @@ impl StartZero {
         let start_ms = point.start_ms.filter(|start_ms| *start_ms < point.at_ms).unwrap_or(point.at_ms - 1);
         let after_last_ms = before.map_or(0, |before| before.last_ms + 1);
         let at_ms = start_ms.max(point.at_ms - RECENT_MS).max(after_last_ms);
-        StartZero::new(at_ms, family, point, before).filter(|_| wanted != StartZeros::Off)
+        StartZero::new(at_ms, family, point, before).filter(|_| setting != StartZeros::Off)
     }
 
-    /// Returns the zero of a cumulative point, which is only true at the point's start time.
+    /// Returns the zero of a cumulative point, which is only correct at the point's start time.
     pub(super) fn of_cumulative(
-        wanted: StartZeros,
+        setting: StartZeros,
         family: &Family<'_>,
         point: &Common<'_>,
         before: Option<Before>,
@@ -45,8 +45,8 @@ impl StartZero {
     ) -> Option<StartZero> {
         let start_ms = point.start_ms.filter(|start_ms| *start_ms >= point.at_ms.max(received_ms) - RECENT_MS)?;
         let is_wanted = match before {
-            Some(before) => wanted != StartZeros::Off && start_ms > before.last_ms,
-            None => wanted == StartZeros::All,
+            Some(before) => setting != StartZeros::Off && start_ms > before.last_ms,
+            None => setting == StartZeros::All,
         };
         StartZero::new(start_ms, family, point, before).filter(|_| is_wanted)
     }

@@ -1,7 +1,7 @@
-//! The walk through a request, from resources down to points.
+//! Walks a request from its resources down to its points.
 //!
-//! A message's fields may come in any order, and those that its points depend on (name, unit, temporality) may follow them. So each message is
-//! scanned once for its short fields and walked a second time for its points; length prefixes make the first scan cheap.
+//! Fields may come in any order, so the name, unit and temporality may follow the points that depend on them. Each
+//! message is therefore scanned once for its short fields, and again for its points. Length prefixes make that cheap.
 
 use super::classic::ExplicitHistogram;
 use super::label_builder::LayerEnd;
@@ -21,21 +21,21 @@ use crate::wire::{Fields, Value, WireError};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-/// `AggregationTemporality`.
+/// The values of `AggregationTemporality`.
 const DELTA: u64 = 1;
 pub(super) const CUMULATIVE: u64 = 2;
 
-/// Fields of `Metric` that determine what kind it is.
+/// The numbers of the `Metric` fields that determine its kind.
 pub(super) const GAUGE: u32 = 5;
 pub(super) const SUM: u32 = 7;
 pub(super) const HISTOGRAM: u32 = 9;
 pub(super) const EXPONENTIAL: u32 = 10;
 pub(super) const SUMMARY: u32 = 11;
 
-/// What is kept from one round of a request to the next.
+/// The state that is kept between the rounds of a request.
 #[derive(Debug, Default)]
 pub(super) struct RequestState {
-    /// Whether the request is a repeat. It is computed at the first delta.
+    /// Whether the sender retried this request. It is computed at the first delta.
     is_retry: Option<bool>,
     pub(super) rivals: Rivals,
     pub(super) resource: Option<CurrentResource>,
@@ -51,19 +51,37 @@ pub(super) fn request(
 ) -> Result<TranslateCounts, Malformed> {
     let (begin, until) = (out.len(), out.len() + ROUND_BYTES);
     let received_ms = (intake_meta.received_at / 1_000_000) as i64;
-    let Translator { options, memory, row, beside, classic, native, zeros, late, request: state } = translator;
-    memory.begin_round(received_ms);
+    let Translator {
+        options,
+        series_state,
+        point_labels,
+        exemplar_labels,
+        classic,
+        native,
+        zeros,
+        late,
+        request: state,
+    } = translator;
+    series_state.begin_round(received_ms);
     if from == ResumePoint::default() {
         *state = RequestState { rivals: Rivals::find(raw, intake_meta, options), ..RequestState::default() };
     }
     zeros.clear();
     late.clear();
-    let writer = TimeSeriesWriter { row, beside, out, zeros, late, is_late: false, sums: TranslateCounts::default() };
+    let writer = TimeSeriesWriter {
+        point_labels,
+        exemplar_labels,
+        out,
+        zeros,
+        late,
+        is_late: false,
+        counts: TranslateCounts::default(),
+    };
     let mut walk = Walk {
         request: (raw, intake_meta),
         options,
         state,
-        memory,
+        series_state,
         classic,
         native,
         writer,
@@ -84,33 +102,33 @@ pub(super) fn request(
             return Err(Malformed { part: "ExportMetricsServiceRequest", what: error.text(), at });
         }
         if walk.full {
-            walk.writer.sums.next = Some(ResumePoint(walk.done));
+            walk.writer.counts.next = Some(ResumePoint(walk.done));
             break;
         }
         at = raw.len() - fields.0.len();
     }
-    let TimeSeriesWriter { out, zeros, late, mut sums, .. } = walk.writer;
+    let TimeSeriesWriter { out, zeros, late, mut counts, .. } = walk.writer;
     out.splice(begin..begin, zeros.iter().copied());
     out.extend_from_slice(late);
-    (sums.zero_bytes, sums.late_bytes) = (zeros.len(), late.len());
-    Ok(sums)
+    (counts.zero_bytes, counts.late_bytes) = (zeros.len(), late.len());
+    Ok(counts)
 }
 
 pub(super) struct Walk<'t, 'o> {
     request: (&'t [u8], &'t IntakeMetadata),
     pub(super) options: &'t TranslateOptions,
     pub(super) state: &'t mut RequestState,
-    pub(super) memory: &'t mut SeriesState,
+    pub(super) series_state: &'t mut SeriesState,
     /// Buffers for the current point.
     pub(super) classic: &'t mut ExplicitHistogram,
     pub(super) native: &'t mut ExponentialHistogram,
     pub(super) writer: TimeSeriesWriter<'t, 'o>,
     pub(super) received_ms: i64,
-    /// Length of the output at which the round ends.
+    /// The length of the output at which the round ends.
     until: usize,
-    /// Points of earlier rounds that are still to be passed over.
+    /// The number of points from earlier rounds that remain to be skipped.
     skip: u64,
-    /// Points already read, including those of earlier rounds.
+    /// The number of points read, including those of earlier rounds.
     done: u64,
     full: bool,
 }
@@ -123,7 +141,7 @@ fn merge<'a>(before: &mut Option<Cow<'a, [u8]>>, more: &'a [u8]) {
     }
 }
 
-/// Field 1 of a message, which is there once: the resource of `ResourceMetrics`, the scope of `ScopeMetrics`.
+/// Returns the merged field 1, which is the resource of `ResourceMetrics` or the scope of `ScopeMetrics`.
 pub(super) fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
     let mut head = None;
     for field in Fields(message) {
@@ -135,12 +153,13 @@ pub(super) fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
 }
 
 impl Walk<'_, '_> {
-    /// Whether the same request came before: its sender missed the response. Times cannot decide, since those of workers interleave.
+    /// Whether the same request was seen before, because its sender missed the response. Timestamps cannot show this,
+    /// since those of different workers interleave.
     pub(super) fn is_retry(&mut self) -> bool {
         let (raw, intake_meta) = self.request;
         *self.state.is_retry.get_or_insert_with(|| {
             let pod = intake_meta.known_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
-            self.memory.meet(xxh3_128_with_seed(raw, pod).into(), 0).0 == Order::Repeated
+            self.series_state.observe(xxh3_128_with_seed(raw, pod).into(), 0).0 == Order::Repeated
         })
     }
 
@@ -149,15 +168,15 @@ impl Walk<'_, '_> {
         self.full
     }
 
-    fn resource(&mut self, metrics: &[u8], known: (&IntakeMetadata, usize)) -> Result<(), EncodeError> {
+    fn resource(&mut self, metrics: &[u8], enrichment: (&IntakeMetadata, usize)) -> Result<(), EncodeError> {
         if !has_points(metrics)? || self.is_full() {
             return Ok(());
         }
-        self.begin_resource(metrics, known)?;
-        let base = self.writer.row.mark();
+        self.begin_resource(metrics, enrichment)?;
+        let base = self.writer.point_labels.mark();
         for field in Fields(metrics) {
             if let (2, Value::Bytes(scope)) = field? {
-                self.writer.row.back_to(base);
+                self.writer.point_labels.back_to(base);
                 self.scope(scope)?;
             }
             if self.full {
@@ -170,12 +189,12 @@ impl Walk<'_, '_> {
     fn scope(&mut self, metrics: &[u8]) -> Result<(), EncodeError> {
         for field in Fields(&head(metrics)?) {
             match field? {
-                (1, Value::Bytes(name)) => self.writer.row.set("otel_scope_name", name),
-                (2, Value::Bytes(version)) => self.writer.row.set("otel_scope_version", version),
+                (1, Value::Bytes(name)) => self.writer.point_labels.set("otel_scope_name", name),
+                (2, Value::Bytes(version)) => self.writer.point_labels.set("otel_scope_version", version),
                 _ => {}
             }
         }
-        let base = self.writer.row.mark();
+        let base = self.writer.point_labels.mark();
         for field in Fields(metrics) {
             if let (2, Value::Bytes(metric)) = field? {
                 self.metric(&Metric::read(metric)?, base)?;
@@ -226,18 +245,18 @@ impl Walk<'_, '_> {
                 break;
             }
             self.done += 1;
-            self.writer.row.back_to(base);
+            self.writer.point_labels.back_to(base);
             let from = self.writer.out.len();
             match metric.kind {
                 _ if summed && !matches!(metric.temporality, DELTA | CUMULATIVE) => {
-                    self.unfit("a metric is neither cumulative nor delta");
+                    self.reject_point("a metric is neither cumulative nor delta");
                 }
                 HISTOGRAM => self.classic(&family, point)?,
                 EXPONENTIAL => self.native(&family, point)?,
                 SUMMARY => self.summary(&family, point)?,
                 _ => self.number(&family, point)?,
             }
-            self.writer.sort(from);
+            self.writer.move_if_late(from);
         }
         Ok(())
     }
@@ -250,7 +269,7 @@ struct Metric<'a> {
     help: &'a [u8],
     unit: &'a [u8],
     kind: u32,
-    /// `Gauge`, `Sum`, ...: points are field 1 of all of them.
+    /// The encoded `Gauge`, `Sum` or other data message. All of them have their points in field 1.
     data: Cow<'a, [u8]>,
     points: u64,
     temporality: u64,
@@ -266,7 +285,7 @@ impl<'a> Metric<'a> {
                 (2, Value::Bytes(help)) => metric.help = help,
                 (3, Value::Bytes(unit)) => metric.unit = unit,
                 (kind @ (GAUGE | SUM | HISTOGRAM | EXPONENTIAL | SUMMARY), Value::Bytes(points)) => {
-                    // Of two kinds the later one counts.
+                    // If several kinds are present, the last one wins.
                     if kind != metric.kind {
                         (metric.kind, data) = (kind, None);
                     }
@@ -288,7 +307,7 @@ impl<'a> Metric<'a> {
     }
 }
 
-/// Whether a `ResourceMetrics` holds any data point: one without gets no `target_info`.
+/// Whether a `ResourceMetrics` holds any data point. One without points gets no `target_info`.
 pub(super) fn has_points(metrics: &[u8]) -> Result<bool, WireError> {
     for field in Fields(metrics) {
         let (2, Value::Bytes(scope)) = field? else { continue };
@@ -302,7 +321,7 @@ pub(super) fn has_points(metrics: &[u8]) -> Result<bool, WireError> {
     Ok(false)
 }
 
-/// Returns the times of a `ResourceMetrics`, judged by the first point of each metric.
+/// Returns the times of a `ResourceMetrics`, based on the first point of each metric.
 pub(super) fn point_times(metrics: &[u8], received_ms: i64) -> PointTimes {
     let mut times = PointTimes::default();
     for metric in messages(metrics, 2).flat_map(|scope| messages(scope, 2)) {
@@ -324,7 +343,7 @@ pub(super) fn point_times(metrics: &[u8], received_ms: i64) -> PointTimes {
     times
 }
 
-/// Returns the length-delimited fields with this number, up to the first damage.
+/// Returns the length-delimited fields with this number, up to the first malformed field.
 pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     Fields(message).map_while(Result::ok).filter_map(move |field| match field {
         (found, Value::Bytes(content)) if found == number => Some(content),

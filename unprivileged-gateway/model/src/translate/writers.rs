@@ -1,8 +1,8 @@
-//! Keeps resources apart that would get the same `job` and `instance`, and notices those that it cannot keep apart.
+//! Separates resources that would get the same `job` and `instance`, and detects those that it cannot separate.
 //!
-//! A resource that is alone keeps its plain `instance`, also through a restart of its program. While several report at
-//! the same time, each gets its qualifier ([`super::identity`]). One that was there before the others keeps the plain
-//! name, so that its series continue, unless there are replicas, which would disagree about who was first.
+//! A single resource keeps its plain `instance`, even when its program restarts. While several report at the same time,
+//! each gets its qualifier ([`super::identity`]). The one that reported first keeps the plain name, so that its series
+//! continue. That exception does not apply with replicas, which could disagree about the order.
 //!
 //! Limitation: a gateway knows only the resources that send to it. Two replicas that each see one of two resources give
 //! both the plain name; [`super::TranslateOptions::identifying`] does not depend on what a gateway has seen.
@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A resource counts as present for this long after its last request.
 const PRESENT_MS: u64 = 900_000;
-/// Without start times, a resource that reports this long after the last one is taken for its next run. It is a little
-/// less than a minute, which is the shortest period of cron and the usual interval of SDKs.
+/// Without start times, a resource that reports this long after the last one is treated as its next run. The value is
+/// just under a minute, which is the shortest period of cron and the usual export interval of SDKs.
 const NEXT_RUN_MS: i64 = 55_000;
 /// An instance whose attributes change this often in a row has several writers, even if none is seen twice.
 const CHANGES_MAX: u8 = 5;
@@ -26,20 +26,20 @@ pub(super) struct PointTimes {
     pub(super) last_ms: i64,
 }
 
-/// A resource that asks for an `instance`.
+/// A resource's request for an `instance`.
 pub(super) struct Claim {
-    /// The hashes of its qualifier and of the lasting part of that. They are 0 where there is none.
+    /// The hashes of the qualifier and of its part that survives a restart. Each is 0 if there is none.
     pub(super) qualifier: u64,
     pub(super) lasting: u64,
     pub(super) times: PointTimes,
-    /// The same request has a resource with the same `job` and `instance` and another qualifier.
+    /// Whether the same request has a resource with the same `job` and `instance` but another qualifier.
     pub(super) has_rival: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Naming {
     Plain,
-    /// It takes the plain name over from a resource that has just ended.
+    /// The resource takes over the plain name from one that has just ended.
     Successor,
     Qualified,
 }
@@ -62,13 +62,13 @@ impl Holder {
     }
 }
 
-/// What is known of the resources with one `job` and plain `instance`.
+/// The state of the resources that share one `job` and plain `instance`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Claims {
     holder: Option<Holder>,
-    /// The qualifier and the time of receipt of the last claim.
+    /// The qualifier and the receive time of the last claim.
     last: Option<(u64, i64)>,
-    /// When two resources were last present together.
+    /// The last time at which two resources were present together.
     shared_ms: Option<i64>,
 }
 
@@ -81,9 +81,9 @@ impl Weight for Claims {
 /// The resource that last wrote to one `job` and final `instance`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Description {
-    /// The encoded labels of its `target_info`.
+    /// The encoded labels of the resource's `target_info`.
     labels: Vec<u8>,
-    /// A hash of the labels before those, when they changed, and how often they have changed in a row.
+    /// A hash of the previous labels, the time of the last change, and the number of consecutive changes.
     earlier: u64,
     changed_ms: i64,
     changes: u8,
@@ -95,11 +95,11 @@ impl Weight for Description {
     }
 }
 
-/// An instance has other resource attributes than in its last request.
+/// A change in the resource attributes of an instance since its last request.
 pub(super) struct Change {
     /// The encoded labels of the last `target_info`.
     pub(super) labels: Vec<u8>,
-    /// Resources take turns, so this is not one resource that has changed.
+    /// Whether several resources alternate, as opposed to one resource that has changed.
     pub(super) alternates: bool,
 }
 

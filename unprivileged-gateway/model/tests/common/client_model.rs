@@ -1,4 +1,4 @@
-//! `io.prometheus.client.MetricFamily` as prost sees it: what targets expose in protobuf.
+//! prost types for `io.prometheus.client.MetricFamily`, which targets expose in protobuf.
 
 use prost::Message;
 
@@ -8,7 +8,7 @@ pub(crate) struct MetricFamily {
     pub name: String,
     #[prost(string, tag = "2")]
     pub help: String,
-    /// 0 counter, 1 gauge, 2 summary, 3 untyped, 4 histogram, 5 gauge histogram.
+    /// The type is 0 for counter, 1 for gauge, 2 for summary, 3 for untyped, 4 for histogram and 5 for gauge histogram.
     #[prost(int32, tag = "3")]
     pub kind: i32,
     #[prost(message, repeated, tag = "4")]
@@ -146,7 +146,7 @@ pub(crate) struct Timestamp {
     pub nanos: i32,
 }
 
-/// A body of length-prefixed families.
+/// Encodes families as a body of length-prefixed messages.
 pub(crate) fn body(families: &[MetricFamily]) -> Vec<u8> {
     families.iter().flat_map(MetricFamily::encode_length_delimited_to_vec).collect()
 }

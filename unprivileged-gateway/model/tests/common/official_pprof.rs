@@ -1,5 +1,5 @@
-//! github.com/google/pprof, proto/profile.proto, the fields that exist there under the same numbers.
-#![allow(dead_code, reason = "each test binary uses its part")]
+//! prost types for the fields of `proto/profile.proto` in github.com/google/pprof that the tests need.
+#![allow(dead_code, reason = "each test binary uses only some of this")]
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Profile {

@@ -1,4 +1,4 @@
-//! Loki's push messages as prost sees them, and pushes taken apart.
+//! prost types for Loki's push messages, and a decoder for pushes.
 
 use model::loki::Push;
 use prost::Message;
@@ -45,9 +45,9 @@ pub(crate) struct Pair {
 
 /// Decodes a push and checks its counts.
 pub(crate) fn open(push: &Push) -> PushRequest {
-    let raw = snap::raw::Decoder::new().decompress_vec(&push.body).expect("one snappy block");
+    let raw = snap::raw::Decoder::new().decompress_vec(&push.body).expect("the body is a valid snappy block");
     assert_eq!(raw.len(), push.raw_bytes);
-    let request = PushRequest::decode(&raw[..]).expect("a PushRequest");
+    let request = PushRequest::decode(&raw[..]).expect("the body is a valid PushRequest");
     let labels: Vec<&String> = request.streams.iter().map(|s| &s.labels).collect();
     assert_eq!(labels, push.streams.iter().collect::<Vec<_>>());
     let entries: usize = request.streams.iter().map(|s| s.entries.len()).sum();

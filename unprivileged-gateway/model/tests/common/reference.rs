@@ -1,4 +1,4 @@
-//! The rules of the interface's "OTLP logs" row again: slow, owned, from prost's structs, sharing no code with the encoder.
+//! A slow reference implementation of the mapping from OTLP logs to Loki. It shares no code with the encoder.
 
 use super::push::Entry;
 use model::envelope::IntakeMetadata;
@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, Key
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use std::collections::BTreeMap;
 
-/// A record as it should arrive.
+/// A record as Loki should receive it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Line {
     pub(crate) nanoseconds: u64,
@@ -20,7 +20,7 @@ pub(crate) struct Line {
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Expected {
     pub(crate) streams: BTreeMap<String, Vec<Line>>,
-    /// Reason, labels, line.
+    /// The reason, labels and line of each rejected record.
     pub(crate) offenders: Vec<(&'static str, String, String)>,
     pub(crate) cut: u32,
 }
@@ -28,7 +28,7 @@ pub(crate) struct Expected {
 pub(crate) fn of_entry(entry: &Entry) -> Line {
     let stamp = entry.timestamp.clone().unwrap_or_default();
     let metadata: BTreeMap<_, _> = entry.metadata.iter().map(|p| (p.name.clone(), p.value.clone())).collect();
-    assert_eq!(metadata.len(), entry.metadata.len(), "a name is there once: {:?}", entry.metadata);
+    assert_eq!(metadata.len(), entry.metadata.len(), "each metadata name occurs once: {:?}", entry.metadata);
     let nanoseconds = stamp.seconds as u64 * 1_000_000_000 + stamp.nanos as u64;
     Line { nanoseconds, line: entry.line.clone(), metadata }
 }
@@ -51,13 +51,13 @@ pub(crate) fn expect(
             common.extend(attributes.iter().filter(promoted).map(pair));
             common.extend(scope_logs.scope.iter().flat_map(scope_pairs));
             for record in &scope_logs.log_records {
-                one(record, &common, &labels, intake_meta, options, out);
+                expect_record(record, &common, &labels, intake_meta, options, out);
             }
         }
     }
 }
 
-fn one(
+fn expect_record(
     record: &LogRecord,
     common: &BTreeMap<String, String>,
     labels: &BTreeMap<String, String>,
@@ -81,7 +81,7 @@ fn one(
     let mut line = record.body.as_ref().map(text).unwrap_or_default();
     let was_cut = cut(&mut line, options.limits.line_bytes);
     let quoted = quoted(labels);
-    match offence(labels, options) {
+    match violation(labels, options) {
         Some(reason) => out.offenders.push((reason, quoted, line)),
         None => {
             let whole = metadata.clone();
@@ -92,7 +92,7 @@ fn one(
     }
 }
 
-fn offence(labels: &BTreeMap<String, String>, options: &Options) -> Option<&'static str> {
+fn violation(labels: &BTreeMap<String, String>, options: &Options) -> Option<&'static str> {
     let limits = &options.limits;
     if labels.len() - usize::from(labels.contains_key("service_name")) > limits.label_names {
         return Some("max_label_names_per_series");
@@ -108,7 +108,7 @@ fn offence(labels: &BTreeMap<String, String>, options: &Options) -> Option<&'sta
     None
 }
 
-/// Metadata over a limit: own fields and short pairs stay, then long values are truncated.
+/// Fits metadata to the limits. The record's fields and short pairs are kept first, and long values are truncated.
 fn fit(metadata: &mut BTreeMap<String, String>, options: &Options) {
     let limits = &options.limits;
     let size = |m: &BTreeMap<String, String>| m.iter().map(|(k, v)| k.len() + v.len()).sum::<usize>();
@@ -147,7 +147,7 @@ pub(crate) fn cut(line: &mut String, max: usize) -> bool {
     true
 }
 
-/// What lines have of the attributes that the gateway added.
+/// The attributes added by the gateway that are sent with lines.
 const ADDED: [&str; 6] = [
     "k8s.namespace.name",
     "k8s.pod.name",
@@ -186,7 +186,7 @@ fn labels(attributes: &[KeyValue], options: &Options) -> BTreeMap<String, String
     labels
 }
 
-/// Go's quoting of what the generator makes, and of what a changed byte can turn it into.
+/// Quotes like Go, for the characters that the generator and the damage can produce.
 fn quoted(labels: &BTreeMap<String, String>) -> String {
     let quote = |value: &String| {
         let escape = |c: char| match c {
@@ -301,7 +301,7 @@ fn json(any: &AnyValue) -> String {
     }
 }
 
-/// Shortest digits, formatted as JavaScript does.
+/// Formats the shortest digits as JavaScript does.
 fn double(v: f64) -> String {
     if v.is_nan() {
         return "NaN".into();
@@ -311,9 +311,9 @@ fn double(v: f64) -> String {
         return format!("{sign}Infinity");
     }
     let scientific = format!("{:e}", v.abs());
-    let (mantissa, exponent) = scientific.split_once('e').expect("an exponent");
-    let (digits, exponent) = (mantissa.replace('.', ""), exponent.parse::<i32>().expect("a number"));
-    let point = exponent + 1; // digits before the decimal point
+    let (mantissa, exponent) = scientific.split_once('e').expect("scientific notation has an exponent");
+    let (digits, exponent) = (mantissa.replace('.', ""), exponent.parse::<i32>().expect("the exponent is an integer"));
+    let point = exponent + 1; // This is the number of digits before the decimal point
     let len = digits.len() as i32;
     let body = if v == 0.0 {
         "0".into()
@@ -333,8 +333,8 @@ fn double(v: f64) -> String {
 fn base64(b: &[u8]) -> String {
     let bits: String = b.iter().map(|b| format!("{b:08b}")).collect();
     let digit = |six: &[u8]| {
-        let six = format!("{:0<6}", str::from_utf8(six).expect("bits"));
-        let n = u8::from_str_radix(&six, 2).expect("six bits");
+        let six = format!("{:0<6}", str::from_utf8(six).expect("binary digits are ASCII"));
+        let n = u8::from_str_radix(&six, 2).expect("six binary digits fit into a byte");
         match n {
             0..=25 => (b'A' + n) as char,
             26..=51 => (b'a' + n - 26) as char,

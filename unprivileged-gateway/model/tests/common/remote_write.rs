@@ -1,4 +1,4 @@
-//! `prometheus.WriteRequest` of remote write 1.0 as prost sees it, recorded from the official field numbers.
+//! prost types for `prometheus.WriteRequest` of remote write 1.0, with the official field numbers.
 
 use prost::Message;
 

@@ -1,4 +1,4 @@
-//! The stages of `process` against what prost decodes: the right records are dropped, what stays is untouched, and the numbers add up.
+//! Checks with prost's decoder that the stages drop the right records, leave the others unchanged and count correctly.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -27,15 +27,15 @@ const KINDS: [(StageSignal, RequestKind); 3] = [
     (StageSignal::Metrics, RequestKind::Metrics),
 ];
 
-pub(crate) fn own(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+pub(crate) fn owned(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
 pub(crate) fn stage(signal: StageSignal, chosen: &[(&str, &str)], action: Action) -> Stage {
-    Stage { name: format!("{}-{}", signal.name(), action.name()), signal, selector: own(chosen), action }
+    Stage { name: format!("{}-{}", signal.name(), action.name()), signal, selector: owned(chosen), action }
 }
 
-pub(crate) fn chain(stages: &[Stage]) -> StagePipeline {
+pub(crate) fn pipeline(stages: &[Stage]) -> StagePipeline {
     StagePipeline::new(stages).unwrap_or_else(|bad| panic!("{bad:?}"))
 }
 
@@ -43,28 +43,28 @@ fn stars() -> Replacement {
     Replacement::Text("***".to_owned())
 }
 
-fn encoded(signal: StageSignal, d: &mut Prng) -> Vec<u8> {
+fn encoded(signal: StageSignal, rng: &mut Prng) -> Vec<u8> {
     match signal {
-        StageSignal::Logs => common::logs(d).encode_to_vec(),
-        StageSignal::Traces => common::traces(d).encode_to_vec(),
-        StageSignal::Metrics => common::metrics(d).encode_to_vec(),
+        StageSignal::Logs => common::logs(rng).encode_to_vec(),
+        StageSignal::Traces => common::traces(rng).encode_to_vec(),
+        StageSignal::Metrics => common::metrics(rng).encode_to_vec(),
     }
 }
 
-/// One stage of every kind that changes something often enough.
-fn any_stage(signal: StageSignal, d: &mut Prng) -> Stage {
+/// Generates a stage of any kind that is likely to change something.
+fn any_stage(signal: StageSignal, rng: &mut Prng) -> Stage {
     let field = match signal {
-        StageSignal::Logs => d.pick(&["line", "level", "http.method", "service.name"]),
-        _ => d.pick(&["name", "http.method", "service.name", "k8s.namespace.name"]),
+        StageSignal::Logs => rng.pick(&["line", "level", "http.method", "service.name"]),
+        _ => rng.pick(&["name", "http.method", "service.name", "k8s.namespace.name"]),
     };
-    let some = d.pick(&["GET", "shop|cart", ".+", "", "info", "x"]);
+    let some = rng.pick(&["GET", "shop|cart", ".+", "", "info", "x"]);
     let text = if field == "level" { "http.method" } else { field };
-    let action = match d.below(7) {
-        0 => Action::Drop(own(&[(field, some)])),
-        1 => Action::Redact(own(&[(text, some)]), stars()),
-        2 => Action::Set(own(&[("service.name", "all"), ("new", "")])),
+    let action = match rng.below(7) {
+        0 => Action::Drop(owned(&[(field, some)])),
+        1 => Action::Redact(owned(&[(text, some)]), stars()),
+        2 => Action::Set(owned(&[("service.name", "all"), ("new", "")])),
         3 => Action::Delete(vec!["http.method".to_owned(), "host.name".to_owned()]),
-        4 => Action::Rename(own(&[("http.method", "method"), ("service.name", "host.name")])),
+        4 => Action::Rename(owned(&[("http.method", "method"), ("service.name", "host.name")])),
         5 => Action::Sample(0.5),
         _ => {
             let rule = |text: &str| model::relabel::Rule { source_labels: vec!["service_name".into()], ..named(text) };
@@ -74,7 +74,7 @@ fn any_stage(signal: StageSignal, d: &mut Prng) -> Stage {
     let chosen = [("service.name", "shop|cart|"), ("http.method", ".*")];
     let by_record =
         matches!(action, Action::Drop(_) | Action::Sample(_) | Action::Relabel(_)) || signal != StageSignal::Logs;
-    stage(signal, if by_record { &chosen[..d.below(3)] } else { &chosen[..1] }, action)
+    stage(signal, if by_record { &chosen[..rng.below(3)] } else { &chosen[..1] }, action)
 }
 
 fn named(target: &str) -> model::relabel::Rule {
@@ -86,7 +86,7 @@ fn drop_rule() -> model::relabel::Rule {
     model::relabel::Rule { source_labels, action: model::relabel::Action::Drop, ..Default::default() }
 }
 
-fn known() -> ResourceAttributes {
+fn enrichment() -> ResourceAttributes {
     let mut table = ResourceAttributesBuilder::default();
     let mut pod = Vec::new();
     put(&mut pod, "k8s.namespace.name", "shop");
@@ -96,71 +96,78 @@ fn known() -> ResourceAttributes {
     table.finish()
 }
 
-fn dropped_count(passed: &ProcessedRequest) -> usize {
-    passed.dropped.iter().map(|(_, records)| *records as usize).sum()
+fn dropped_count(result: &ProcessedRequest) -> usize {
+    result.dropped.iter().map(|(_, records)| *records as usize).sum()
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 700, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 700, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default()
+    })]
 
     #[test]
     fn unmatched_request_is_unchanged(seed in any::<u64>()) {
-        let d = &mut Prng(seed);
+        let rng = &mut Prng(seed);
         let never = |signal| {
             let nothing = [("service.name", "no such thing")];
-            [Action::Drop(own(&nothing)), Action::Redact(own(&nothing), stars()), Action::Delete(vec!["absent".to_owned()])]
+            let delete = Action::Delete(vec!["absent".to_owned()]);
+            [Action::Drop(owned(&nothing)), Action::Redact(owned(&nothing), stars()), delete]
                 .map(|action| stage(signal, &[], action))
                 .into_iter()
-                .chain([stage(signal, &nothing, Action::Set(own(&[("a", "b")]))), stage(signal, &nothing, Action::Sample(0.0))])
+                .chain([
+                    stage(signal, &nothing, Action::Set(owned(&[("a", "b")]))),
+                    stage(signal, &nothing, Action::Sample(0.0)),
+                ])
                 .collect::<Vec<_>>()
         };
         for (signal, _) in KINDS {
-            let bytes = encoded(signal, d);
+            let bytes = encoded(signal, rng);
             for stages in [Vec::new(), never(signal)] {
-                let passed = chain(&stages).otlp(signal, &bytes, &known(), MAX);
-                prop_assert_eq!(passed, Ok(ProcessedRequest::default()));
+                let result = pipeline(&stages).otlp(signal, &bytes, &enrichment(), MAX);
+                prop_assert_eq!(result, Ok(ProcessedRequest::default()));
             }
         }
     }
 
     #[test]
     fn whatever_the_stages_the_result_is_a_request_and_its_records_add_up(seed in any::<u64>()) {
-        let d = &mut Prng(seed);
+        let rng = &mut Prng(seed);
         for (signal, kind) in KINDS {
-            let bytes = encoded(signal, d);
-            let stages = d.many(4, |d| any_stage(signal, d));
-            let passed = chain(&stages).otlp(signal, &bytes, &known(), MAX).unwrap();
+            let bytes = encoded(signal, rng);
+            let stages = rng.many(4, |rng| any_stage(signal, rng));
+            let result = pipeline(&stages).otlp(signal, &bytes, &enrichment(), MAX).unwrap();
             let before = check(kind, &bytes).unwrap().items as usize;
-            let left = passed.body.as_ref().map_or(&bytes, |body| body);
+            let left = result.body.as_ref().map_or(&bytes, |body| body);
             let after = check(kind, left).map(|counts| counts.items as usize);
-            prop_assert_eq!(after, Ok(before - dropped_count(&passed)), "{:?}", stages);
+            prop_assert_eq!(after, Ok(before - dropped_count(&result)), "{:?}", stages);
             prop_assert!(left.len() <= MAX);
-            let again = chain(&stages).otlp(signal, &bytes, &known(), MAX).unwrap();
-            prop_assert_eq!(again, passed, "the same bytes give the same bytes");
+            let again = pipeline(&stages).otlp(signal, &bytes, &enrichment(), MAX).unwrap();
+            prop_assert_eq!(again, result, "processing is deterministic");
         }
     }
 
     #[test]
     fn hostile_bytes_never_panic(seed in any::<u64>()) {
-        let d = &mut Prng(seed);
+        let rng = &mut Prng(seed);
         for (signal, _) in KINDS {
-            let mut bytes = encoded(d.pick(&KINDS).0, d);
+            let mut bytes = encoded(rng.pick(&KINDS).0, rng);
             for _ in 0..3 {
-                bytes = damage(d, &bytes, &encoded(signal, &mut Prng(seed ^ 1)));
-                let stages = d.many(4, |d| any_stage(signal, d));
-                let chain = chain(&stages);
-                let _ = (chain.otlp(signal, &bytes, &known(), MAX), chain.series(&bytes, MAX));
+                bytes = damage(rng, &bytes, &encoded(signal, &mut Prng(seed ^ 1)));
+                let stages = rng.many(4, |rng| any_stage(signal, rng));
+                let pipeline = pipeline(&stages);
+                let _ = (pipeline.otlp(signal, &bytes, &enrichment(), MAX), pipeline.series(&bytes, MAX));
             }
         }
     }
 
-    /// The same computed from the decoded structs.
+    /// The expected count is computed from the decoded structs.
     #[test]
     fn dropped_records_match_an_independent_implementation(seed in any::<u64>()) {
         let request = common::logs(&mut Prng(seed));
         let bytes = request.encode_to_vec();
-        let drop = chain(&[stage(StageSignal::Logs, &[("service.name", "shop|cart")], Action::Drop(own(&[("line", "GET|x")])))]);
-        let passed = drop.otlp(StageSignal::Logs, &bytes, &ResourceAttributes::default(), MAX).unwrap();
+        let action = Action::Drop(owned(&[("line", "GET|x")]));
+        let drop = pipeline(&[stage(StageSignal::Logs, &[("service.name", "shop|cart")], action)]);
+        let result = drop.otlp(StageSignal::Logs, &bytes, &ResourceAttributes::default(), MAX).unwrap();
         let text = |attributes: &[KeyValue]| {
             attributes.iter().find(|pair| pair.key == "service.name").map(|pair| shown(pair.value.as_ref()))
         };
@@ -172,15 +179,16 @@ proptest! {
                     let of_resource = resource.resource.as_ref().and_then(|resource| text(&resource.attributes));
                     let name = text(&record.attributes).or(of_scope).or(of_resource).unwrap_or_default();
                     let line = shown(record.body.as_ref());
-                    expected += usize::from(["shop", "cart"].contains(&&*name) && (line.contains("GET") || line.contains('x')));
+                    expected +=
+                        usize::from(["shop", "cart"].contains(&&*name) && (line.contains("GET") || line.contains('x')));
                 }
             }
         }
-        prop_assert_eq!(dropped_count(&passed), expected);
+        prop_assert_eq!(dropped_count(&result), expected);
     }
 }
 
-/// As the crate itself writes a value; its own tests compare that with Go's.
+/// Formats a value with the reference implementation.
 fn shown(value: Option<&AnyValue>) -> String {
     let Some(value) = value else { return String::new() };
     common::reference::text(value)
@@ -213,18 +221,19 @@ fn bodies(logs: &Logs) -> Vec<String> {
 }
 
 #[test]
-fn each_stage_sees_what_those_before_it_left() {
+fn each_stage_sees_the_output_of_the_previous_one() {
     let stages = [
-        stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", r"\b\d{16}\b")]), stars())),
-        stage(StageSignal::Logs, &[], Action::Drop(own(&[("line", r"\d{16}")]))),
-        stage(StageSignal::Logs, &[("service.name", "shop")], Action::Drop(own(&[("line", r"\*\*\*$")]))),
+        stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", r"\b\d{16}\b")]), stars())),
+        stage(StageSignal::Logs, &[], Action::Drop(owned(&[("line", r"\d{16}")]))),
+        stage(StageSignal::Logs, &[("service.name", "shop")], Action::Drop(owned(&[("line", r"\*\*\*$")]))),
     ];
     let request = logs("shop", &["card 1234567890123456 and 6543210987654321 ok", "card 1234567890123456", "hello"]);
-    let passed =
-        chain(&stages).otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX).unwrap();
-    let left = Logs::decode(&passed.body.unwrap()[..]).unwrap();
+    let result = pipeline(&stages)
+        .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
+        .unwrap();
+    let left = Logs::decode(&result.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), ["card *** and *** ok", "hello"]);
-    assert_eq!(passed.dropped, [(2, 1)]);
+    assert_eq!(result.dropped, [(2, 1)]);
 }
 
 #[test]
@@ -241,23 +250,23 @@ fn secret_in_a_map_is_found_at_any_position() {
         ..Default::default()
     };
     records[1].body = Some(map(vec![number]));
-    let redact = stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", r"hunter2|\d{8}")]), stars()));
-    let passed = chain(&[redact])
+    let redact = stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", r"hunter2|\d{8}")]), stars()));
+    let result = pipeline(&[redact])
         .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
         .unwrap();
-    let left = Logs::decode(&passed.body.unwrap()[..]).unwrap();
+    let left = Logs::decode(&result.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), [r#"{"password":"***!","user":"ann"}"#, r#"{"card":***}"#]);
 }
 
 #[test]
 fn equal_secrets_have_equal_hashes() {
     let hash = Replacement::Hash(Hasher(Arc::new(|text| text.len() as u64)));
-    let redact = stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", "a+")]), hash));
+    let redact = stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", "a+")]), hash));
     let request = logs("shop", &["aa b aa c aaa"]);
-    let passed = chain(&[redact])
+    let result = pipeline(&[redact])
         .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
         .unwrap();
-    let left = Logs::decode(&passed.body.unwrap()[..]).unwrap();
+    let left = Logs::decode(&result.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), ["0000000000000002 b 0000000000000002 c 0000000000000003"]);
 }
 
@@ -276,11 +285,14 @@ fn spans(all: &[(u8, &str, &str)]) -> Traces {
 
 #[test]
 fn set_overrides_and_applies_only_to_selected_records() {
-    let stages =
-        [stage(StageSignal::Traces, &[("http.route", "/a")], Action::Set(own(&[("env", "prod"), ("host.name", "h")])))];
+    let stages = [stage(
+        StageSignal::Traces,
+        &[("http.route", "/a")],
+        Action::Set(owned(&[("env", "prod"), ("host.name", "h")])),
+    )];
     let request = spans(&[(1, "one", "/a"), (2, "two", "/b"), (3, "three", "/a")]).encode_to_vec();
-    let passed = chain(&stages).otlp(StageSignal::Traces, &request, &known(), MAX).unwrap();
-    let left = Traces::decode(&passed.body.unwrap()[..]).unwrap();
+    let result = pipeline(&stages).otlp(StageSignal::Traces, &request, &enrichment(), MAX).unwrap();
+    let left = Traces::decode(&result.body.unwrap()[..]).unwrap();
     let shown: Vec<String> = left
         .resource_spans
         .iter()
@@ -298,7 +310,7 @@ fn set_overrides_and_applies_only_to_selected_records() {
             "service.name=shop env=prod host.name=h | one(http.route=/a) three(http.route=/a)",
         ]
     );
-    let table = passed.resources.unwrap();
+    let table = result.resources.unwrap();
     let of = |resource| {
         pairs(table.of(resource)).map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     };
@@ -307,7 +319,7 @@ fn set_overrides_and_applies_only_to_selected_records() {
 
 #[test]
 fn spans_of_a_trace_are_sampled_together() {
-    let sample = chain(&[stage(StageSignal::Traces, &[], Action::Sample(0.3))]);
+    let sample = pipeline(&[stage(StageSignal::Traces, &[], Action::Sample(0.3))]);
     let all: Vec<(u8, &str, &str)> = (0..200).flat_map(|trace| [(trace, "a", "/a"), (trace, "b", "/b")]).collect();
     let together =
         sample.otlp(StageSignal::Traces, &spans(&all).encode_to_vec(), &ResourceAttributes::default(), MAX).unwrap();
@@ -321,7 +333,7 @@ fn spans_of_a_trace_are_sampled_together() {
         assert_eq!(
             is_dropped,
             !kept.iter().any(|kept| kept.trace_id[0] == span.0),
-            "another node would judge otherwise"
+            "the decision must not depend on the other spans of the request"
         );
     }
 }
@@ -343,16 +355,16 @@ fn relabelling_renames_the_metric_of_some_points() {
         replacement: to.into(),
         ..Default::default()
     };
-    let gone = model::relabel::Rule { source_labels: vec!["device".into()], regex: "c".into(), ..drop_rule() };
+    let drop_c = model::relabel::Rule { source_labels: vec!["device".into()], regex: "c".into(), ..drop_rule() };
     let stages = [stage(
         StageSignal::Metrics,
         &[],
-        Action::Relabel(vec![rule("b", "__name__", "other"), rule("a", "device", "A"), gone]),
+        Action::Relabel(vec![rule("b", "__name__", "other"), rule("a", "device", "A"), drop_c]),
     )];
-    let passed = chain(&stages)
+    let result = pipeline(&stages)
         .otlp(StageSignal::Metrics, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
         .unwrap();
-    let left = Metrics::decode(&passed.body.unwrap()[..]).unwrap();
+    let left = Metrics::decode(&result.body.unwrap()[..]).unwrap();
     let shown: Vec<String> = left.resource_metrics[0].scope_metrics[0]
         .metrics
         .iter()
@@ -363,7 +375,7 @@ fn relabelling_renames_the_metric_of_some_points() {
         })
         .collect();
     assert_eq!(shown, ["disk By device=A", "other By device=b"]);
-    assert_eq!(passed.dropped, [(0, 1)]);
+    assert_eq!(result.dropped, [(0, 1)]);
 }
 
 #[test]
@@ -374,14 +386,14 @@ fn stages_edit_and_drop_series() {
     }
     let raw = writer.finish();
     let stages = [
-        stage(StageSignal::Metrics, &[], Action::Drop(own(&[("name", "go_gc_.*")]))),
-        stage(StageSignal::Metrics, &[("device", "sdb")], Action::Set(own(&[("deployment.environment", "prod")]))),
-        stage(StageSignal::Metrics, &[("name", "net")], Action::Rename(own(&[("device", "nic")]))),
-        stage(StageSignal::Metrics, &[], Action::Redact(own(&[("instance", ".+")]), stars())),
+        stage(StageSignal::Metrics, &[], Action::Drop(owned(&[("name", "go_gc_.*")]))),
+        stage(StageSignal::Metrics, &[("device", "sdb")], Action::Set(owned(&[("deployment.environment", "prod")]))),
+        stage(StageSignal::Metrics, &[("name", "net")], Action::Rename(owned(&[("device", "nic")]))),
+        stage(StageSignal::Metrics, &[], Action::Redact(owned(&[("instance", ".+")]), stars())),
         stage(StageSignal::Metrics, &[("name", "disk")], Action::Delete(vec!["job".into()])),
     ];
-    let passed = chain(&stages).series(&raw, MAX).unwrap();
-    let shown: Vec<String> = parts(&passed.body.unwrap())
+    let result = pipeline(&stages).series(&raw, MAX).unwrap();
+    let shown: Vec<String> = parts(&result.body.unwrap())
         .map(|part| match part.unwrap() {
             Part::Series(series) => {
                 assert_eq!(series.samples, [(5, 1.0)]);
@@ -398,16 +410,17 @@ fn stages_edit_and_drop_series() {
             "__name__=net instance=*** job=node nic=eth0",
         ]
     );
-    assert_eq!(passed.dropped, [(0, 1)]);
-    let nothing =
-        chain(&[stage(StageSignal::Metrics, &[], Action::Drop(own(&[("name", ".*")])))]).series(&raw, MAX).unwrap();
+    assert_eq!(result.dropped, [(0, 1)]);
+    let nothing = pipeline(&[stage(StageSignal::Metrics, &[], Action::Drop(owned(&[("name", ".*")])))])
+        .series(&raw, MAX)
+        .unwrap();
     assert_eq!((nothing.body, nothing.dropped), (Some(Vec::new()), vec![(0, 4)]));
 }
 
 #[test]
-fn replacement_that_exceeds_the_size_limit_is_refused() {
+fn replacement_that_exceeds_the_size_limit_is_rejected() {
     let grow = Replacement::Text("x".repeat(32));
-    let redact = chain(&[stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", "a")]), grow))]);
+    let redact = pipeline(&[stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", "a")]), grow))]);
     let request = logs("shop", &[&"a".repeat(100_000)]).encode_to_vec();
     assert!(redact.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), 1 << 20).is_err());
     assert!(redact.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), 16 << 20).is_ok());

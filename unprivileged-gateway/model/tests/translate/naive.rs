@@ -1,4 +1,4 @@
-//! The rules of Prometheus' OTLP receiver again: slow, owned, from the published structs, with a map for everything.
+//! A slow reference implementation of the rules of Prometheus' OTLP receiver, using prost's structs and maps.
 
 use crate::common::reference::text;
 use crate::official::{Exemplar, Histogram, TimeSeries, buckets};
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type Labels = BTreeMap<String, String>;
 
-/// A series with its samples. Values are bits, so that a stale marker equals itself.
+/// A series with its sample. Values are stored as bits, so that a staleness marker equals itself.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row {
     pub(crate) labels: Labels,
@@ -40,7 +40,7 @@ pub(crate) struct Native {
 
 const STALE: u64 = 0x7ff0_0000_0000_0002;
 
-/// A request in the oracle's form.
+/// Converts a series to the form that the reference implementation produces.
 pub(crate) fn read(series: &TimeSeries) -> Row {
     let labels = |labels: &[crate::official::Label]| {
         assert!(labels.is_sorted_by(|a, b| a.name < b.name), "{labels:?}");
@@ -50,7 +50,7 @@ pub(crate) fn read(series: &TimeSeries) -> Row {
     let (at_ms, value) = match (&series.samples[..], &series.histograms[..]) {
         ([sample], []) => (sample.timestamp, Reported::Number(sample.value.to_bits())),
         ([], [histogram]) => (histogram.timestamp, Reported::Native(native(histogram))),
-        other => panic!("one sample or one histogram a series: {other:?}"),
+        other => panic!("expected one sample or one histogram per series: {other:?}"),
     };
     let exemplar = |e: &Exemplar| (labels(&e.labels), e.value.to_bits(), e.timestamp);
     Row { labels: labels(&series.labels), at_ms, value, exemplars: series.exemplars.iter().map(exemplar).collect() }
@@ -60,8 +60,8 @@ fn native(histogram: &Histogram) -> Native {
     Native {
         schema: histogram.schema,
         threshold: histogram.zero_threshold.to_bits(),
-        zero: histogram.zero_count_int.expect("an integer histogram"),
-        count: histogram.count_int.expect("an integer histogram"),
+        zero: histogram.zero_count_int.expect("the histogram has integer counts"),
+        count: histogram.count_int.expect("the histogram has integer counts"),
         sum: histogram.sum.to_bits(),
         positive: buckets(&histogram.positive_spans, &histogram.positive_deltas),
         negative: buckets(&histogram.negative_spans, &histogram.negative_deltas),
@@ -88,7 +88,7 @@ pub(crate) struct Translator {
     now_ms: i64,
     requests: BTreeSet<Vec<u8>>,
     is_retry: bool,
-    /// The current delta is added and gives no sample: those of its series are ten seconds ahead.
+    /// The current delta is added without a sample, because its series is already ten seconds ahead.
     is_deferred: bool,
 }
 
@@ -166,7 +166,7 @@ impl Translator {
         }
     }
 
-    /// Whether a point is to be written. Late points of non-delta series are, after the others; three times are remembered.
+    /// Whether a point is written. Late non-delta points are written after the others, and three times are remembered.
     fn newer(&mut self, kind: &'static str, name: &str, labels: &Labels, at_ms: i64) -> bool {
         let times = self.times.entry((kind, named(name, labels))).or_default();
         let last = times.last().copied();
@@ -181,7 +181,7 @@ impl Translator {
         true
     }
 
-    /// The time of a point's sample. None: it has none.
+    /// Returns the time of a point's sample, or `None` if the point produces no sample.
     fn time(&mut self, kind: &'static str, name: &str, labels: &Labels, ns: u64) -> Option<i64> {
         let at_ms = self.at(ns);
         if !kind.ends_with("sum") {
@@ -398,7 +398,7 @@ impl Translator {
     }
 }
 
-/// The sum of two histograms at the coarser one's scale.
+/// Adds two histograms at the scale of the coarser one.
 fn added(a: &Native, b: &Native) -> Native {
     let schema = a.schema.min(b.schema);
     let side = |one: &BTreeMap<i64, u64>, other: &BTreeMap<i64, u64>| {

@@ -1,4 +1,4 @@
-//! Remote write 1.0 as prost sees it.
+//! prost types for remote write 1.0.
 
 use std::collections::BTreeMap;
 
@@ -94,21 +94,21 @@ pub(crate) struct Span {
     pub(crate) length: u32,
 }
 
-/// Filled buckets by Prometheus' index, as its own iterators find them.
+/// Returns the populated buckets by Prometheus' index.
 pub(crate) fn buckets(spans: &[Span], deltas: &[i64]) -> BTreeMap<i64, u64> {
     let (mut at, mut count, mut deltas) = (0_i64, 0_i64, deltas.iter());
     let mut found = BTreeMap::new();
     for (nth, span) in spans.iter().enumerate() {
-        assert!(nth == 0 || span.offset > 2, "a gap of {} is no reason for a span", span.offset);
+        assert!(nth == 0 || span.offset > 2, "a gap of {} does not need a new span", span.offset);
         at += i64::from(span.offset);
         for _ in 0..span.length {
-            count += deltas.next().expect("a count for each bucket of a span");
+            count += deltas.next().expect("each bucket of a span has a count");
             if count > 0 {
                 found.insert(at, count as u64);
             }
             at += 1;
         }
     }
-    assert_eq!(deltas.next(), None, "no count beyond the spans");
+    assert_eq!(deltas.next(), None, "every count belongs to a span");
     found
 }

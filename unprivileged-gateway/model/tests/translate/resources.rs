@@ -1,11 +1,11 @@
-//! Resources stay apart in series, and their attributes become the labels that Prometheus would write.
+//! Tests that resources get distinct series, and that their attributes become the same labels as in Prometheus.
 
 use super::*;
 use model::translate::Collision;
 
 type Attributes<'a> = &'a [(&'a str, &'a str)];
 
-/// A resource with one point of the counter `hits`.
+/// Builds a resource with one point of the counter `hits`.
 fn writer(attributes: Attributes<'_>, (start_s, at_s): (u64, u64), value: f64) -> ResourceMetrics {
     let point = m::NumberDataPoint { start_time_unix_nano: start_s * SECOND, ..at(at_s, value) };
     let metrics = vec![a("hits", "", sum(CUMULATIVE, true, vec![point]))];
@@ -22,10 +22,10 @@ fn process(pid: &str, times: (u64, u64)) -> ResourceMetrics {
     writer(&[("service.name", "shop"), ("host.name", "web-1"), ("process.pid", pid)], times, 1.0)
 }
 
-fn rows(by: &mut Translator, received_s: i64, resource_metrics: Vec<ResourceMetrics>) -> Vec<Row> {
+fn rows(translator: &mut Translator, received_s: i64, resource_metrics: Vec<ResourceMetrics>) -> Vec<Row> {
     let request = ExportMetricsServiceRequest { resource_metrics }.encode_to_vec();
-    translated(by, &request, &[], received_s * 1_000)
-        .expect("it is legal")
+    translated(translator, &request, &[], received_s * 1_000)
+        .expect("the request is valid")
         .0
         .timeseries
         .iter()
@@ -38,15 +38,15 @@ fn instances(rows: &[Row], name: &str) -> Vec<String> {
     named.map(|row| row.labels.get("instance").cloned().unwrap_or_default()).collect()
 }
 
-/// Sends each process in a request of its own, with a restart of the gateway after each, and returns their instances.
+/// Sends each process in a separate request, with a restart of the gateway after each, and returns their instances.
 fn one_by_one(options: &TranslateOptions, processes: &[(&str, (u64, u64))]) -> Vec<String> {
     let mut checkpoint = Translator::default().checkpoint();
     let send = |(pid, times): &(&str, (u64, u64))| {
-        let mut by = with(TranslateOptions { start_zeros: StartZeros::Off, ..options.clone() });
-        by.restore(&checkpoint).expect("it was just made");
-        let rows = rows(&mut by, times.1 as i64, vec![process(pid, *times)]);
-        checkpoint = by.checkpoint();
-        assert_eq!(by.collisions(), []);
+        let mut translator = with(TranslateOptions { start_zeros: StartZeros::Off, ..options.clone() });
+        translator.restore(&checkpoint).expect("the checkpoint is valid");
+        let rows = rows(&mut translator, times.1 as i64, vec![process(pid, *times)]);
+        checkpoint = translator.checkpoint();
+        assert_eq!(translator.collisions(), []);
         instances(&rows, "hits_total")
     };
     processes.iter().flat_map(send).collect()
@@ -84,9 +84,9 @@ fn a_program_that_is_alone_keeps_its_instance_through_restarts() {
 
 #[test]
 fn a_restart_ends_the_target_info_of_the_last_run() {
-    let by = &mut Translator::default();
-    rows(by, 60, vec![process("11", (10, 60))]);
-    let infos: Vec<String> = rows(by, 70, vec![process("12", (65, 70))]).iter().map(shown).collect();
+    let translator = &mut Translator::default();
+    rows(translator, 60, vec![process("11", (10, 60))]);
+    let infos: Vec<String> = rows(translator, 70, vec![process("12", (65, 70))]).iter().map(shown).collect();
     let infos: Vec<&String> = infos.iter().filter(|line| line.starts_with("target_info")).collect();
     assert_eq!(
         infos,
@@ -120,24 +120,25 @@ fn replicas_agree_whichever_worker_they_see_first() {
 }
 
 #[test]
-fn resources_that_still_meet_are_reported_with_the_attribute_that_differs() {
+fn colliding_resources_are_reported_with_the_attribute_that_differs() {
     let tenant = |id, at_s| writer(&[("service.name", "shop"), ("host.name", "h"), ("tenant.id", id)], (0, at_s), 1.0);
     let collision = [Collision { job: "shop".into(), instance: "h".into(), attribute: "tenant.id".into() }];
-    let by = &mut Translator::default();
-    rows(by, 5, vec![tenant("a", 5), tenant("b", 5)]);
-    assert_eq!(by.collisions(), collision);
+    let translator = &mut Translator::default();
+    rows(translator, 5, vec![tenant("a", 5), tenant("b", 5)]);
+    assert_eq!(translator.collisions(), collision);
 
-    let by = &mut Translator::default();
-    rows(by, 5, vec![tenant("a", 5)]);
-    rows(by, 6, vec![tenant("b", 6)]);
-    assert_eq!(by.collisions(), [], "the attribute may have changed");
-    rows(by, 7, vec![tenant("a", 7)]);
-    assert_eq!(by.collisions(), collision);
+    let translator = &mut Translator::default();
+    rows(translator, 5, vec![tenant("a", 5)]);
+    rows(translator, 6, vec![tenant("b", 6)]);
+    assert_eq!(translator.collisions(), [], "the attribute may have changed");
+    rows(translator, 7, vec![tenant("a", 7)]);
+    assert_eq!(translator.collisions(), collision);
 
-    let by = &mut with(TranslateOptions { identifying: vec!["tenant.id".into()], ..TranslateOptions::default() });
-    let rows = rows(by, 5, vec![tenant("a", 5), tenant("b", 5)]);
-    assert_eq!(instances(&rows, "hits_total"), ["h/tenant.id=a", "h/tenant.id=b"], "the remedy");
-    assert_eq!(by.collisions(), []);
+    let translator =
+        &mut with(TranslateOptions { identifying: vec!["tenant.id".into()], ..TranslateOptions::default() });
+    let rows = rows(translator, 5, vec![tenant("a", 5), tenant("b", 5)]);
+    assert_eq!(instances(&rows, "hits_total"), ["h/tenant.id=a", "h/tenant.id=b"], "`identifying` separates them");
+    assert_eq!(translator.collisions(), []);
 }
 
 #[test]
@@ -171,12 +172,12 @@ fn target_info_arrives_with_a_long_value_cut_and_with_too_many_attributes() {
 fn chosen_resource_attributes_become_labels_unless_the_point_has_them() {
     let labels = |promoted: &[&str], ignored: &[&str]| {
         let names = |names: &[&str]| names.iter().map(|name| name.to_string()).collect();
-        let by =
+        let translator =
             &mut with(TranslateOptions { promoted: names(promoted), ignored: names(ignored), ..Default::default() });
         let mut resource = writer(&[("service.name", "shop"), ("cloud.region", "eu"), ("zone", "a")], (0, 5), 1.0);
         let point = m::NumberDataPoint { attributes: vec![pair("zone", "own")], ..at(5, 1.0) };
         resource.scope_metrics[0].metrics = vec![a("hits", "", sum(CUMULATIVE, true, vec![point]))];
-        shown(&rows(by, 5, vec![resource])[1])
+        shown(&rows(translator, 5, vec![resource])[1])
     };
     assert_eq!(labels(&[], &[]), "hits_total{zone=own} 1");
     assert_eq!(labels(&["cloud.region", "zone", "absent"], &[]), "hits_total{cloud_region=eu,zone=own} 1");

@@ -8,31 +8,33 @@ fn since(start_s: u64, at_s: u64, value: f64) -> m::NumberDataPoint {
     m::NumberDataPoint { start_time_unix_nano: start_s * SECOND, ..at(at_s, value) }
 }
 
-/// Returns the samples that go first in requests of their own, and the others, without `target_info`.
-fn samples(by: &mut Translator, data: Data) -> [Vec<String>; 2] {
+/// Returns the leading zeros, which are sent separately, and the other samples except `target_info`.
+fn samples(translator: &mut Translator, data: Data) -> [Vec<String>; 2] {
     let intake_meta = IntakeMetadata { received_at: NOW_S * SECOND, ..IntakeMetadata::default() };
     let mut out = Vec::new();
-    let counts = by.request(&request_of(vec![a("x", "", data)]), &intake_meta, ResumePoint::default(), &mut out);
-    <[&[u8]; 2]>::from(out.split_at(counts.expect("it is legal").zero_bytes)).map(|part| {
-        let rows = WriteRequest::decode(part).expect("a request").timeseries;
+    let counts =
+        translator.request(&request_of(vec![a("x", "", data)]), &intake_meta, ResumePoint::default(), &mut out);
+    <[&[u8]; 2]>::from(out.split_at(counts.expect("the request is valid").zero_bytes)).map(|part| {
+        let rows = WriteRequest::decode(part).expect("the output is a valid request").timeseries;
         let rows = rows.iter().map(naive::read).filter(|row| row.labels["__name__"] != "target_info");
         rows.map(|row| format!("{} @{}", shown(&row), row.at_ms as f64 / 1e3)).collect()
     })
 }
 
-fn zeros(by: &mut Translator, temporality: i32, point: m::NumberDataPoint) -> Vec<String> {
-    let [zeros, _] = samples(by, sum(temporality, true, vec![point]));
+fn zeros(translator: &mut Translator, temporality: i32, point: m::NumberDataPoint) -> Vec<String> {
+    let [zeros, _] = samples(translator, sum(temporality, true, vec![point]));
     zeros
 }
 
 #[test]
 fn a_running_sum_begins_with_one_zero_also_across_a_restart_of_the_gateway() {
-    let by = &mut Translator::default();
-    let [first, others] = samples(by, sum(DELTA, true, vec![since(9_880, 9_940, 5.0), since(9_940, 9_950, 0.0)]));
+    let translator = &mut Translator::default();
+    let [first, others] =
+        samples(translator, sum(DELTA, true, vec![since(9_880, 9_940, 5.0), since(9_940, 9_950, 0.0)]));
     assert_eq!(first, ["x_total{} 0 @9880"]);
     assert_eq!(others, ["x_total{} 5 @9940", "x_total{} 5 @9950"]);
     let mut restarted = Translator::default();
-    restarted.restore(&by.checkpoint()).expect("it was just made");
+    restarted.restore(&translator.checkpoint()).expect("the checkpoint is valid");
     assert_eq!(zeros(&mut restarted, DELTA, since(9_950, 9_960, 1.0)), [""; 0]);
 }
 
@@ -44,9 +46,13 @@ fn the_zero_of_a_running_sum_is_recent_and_after_the_last_sample() {
             [format!("x_total{{}} 0 @{zero}")]
         );
     }
-    let by = &mut Translator::default();
-    zeros(by, DELTA, m::NumberDataPoint { flags: 1, ..since(9_900, 9_950, 0.0) });
-    assert_eq!(zeros(by, DELTA, since(9_900, 9_990, 1.0)), ["x_total{} 0 @9950.001"], "after the stale marker");
+    let translator = &mut Translator::default();
+    zeros(translator, DELTA, m::NumberDataPoint { flags: 1, ..since(9_900, 9_950, 0.0) });
+    assert_eq!(
+        zeros(translator, DELTA, since(9_900, 9_990, 1.0)),
+        ["x_total{} 0 @9950.001"],
+        "the zero follows the staleness marker"
+    );
     let [first, _] = samples(&mut Translator::default(), sum(DELTA, false, vec![since(9_900, 9_990, 1.0)]));
     assert_eq!(first, [""; 0], "a sum that can fall is a gauge");
     assert_eq!(zeros(&mut without_zeros(), DELTA, since(9_900, 9_990, 1.0)), [""; 0]);
@@ -64,11 +70,16 @@ fn a_new_cumulative_series_gets_a_zero_on_request_if_it_began_recently() {
 
 #[test]
 fn a_start_time_after_the_last_sample_reveals_a_restart() {
-    let by = &mut Translator::default();
-    zeros(by, CUMULATIVE, since(9_800, 9_900, 5.0));
-    assert_eq!(zeros(by, CUMULATIVE, since(9_900, 9_910, 6.0)), [""; 0], "the receiver has a sample at that time");
-    assert_eq!(zeros(by, CUMULATIVE, since(9_920, 9_930, 7.0)), ["x_total{} 0 @9920"]);
-    let [first, others] = samples(by, sum(CUMULATIVE, true, vec![since(9_920, 9_940, 8.0), since(9_950, 9_960, 9.0)]));
+    let translator = &mut Translator::default();
+    zeros(translator, CUMULATIVE, since(9_800, 9_900, 5.0));
+    assert_eq!(
+        zeros(translator, CUMULATIVE, since(9_900, 9_910, 6.0)),
+        [""; 0],
+        "the receiver has a sample at that time"
+    );
+    assert_eq!(zeros(translator, CUMULATIVE, since(9_920, 9_930, 7.0)), ["x_total{} 0 @9920"]);
+    let [first, others] =
+        samples(translator, sum(CUMULATIVE, true, vec![since(9_920, 9_940, 8.0), since(9_950, 9_960, 9.0)]));
     assert_eq!(first, [""; 0], "the zero must not overtake the sample before it");
     assert_eq!(others, ["x_total{} 8 @9940", "x_total{} 0 @9950", "x_total{} 9 @9960"]);
 }

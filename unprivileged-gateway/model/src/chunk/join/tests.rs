@@ -1,4 +1,4 @@
-//! However a file is cut into chunks, every line comes out once, in order and whole.
+//! Tests that every line is emitted once, in order and complete, however a file is split into chunks.
 
 use super::*;
 use proptest::prelude::*;
@@ -16,9 +16,9 @@ fn plain_file() -> FileRef {
     FileRef { root: "sys".into(), path: "/var/log/syslog".into(), id: [9; 16], ..FileRef::default() }
 }
 
-/// Feeds frames and shows what comes out: `stream|text`, with `!` after a truncated line.
+/// Feeds frames to an assembler and records its output as `stream|text`, with `!` after a truncated line.
 struct Feed {
-    joiner: LineAssembler,
+    assembler: LineAssembler,
     seq: u64,
     out: Vec<String>,
     times: Vec<u64>,
@@ -26,18 +26,18 @@ struct Feed {
 
 impl Feed {
     fn new(line_bytes: usize, capacity: usize) -> Feed {
-        Feed { joiner: LineAssembler::new(line_bytes, capacity), seq: 0, out: Vec::new(), times: Vec::new() }
+        Feed { assembler: LineAssembler::new(line_bytes, capacity), seq: 0, out: Vec::new(), times: Vec::new() }
     }
 
     fn feed(&mut self, received_at: u64, file: &FileRef, raw: &[u8]) -> &mut Feed {
         self.feed_of(0, received_at, file, raw)
     }
 
-    fn feed_of(&mut self, whose: u64, received_at: u64, file: &FileRef, raw: &[u8]) -> &mut Feed {
+    fn feed_of(&mut self, clock_id: u64, received_at: u64, file: &FileRef, raw: &[u8]) -> &mut Feed {
         self.seq += 1;
-        let piece = FileChunk { seq: self.seq, received_at, clock_id: whose, file, enrichment: &[], raw };
-        let mut walk = self.joiner.begin(&piece);
-        while let Some(line) = self.joiner.next(&piece, &mut walk) {
+        let chunk = FileChunk { seq: self.seq, received_at, clock_id: clock_id, file, enrichment: &[], raw };
+        let mut walk = self.assembler.begin(&chunk);
+        while let Some(line) = self.assembler.next(&chunk, &mut walk) {
             let (out, at) = (show(&line), line.at);
             self.out.push(out);
             self.times.push(at);
@@ -47,8 +47,8 @@ impl Feed {
 
     fn pass(&mut self, received_at: u64) -> &mut Feed {
         self.seq += 1;
-        self.joiner.advance_time(self.seq, received_at, None);
-        while let Some(line) = self.joiner.closed() {
+        self.assembler.advance_time(self.seq, received_at, None);
+        while let Some(line) = self.assembler.closed() {
             self.out.push(show(&line));
         }
         self
@@ -60,7 +60,7 @@ fn show(line: &Line) -> String {
     format!("{stream}|{}{}", String::from_utf8_lossy(&line.text), if line.cut { "!" } else { "" })
 }
 
-/// One edge was cut off for an hour and another was not: neither closes the other's lines.
+/// One edge was disconnected for an hour and another was not. Neither closes the other's lines.
 #[test]
 fn receive_time_ages_only_the_lines_of_the_same_gateway() {
     let mut feed = Feed::new(100, 1 << 20);
@@ -73,18 +73,18 @@ fn receive_time_ages_only_the_lines_of_the_same_gateway() {
     feed.feed_of(7, 2 * SECOND, &next, format!("\n{TIME} stdout F half\n").as_bytes());
     assert_eq!(feed.out[1..], ["stdout|first half"]);
     feed.feed_of(7, SECOND, &live, b"open").feed_of(7, 7 * SECOND, &late, b"");
-    assert_eq!(feed.out[2..], ["-|open"], "its own time closes it");
+    assert_eq!(feed.out[2..], ["-|open"], "the same gateway's clock closes the line");
 }
 
 #[test]
-fn pieces_are_joined_by_output_and_carry_the_time_of_the_last() {
+fn partial_records_are_joined_per_stream_with_the_last_timestamp() {
     let mut feed = Feed::new(1000, 100_000);
     let text = format!("{TIME} stdout P a\n{TIME} stderr F x\n2026-01-01T00:00:00.000000008Z stdout F b\nno record\n");
     feed.feed(50, &pod_file(1, "0.log"), text.as_bytes());
     assert_eq!(feed.out, ["stderr|x", "stdout|ab", "-|no record"]);
     let base = cri::time_ns(TIME.as_bytes()).unwrap();
     assert_eq!(feed.times, [base, base + 1, 50 + 3]);
-    assert_eq!(feed.joiner.first_needed_frame(), None);
+    assert_eq!(feed.assembler.first_needed_frame(), None);
 }
 
 #[test]
@@ -96,16 +96,16 @@ fn lines_of_a_plain_file_are_a_nanosecond_apart() {
 }
 
 #[test]
-fn a_line_that_does_not_end_is_closed_when_a_later_frame_is_five_seconds_on() {
+fn unfinished_line_is_closed_after_five_seconds_of_receive_time() {
     let mut feed = Feed::new(1000, 100_000);
     feed.feed(SECOND, &pod_file(1, "0.log"), format!("{TIME} stdout P a\n").as_bytes());
-    let mut on = pod_file(1, "0.log");
-    on.offset = format!("{TIME} stdout P a\n").len() as u64;
+    let mut next = pod_file(1, "0.log");
+    next.offset = format!("{TIME} stdout P a\n").len() as u64;
     feed.pass(6 * SECOND - 1);
-    assert_eq!((feed.out.len(), feed.joiner.first_needed_frame()), (0, Some(1)));
-    feed.feed(6 * SECOND, &on, format!("{TIME} stdout F b\n").as_bytes());
+    assert_eq!((feed.out.len(), feed.assembler.first_needed_frame()), (0, Some(1)));
+    feed.feed(6 * SECOND, &next, format!("{TIME} stdout F b\n").as_bytes());
     assert_eq!(feed.out, ["stdout|a", "stdout|b"]);
-    assert_eq!(feed.joiner.first_needed_frame(), None);
+    assert_eq!(feed.assembler.first_needed_frame(), None);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn frame_count_closes_a_line_when_time_does_not_advance() {
 }
 
 #[test]
-fn a_rotation_between_two_pieces_does_not_tear_a_line() {
+fn rotation_between_partial_records_does_not_split_a_line() {
     let mut feed = Feed::new(1000, 100_000);
     let mut old = pod_file(1, "0.log.20260101-000000");
     old.end = Some("rotated".into());
@@ -148,7 +148,7 @@ fn discontinuous_chunk_closes_the_open_line() {
 }
 
 #[test]
-fn the_end_of_the_last_file_sent_again_before_the_next_one_tears_nothing() {
+fn repeated_end_of_the_last_file_does_not_split_a_line() {
     let mut feed = Feed::new(1000, 100_000);
     let half = format!("{TIME} stdout P a\n");
     let end = FileRef { end: Some("rotated".into()), offset: half.len() as u64, ..pod_file(1, "0.log.1") };
@@ -158,12 +158,12 @@ fn the_end_of_the_last_file_sent_again_before_the_next_one_tears_nothing() {
 }
 
 #[test]
-fn the_end_of_an_earlier_file_sent_again_tears_nothing() {
+fn repeated_end_of_an_earlier_file_does_not_split_a_line() {
     let mut feed = Feed::new(1000, 100_000);
     let half = format!("{TIME} stdout P a\n");
     let end = half.len() as u64;
-    let again = FileRef { end: Some("rotated".into()), offset: 99, ..pod_file(1, "0.log.1") };
-    feed.feed(1, &pod_file(2, "0.log"), half.as_bytes()).feed(2, &again, b"");
+    let repeated = FileRef { end: Some("rotated".into()), offset: 99, ..pod_file(1, "0.log.1") };
+    feed.feed(1, &pod_file(2, "0.log"), half.as_bytes()).feed(2, &repeated, b"");
     feed.feed(3, &FileRef { offset: end, ..pod_file(2, "0.log") }, format!("{TIME} stdout F b\n").as_bytes());
     assert_eq!(feed.out, ["stdout|ab"]);
 }
@@ -177,17 +177,17 @@ fn an_evicted_file_continues_where_it_stopped() {
 }
 
 #[test]
-fn an_endless_line_is_cut_and_costs_no_more_than_its_limit() {
+fn endless_line_is_truncated_and_stays_within_its_memory_limit() {
     let mut feed = Feed::new(10, 100_000);
     let mut file = plain_file();
     for _ in 0..50 {
         feed.feed(1, &file, b"1234567");
         file.offset += 7;
-        assert!(feed.joiner.bytes <= 10 + OPEN_OVERHEAD_BYTES);
+        assert!(feed.assembler.bytes <= 10 + OPEN_OVERHEAD_BYTES);
     }
     feed.feed(1, &file, b"end\nnext\n");
     assert_eq!(feed.out, ["-|1234567123!", "-|next"]);
-    assert_eq!(feed.joiner.bytes, 0);
+    assert_eq!(feed.assembler.bytes, 0);
 }
 
 #[test]
@@ -196,11 +196,11 @@ fn full_buffer_closes_the_oldest_lines() {
     for id in 0..100_u8 {
         let file = FileRef { id: [id; 16], ..plain_file() };
         feed.feed(u64::from(id), &file, format!("{id}").as_bytes());
-        assert!(feed.joiner.bytes <= 8 * OPEN_OVERHEAD_BYTES);
+        assert!(feed.assembler.bytes <= 8 * OPEN_OVERHEAD_BYTES);
     }
     feed.pass(SECOND * 99);
     assert_eq!(feed.out, (0..100).map(|id| format!("-|{id}")).collect::<Vec<_>>());
-    assert!(feed.joiner.open.is_empty() && feed.joiner.bytes == 0);
+    assert!(feed.assembler.open.is_empty() && feed.assembler.bytes == 0);
 }
 
 #[test]
@@ -215,14 +215,14 @@ fn half_a_record_at_the_end_of_a_file_belongs_to_the_open_line() {
 fn clone_is_independent() {
     let mut feed = Feed::new(1000, 100_000);
     feed.feed(1, &plain_file(), b"a");
-    let copy = feed.joiner.clone();
+    let copy = feed.assembler.clone();
     feed.feed(2, &FileRef { offset: 1, ..plain_file() }, b"b\n");
-    let mut other = Feed { joiner: copy, seq: 1, out: Vec::new(), times: Vec::new() };
+    let mut other = Feed { assembler: copy, seq: 1, out: Vec::new(), times: Vec::new() };
     other.feed(2, &FileRef { offset: 1, ..plain_file() }, b"c\n");
     assert_eq!((&feed.out[0][..], &other.out[0][..]), ("-|ab", "-|ac"));
 }
 
-/// A writer: lines of stdout and stderr in pieces, as the runtime writes them.
+/// Returns the lines as the partial CRI records that a runtime writes, and the expected output.
 fn written(lines: &[(bool, Vec<String>)]) -> (Vec<u8>, Vec<String>) {
     let (mut bytes, mut expected) = (Vec::new(), Vec::new());
     for (stderr, pieces) in lines {
@@ -244,7 +244,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
-    fn whatever_the_cuts_every_line_comes_out_once_and_whole(
+    fn every_line_is_emitted_once_and_complete_for_any_chunking(
         a in lines(), b in lines(), cuts in prop::collection::vec((any::<bool>(), 1usize..90), 0..200),
     ) {
         let files = [pod_file(1, "0.log"), pod_file(2, "1.log")];
@@ -263,7 +263,7 @@ proptest! {
         }
         prop_assert_eq!(&out[0], &written[0].1);
         prop_assert_eq!(&out[1], &written[1].1);
-        prop_assert!(feed.joiner.open.is_empty() && feed.joiner.bytes == 0);
+        prop_assert!(feed.assembler.open.is_empty() && feed.assembler.bytes == 0);
     }
 
     #[test]
@@ -279,10 +279,10 @@ proptest! {
                 file.offset = offsets[which];
                 offsets[which] += text.len() as u64;
                 feed.feed(now, &file, text.as_bytes());
-                assert_eq!(feed.joiner.bytes, feed.joiner.open.values().map(|open| open.bytes()).sum::<usize>());
+                assert_eq!(feed.assembler.bytes, feed.assembler.open.values().map(|open| open.bytes()).sum::<usize>());
             }
             feed.pass(now + 99 * SECOND);
-            assert!(feed.joiner.open.is_empty());
+            assert!(feed.assembler.open.is_empty());
             feed.out
         };
         let out = run();
@@ -313,12 +313,13 @@ proptest! {
         let stop = stop.index(frames.len() + 1);
         let mut whole = Feed::new(1000, 1_000_000);
         run(&mut whole, 0, stop);
-        let (needs, sent) = (whole.joiner.first_needed_frame().map_or(stop, |seq| seq as usize - 1), whole.out.len());
+        let (needs, sent) =
+            (whole.assembler.first_needed_frame().map_or(stop, |seq| seq as usize - 1), whole.out.len());
         run(&mut whole, stop, frames.len());
-        let mut again = Feed::new(1000, 1_000_000);
-        run(&mut again, needs, stop);
-        again.out.clear();
-        run(&mut again, stop, frames.len());
-        prop_assert_eq!(&again.out[..], &whole.out[sent..]);
+        let mut resumed = Feed::new(1000, 1_000_000);
+        run(&mut resumed, needs, stop);
+        resumed.out.clear();
+        run(&mut resumed, stop, frames.len());
+        prop_assert_eq!(&resumed.out[..], &whole.out[sent..]);
     }
 }

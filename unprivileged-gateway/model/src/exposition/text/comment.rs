@@ -1,12 +1,12 @@
 //! Metadata comments: a family's help, type and unit, and the end of an OpenMetrics body.
 
-use super::{Line, Lines, Read};
+use super::{Line, Lines, ParseResult};
 use crate::exposition::ParseError;
 use crate::series::Type;
 use memchr::memchr;
 
 impl<'a> Lines<'a> {
-    /// The rest of the line; the cursor goes to the next one.
+    /// Returns the rest of the line and advances to the next line.
     fn rest(&mut self) -> &'a [u8] {
         let rest = &self.body[self.at..];
         let length = memchr(b'\n', rest).unwrap_or(rest.len());
@@ -14,8 +14,8 @@ impl<'a> Lines<'a> {
         &rest[..length]
     }
 
-    /// A comment of Prometheus' format; none if it is not metadata.
-    pub(super) fn comment(&mut self) -> Read<Option<Line<'a>>> {
+    /// Parses a comment in the Prometheus format. Returns `None` if it is not metadata.
+    pub(super) fn comment(&mut self) -> ParseResult<Option<Line<'a>>> {
         self.at += 1;
         if !matches!(self.peek(), Some(b' ' | b'\t')) {
             self.rest();
@@ -34,53 +34,53 @@ impl<'a> Lines<'a> {
         let at = self.at;
         // Any one character separates name and text.
         let text = self.rest().get(1..).unwrap_or_default();
-        self.about(word, family, text, at).map(Some)
+        self.metadata(word, family, text, at).map(Some)
     }
 
-    /// A comment of OpenMetrics; none if it is the end.
-    pub(super) fn strict_comment(&mut self) -> Read<Option<Line<'a>>> {
+    /// Parses an OpenMetrics comment. Returns `None` at `# EOF`.
+    pub(super) fn strict_comment(&mut self) -> ParseResult<Option<Line<'a>>> {
         let rest = &self.body[self.at..];
-        if let Some(behind) = rest.strip_prefix(b"# EOF") {
+        if let Some(trailing) = rest.strip_prefix(b"# EOF") {
             self.at = self.body.len();
-            return match behind {
+            return match trailing {
                 b"" | b"\n" => Ok(None),
-                _ => self.fault("something follows \"# EOF\""),
+                _ => self.error("unexpected data after \"# EOF\""),
             };
         }
         let word = rest.strip_prefix(b"# ").and_then(|rest| rest.get(..4));
         let Some(word @ (b"HELP" | b"TYPE" | b"UNIT")) = word.filter(|_| rest.get(6) == Some(&b' ')) else {
-            return self.fault("OpenMetrics knows no comments but # HELP, # TYPE, # UNIT and # EOF");
+            return self.error("invalid comment; OpenMetrics allows only # HELP, # TYPE, # UNIT and # EOF");
         };
         self.at += "# HELP ".len();
         let family = self.family()?;
         let at = self.at;
         if !self.eat(b' ') || memchr(b'\n', &self.body[at..]).is_none() {
-            return Err(ParseError { what: "the text behind a family's name is missing", at });
+            return Err(ParseError { what: "expected text after the metric name", at });
         }
         let text = self.rest();
-        self.about(word, family, text, at).map(Some)
+        self.metadata(word, family, text, at).map(Some)
     }
 
-    fn family(&mut self) -> Read<&'a str> {
+    fn family(&mut self) -> ParseResult<&'a str> {
         let span = match self.peek() {
-            Some(b'"') => self.quoted("a quoted name does not end", true)?,
+            Some(b'"') => self.quoted("unterminated quoted name", true)?,
             _ => self.word(true),
         };
         if span.from == span.to {
-            return self.fault("a family's name is missing");
+            return self.error("expected a metric name");
         }
         Ok(std::str::from_utf8(&self.body[span.from..span.to]).unwrap_or_default())
     }
 
-    fn about(&mut self, word: &[u8], family: &'a str, text: &'a [u8], at: usize) -> Read<Line<'a>> {
+    fn metadata(&mut self, word: &[u8], family: &'a str, text: &'a [u8], at: usize) -> ParseResult<Line<'a>> {
         let Ok(text) = std::str::from_utf8(text) else {
-            return Err(ParseError { what: "the text behind a family's name is not UTF-8", at });
+            return Err(ParseError { what: "the text after the metric name is not valid UTF-8", at });
         };
         match word {
             b"HELP" => Ok(Line::Help { family, help: text }),
             b"TYPE" => {
                 let Some(kind) = kind_of(text, self.strict) else {
-                    return Err(ParseError { what: "this type does not exist", at });
+                    return Err(ParseError { what: "unknown metric type", at });
                 };
                 self.kind = kind;
                 Ok(Line::Type { family, kind })
@@ -88,7 +88,7 @@ impl<'a> Lines<'a> {
             _ => {
                 let fits = family.strip_suffix(text).is_some_and(|before| before.ends_with('_'));
                 if !text.is_empty() && !fits {
-                    return Err(ParseError { what: "a unit must be the last word of its family's name", at });
+                    return Err(ParseError { what: "the unit must be a suffix of the metric name", at });
                 }
                 Ok(Line::Unit { family, unit: text })
             }

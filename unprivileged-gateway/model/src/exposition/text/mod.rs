@@ -1,10 +1,10 @@
-//! Text expositions, line by line: Prometheus' format (0.0.4, 1.0.0) and OpenMetrics (0.0.1, 1.0.0).
+//! Parses text expositions line by line: the Prometheus format (0.0.4, 1.0.0) and OpenMetrics (0.0.1, 1.0.0).
 //!
-//! [`Lines::line`] parses a line fully; OpenMetrics is stricter about blanks and needs `# EOF`. [`Lines::read_known_series`] compares it with a
-//! series that was parsed before, and then reads only the value. Verdicts are those of Prometheus' own readers (table in
-//! `tests/expositions.txt`).
+//! [`Lines::line`] parses a whole line. OpenMetrics is stricter about whitespace and requires `# EOF`.
+//! [`Lines::read_known_series`] compares the line with a series that was parsed before, and then parses only the value.
+//! The same input is accepted as by Prometheus' parsers (see `tests/expositions.txt`).
 //!
-//! Limitation: a series is given as it is written, so `a{b="1",c="2"}` and `a{c="2",b="1"}` look like two until their labels are read.
+//! Limitation: `a{b="1",c="2"}` and `a{c="2",b="1"}` appear to be different series until their labels are parsed.
 
 mod comment;
 
@@ -13,14 +13,14 @@ use crate::series::{NAME, Type};
 use memchr::memchr;
 use std::borrow::Cow;
 
-/// Unit of the timestamps in OpenMetrics is a second, here a millisecond.
-const MS: f64 = 1000.0;
+/// OpenMetrics timestamps are in seconds; parsed timestamps are in milliseconds.
+const MS_PER_SECOND: f64 = 1000.0;
 
-/// Bytes that names of metrics may have, and those of labels.
+/// Flags for the bytes that are allowed in metric names and in label names.
 const IN_NAME: u8 = 1;
 const IN_LABEL: u8 = 2;
 
-/// What each byte may be a part of: looked up, because most bytes of a body are names.
+/// The flags of each byte. A lookup table is used because a body consists mostly of names.
 const CLASSES: [u8; 256] = {
     let mut classes = [0; 256];
     let mut byte = 0u8;
@@ -35,7 +35,7 @@ const CLASSES: [u8; 256] = {
     classes
 };
 
-/// One parsed line. Names and texts are as written: see [`unescaped`].
+/// One parsed line. Names and help texts are still escaped; see [`unescaped`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Line<'a> {
     Help {
@@ -50,24 +50,24 @@ pub enum Line<'a> {
         family: &'a str,
         unit: &'a str,
     },
-    /// `raw`: the series with its braces. Its labels: [`Lines::labels`].
+    /// `raw` is the series with its braces. [`Lines::labels`] returns its labels.
     Series {
         raw: &'a [u8],
         point: Point,
     },
 }
 
-/// What follows a series on its line.
+/// The value, timestamp and exemplar that follow a series on its line.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Point {
     pub value: f64,
-    /// Unix milliseconds, if the target gives a time.
+    /// The timestamp in Unix milliseconds, if the target sets one.
     pub at_ms: Option<i64>,
-    /// Value and time of an exemplar; its labels: [`Lines::exemplar_labels`].
+    /// The value and timestamp of an exemplar. [`Lines::exemplar_labels`] returns its labels.
     pub exemplar: Option<(f64, Option<i64>)>,
 }
 
-/// Where a name or value is in the body, without its quotes.
+/// The position of a name or value in the body, without its quotes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Span {
     from: usize,
@@ -75,21 +75,21 @@ struct Span {
     quoted: bool,
 }
 
-/// A body and how far it is read.
+/// A parser for the lines of one body.
 #[derive(Debug)]
 pub struct Lines<'a> {
     body: &'a [u8],
     at: usize,
-    /// OpenMetrics.
+    /// Whether the body is OpenMetrics.
     strict: bool,
-    /// From the last `# TYPE`, whatever family it named, as in Prometheus.
+    /// The type from the last `# TYPE` line, regardless of the family that it named, as in Prometheus.
     kind: Type,
     name: Span,
     labels: Vec<(Span, Span)>,
     exemplar: Vec<(Span, Span)>,
 }
 
-type Read<T> = Result<T, ParseError>;
+type ParseResult<T> = Result<T, ParseError>;
 
 impl<'a> Lines<'a> {
     pub fn new(body: &'a [u8], strict: bool) -> Lines<'a> {
@@ -97,32 +97,37 @@ impl<'a> Lines<'a> {
         Lines { body, at: 0, strict, kind, name, labels: Vec::new(), exemplar: Vec::new() }
     }
 
-    /// Of the last `# TYPE`.
+    /// Returns the type from the last `# TYPE` line.
     pub fn kind(&self) -> Type {
         self.kind
     }
 
-    /// If the next line begins with a series of `length` bytes that `known` recognises: its point. None: nothing was read.
+    /// Returns the point of the next line if that begins with a series of `length` bytes that `is_known` accepts.
+    /// Otherwise it consumes nothing and returns `None`.
     #[inline]
-    pub fn read_known_series(&mut self, length: usize, known: impl FnOnce(&[u8]) -> bool) -> Read<Option<Point>> {
-        let Some((raw, behind)) = self.body[self.at..].split_at_checked(length) else { return Ok(None) };
+    pub fn read_known_series(
+        &mut self,
+        length: usize,
+        is_known: impl FnOnce(&[u8]) -> bool,
+    ) -> ParseResult<Option<Point>> {
+        let Some((raw, after)) = self.body[self.at..].split_at_checked(length) else { return Ok(None) };
         // A name may be the beginning of a longer one, and braces may follow after blanks.
-        let [b' ', next, ..] = behind else { return Ok(None) };
-        if matches!(next, b' ' | b'\t' | b'{') || raw.first() == Some(&b'#') || !known(raw) {
+        let [b' ', next, ..] = after else { return Ok(None) };
+        if matches!(next, b' ' | b'\t' | b'{') || raw.first() == Some(&b'#') || !is_known(raw) {
             return Ok(None);
         }
         self.at += length;
         self.point().map(Some)
     }
 
-    /// The next line with content; none at the end.
-    pub fn line(&mut self) -> Read<Option<Line<'a>>> {
+    /// Returns the next line that has content, or `None` at the end of the body.
+    pub fn line(&mut self) -> ParseResult<Option<Line<'a>>> {
         loop {
             let begin = self.at;
             self.skip_whitespace();
             match self.peek() {
-                None if self.strict => return self.fault("the body does not end with \"# EOF\""),
-                // A zero byte ends the text for Prometheus, too.
+                None if self.strict => return self.error("the body does not end with \"# EOF\""),
+                // Prometheus also treats a zero byte as the end of the text.
                 None | Some(0) if !self.strict => return Ok(None),
                 Some(b'\n') if !self.strict => self.at += 1,
                 Some(b'#') if self.strict => return self.strict_comment(),
@@ -131,7 +136,7 @@ impl<'a> Lines<'a> {
                         return Ok(Some(line));
                     }
                 }
-                Some(_) if self.at > begin => return self.fault("a series must start at the beginning of its line"),
+                Some(_) if self.at > begin => return self.error("a series must start at the beginning of its line"),
                 _ => {
                     let raw = self.series()?;
                     return self.point().map(|point| Some(Line::Series { raw, point }));
@@ -140,8 +145,8 @@ impl<'a> Lines<'a> {
         }
     }
 
-    /// Names and values of the last series that [`Lines::line`] gave, its own name first. Bounds of histograms and summaries are in
-    /// OpenMetrics' form (`1` is `1.0`), as Prometheus 3 has it.
+    /// Returns the labels of the last series that [`Lines::line`] returned, with the metric name first. Bounds of
+    /// histograms and summaries are normalised as in Prometheus 3 (`1` becomes `1.0`).
     pub fn labels(&self) -> impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)> {
         let name = (Cow::Borrowed(NAME), self.read(self.name));
         let labels = self.labels.iter().map(|(name, value)| {
@@ -157,13 +162,13 @@ impl<'a> Lines<'a> {
         std::iter::once(name).chain(labels)
     }
 
-    /// Names and values of the exemplar of the last point.
+    /// Returns the labels of the last point's exemplar.
     pub fn exemplar_labels(&self) -> impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)> {
         self.exemplar.iter().map(|(name, value)| (self.read(*name), self.read(*value)))
     }
 
     fn read(&self, span: Span) -> Cow<'a, str> {
-        // What was not UTF-8 was refused when the line was read.
+        // Invalid UTF-8 was rejected when the line was parsed.
         let text = std::str::from_utf8(&self.body[span.from..span.to]).unwrap_or_default();
         if span.quoted { unescaped(text, true) } else { Cow::Borrowed(text) }
     }
@@ -173,11 +178,11 @@ impl<'a> Lines<'a> {
         self.body.get(self.at).copied()
     }
 
-    fn fault<T>(&self, what: &'static str) -> Read<T> {
+    fn error<T>(&self, what: &'static str) -> ParseResult<T> {
         Err(ParseError { what, at: self.at })
     }
 
-    /// Steps over blanks where they mean nothing.
+    /// Skips spaces and tabs, except in OpenMetrics, where they are significant.
     fn skip_whitespace(&mut self) {
         while !self.strict && matches!(self.peek(), Some(b' ' | b'\t')) {
             self.at += 1;
@@ -190,7 +195,7 @@ impl<'a> Lines<'a> {
         eaten
     }
 
-    /// A name without quotes; empty if there is none.
+    /// Reads an unquoted name, which may be empty.
     fn word(&mut self, colon: bool) -> Span {
         let from = self.at;
         if !matches!(self.peek(), Some(b'0'..=b'9')) {
@@ -202,7 +207,7 @@ impl<'a> Lines<'a> {
     }
 
     /// Reads a quoted text; the cursor is at the opening quote.
-    fn quoted(&mut self, what: &'static str, newlines: bool) -> Read<Span> {
+    fn quoted(&mut self, what: &'static str, newlines: bool) -> ParseResult<Span> {
         let from = self.at + 1;
         let mut at = from;
         loop {
@@ -210,26 +215,26 @@ impl<'a> Lines<'a> {
                 Some(b'"') => break,
                 // A newline cannot be escaped.
                 Some(b'\\') if !matches!(self.body.get(at + 1), None | Some(b'\n')) => at += 2,
-                None | Some(b'\\') => return self.fault(what),
-                Some(b'\n') if !newlines => return self.fault(what),
+                None | Some(b'\\') => return self.error(what),
+                Some(b'\n') if !newlines => return self.error(what),
                 Some(_) => at += 1,
             }
         }
         if std::str::from_utf8(&self.body[from..at]).is_err() {
-            return self.fault("a name or value is not UTF-8");
+            return self.error("a name or value is not valid UTF-8");
         }
         self.at = at + 1;
         Ok(Span { from, to: at, quoted: true })
     }
 
-    /// A name with its labels, as written.
-    fn series(&mut self) -> Read<&'a [u8]> {
+    /// Reads a metric name with its labels, and returns them verbatim.
+    fn series(&mut self) -> ParseResult<&'a [u8]> {
         let from = self.at;
         self.labels.clear();
         self.name = self.word(true);
         let mut named = self.at > from;
         if !named && self.peek() != Some(b'{') {
-            return self.fault("this is neither a series nor a comment");
+            return self.error("expected a series or a comment");
         }
         let mut to = self.at;
         self.skip_whitespace();
@@ -241,65 +246,66 @@ impl<'a> Lines<'a> {
             to = self.at;
         }
         if !named {
-            return self.fault("a series has no name");
+            return self.error("a series has no metric name");
         }
         self.at = to;
         Ok(&self.body[from..to])
     }
 
-    /// Reads the labels after the opening brace. `named`: whether the series has its name, which may be quoted in here; none for an exemplar.
-    fn braces(&mut self, labels: &mut Vec<(Span, Span)>, mut named: Option<&mut bool>) -> Read<()> {
+    /// Reads the labels after the opening brace, which may include a quoted metric name. `named` tracks whether the
+    /// series has a name, and is `None` for an exemplar.
+    fn braces(&mut self, labels: &mut Vec<(Span, Span)>, mut named: Option<&mut bool>) -> ParseResult<()> {
         loop {
             self.skip_whitespace();
             if self.eat(b'}') {
                 return Ok(());
             }
             let name = match self.peek() {
-                Some(b'"') => self.quoted("a quoted name does not end", !self.strict)?,
+                Some(b'"') => self.quoted("unterminated quoted name", !self.strict)?,
                 _ => self.word(false),
             };
             if name.from == name.to {
-                return self.fault("a label's name is missing or has characters that need quotes");
+                return self.error("a label name is missing or has characters that must be quoted");
             }
             self.skip_whitespace();
             if name.quoted && matches!(self.peek(), Some(b',' | b'}')) {
                 match named.as_deref_mut() {
                     Some(named) if !*named => (*named, self.name) = (true, name),
-                    _ => return self.fault("a series has two names, or an exemplar has one"),
+                    _ => return self.error("a series has two metric names, or an exemplar has one"),
                 }
             } else {
                 if !self.eat(b'=') {
-                    return self.fault("\"=\" is missing behind a label's name");
+                    return self.error("expected \"=\" after a label name");
                 }
                 self.skip_whitespace();
                 if self.peek() != Some(b'"') {
-                    return self.fault("a label's value does not begin with a quote");
+                    return self.error("expected a quoted label value");
                 }
-                labels.push((name, self.quoted("a label's value does not end", !self.strict)?));
+                labels.push((name, self.quoted("unterminated label value", !self.strict)?));
                 self.skip_whitespace();
             }
             // Prometheus' text format tolerates a missing comma between labels.
             if !self.eat(b',') && self.strict && self.peek() != Some(b'}') {
-                return self.fault("\",\" or \"}\" is missing behind a label");
+                return self.error("expected \",\" or \"}\" after a label");
             }
         }
     }
 
-    /// Value, time and exemplar, up to the next line.
+    /// Reads the value, timestamp and exemplar, and advances to the next line.
     #[inline]
-    fn point(&mut self) -> Read<Point> {
-        let value = self.number("a value is missing", "this value is no number")?;
+    fn point(&mut self) -> ParseResult<Point> {
+        let value = self.number("a value is missing", "the value is not a number")?;
         if self.eat(b'\n') {
             return Ok(Point { value, at_ms: None, exemplar: None });
         }
-        self.behind_value(value)
+        self.after_value(value)
     }
 
-    fn behind_value(&mut self, value: f64) -> Read<Point> {
+    fn after_value(&mut self, value: f64) -> ParseResult<Point> {
         let mut point = Point { value, at_ms: None, exemplar: None };
         if self.strict {
             if !self.body[self.at..].starts_with(b" # {") && self.peek() == Some(b' ') {
-                point.at_ms = Some(self.seconds("this time is no number of seconds")?);
+                point.at_ms = Some(self.seconds("the timestamp is not a number of seconds")?);
             }
             if self.body[self.at..].starts_with(b" # {") {
                 self.at += b" # {".len();
@@ -308,14 +314,14 @@ impl<'a> Lines<'a> {
                 let read = self.braces(&mut labels, None);
                 self.exemplar = labels;
                 read?;
-                let value = self.number("an exemplar has no value", "the value of an exemplar is no number")?;
+                let value = self.number("an exemplar has no value", "the exemplar's value is not a number")?;
                 let at_ms = match self.peek() {
-                    Some(b' ') => Some(self.seconds("the time of an exemplar is no number of seconds")?),
+                    Some(b' ') => Some(self.seconds("the exemplar's timestamp is not a number of seconds")?),
                     _ => None,
                 };
                 point.exemplar = Some((value, at_ms));
             }
-            return if self.eat(b'\n') { Ok(point) } else { self.fault("a line does not end where it should") };
+            return if self.eat(b'\n') { Ok(point) } else { self.error("expected the end of the line") };
         }
         self.skip_whitespace();
         let from = self.at;
@@ -324,22 +330,22 @@ impl<'a> Lines<'a> {
         }
         if self.at > from {
             let digits = std::str::from_utf8(&self.body[from..self.at]).unwrap_or_default();
-            let Ok(at_ms) = digits.parse() else { return self.fault("this time has too many digits") };
+            let Ok(at_ms) = digits.parse() else { return self.error("the timestamp is out of range") };
             point.at_ms = Some(at_ms);
             self.skip_whitespace();
         }
         if self.peek().is_some() && !self.eat(b'\n') {
-            return self.fault("behind the value there may only be a time in whole milliseconds");
+            return self.error("only an integer timestamp in milliseconds may follow the value");
         }
         Ok(point)
     }
 
-    /// Reads a number after the blanks that the format allows.
+    /// Reads a number after the whitespace that the format allows.
     #[inline]
-    fn number(&mut self, missing: &'static str, wrong: &'static str) -> Read<f64> {
+    fn number(&mut self, missing: &'static str, invalid: &'static str) -> ParseResult<f64> {
         if self.strict {
             if !self.eat(b' ') {
-                return self.fault(missing);
+                return self.error(missing);
             }
         } else {
             self.skip_whitespace();
@@ -355,25 +361,25 @@ impl<'a> Lines<'a> {
         let ends = |byte: &u8| matches!(byte, b' ' | b'\n') || (!strict && matches!(byte, b'\t' | b'{'));
         let length = rest.iter().position(ends).unwrap_or(rest.len());
         if length == 0 {
-            return self.fault(missing);
+            return self.error(missing);
         }
-        let Some(value) = number::whole(&rest[..length]) else { return self.fault(wrong) };
+        let Some(value) = number::whole(&rest[..length]) else { return self.error(invalid) };
         self.at += length;
         Ok(value)
     }
 
-    /// A time of OpenMetrics, in milliseconds.
-    fn seconds(&mut self, wrong: &'static str) -> Read<i64> {
+    /// Reads an OpenMetrics timestamp and returns it in milliseconds.
+    fn seconds(&mut self, invalid: &'static str) -> ParseResult<i64> {
         let at = self.at;
-        let seconds = self.number(wrong, wrong)?;
+        let seconds = self.number(invalid, invalid)?;
         if !seconds.is_finite() {
-            return Err(ParseError { what: wrong, at });
+            return Err(ParseError { what: invalid, at });
         }
-        Ok((seconds * MS) as i64)
+        Ok((seconds * MS_PER_SECOND) as i64)
     }
 }
 
-/// Unescapes `\\`, `\n` and, in quoted text, `\"`. Other backslashes stay.
+/// Unescapes `\\`, `\n` and, in quoted text, `\"`. Other backslashes are kept.
 pub fn unescaped(text: &str, quotes: bool) -> Cow<'_, str> {
     let Some(first) = memchr(b'\\', text.as_bytes()) else { return Cow::Borrowed(text) };
     let mut out = String::with_capacity(text.len());

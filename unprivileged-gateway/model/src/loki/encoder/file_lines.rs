@@ -1,6 +1,6 @@
 //! Adds lines of files to a push, by a shorter path than that of OTLP records.
 //!
-//! A file's labels and metadata are rendered once and reused for its lines. The cache holds a few files and does not affect the output.
+//! A file's labels and metadata are rendered once and reused for its lines. The cache does not affect the output.
 
 use super::Encoder;
 use crate::chunk::LogFileInfo;
@@ -14,28 +14,28 @@ use crate::loki::{LimitViolation, Limits, Options, fit, label, metadata, resourc
 use crate::wire::{close, is_text, open, put_bytes};
 use std::sync::Arc;
 
-/// Stream headers that are cached: a chunk has three at most (stdout, stderr, and lines of neither).
+/// The maximum number of cached stream headers. A chunk needs up to three: stdout, stderr and plain lines.
 const HEADERS_MAX: usize = 3;
 
-/// What became of a line.
+/// The result of adding a line.
 #[derive(Debug)]
 pub enum LineAdded {
-    /// It is in the push; true: its end was cut off.
+    /// The line is in the push. `cut` is set if it was truncated.
     Entry { cut: bool },
-    /// It exceeds a limit and is in no push; it belongs in quarantine.
+    /// The line exceeds a limit, so it is not in the push and must be quarantined.
     Refused(RefusedLine),
 }
 
-/// Why a line is in no push.
+/// The reason why a line was not added to a push.
 #[derive(Debug)]
 pub struct RefusedLine {
-    /// Loki's name of the limit.
+    /// Loki's name for the limit.
     pub reason: &'static str,
     pub detail: String,
     pub labels: Arc<str>,
 }
 
-/// What all lines of one file and stream have in common, ready to be written.
+/// The encoded labels and metadata that all lines of one file and stream share.
 pub(super) struct FileStreamHeader {
     source: Arc<LogFileInfo>,
     stream: Option<Stream>,
@@ -44,17 +44,17 @@ pub(super) struct FileStreamHeader {
     metadata: MetadataLevel,
     /// Whether the limits leave space for the level of each line.
     has_level: bool,
-    offence: Option<LimitViolation>,
+    violation: Option<LimitViolation>,
 }
 
 impl Encoder {
-    /// Adds one line of a file. It is written as it is, whatever [`super::Line`] is: it has no attributes to put into it.
+    /// Adds one line of a file. The line format option does not apply, because such a line has no attributes.
     pub fn add_line(&mut self, line: &Line<'_>) -> LineAdded {
-        let place = self.header(line);
-        let Some(FileStreamHeader { labels, hash, offence, .. }) = self.file_headers.get(place) else {
+        let header_index = self.header(line);
+        let Some(FileStreamHeader { labels, hash, violation, .. }) = self.file_headers.get(header_index) else {
             return LineAdded::Entry { cut: false };
         };
-        if let Some(LimitViolation { reason, detail }) = offence.clone() {
+        if let Some(LimitViolation { reason, detail }) = violation.clone() {
             return LineAdded::Refused(RefusedLine { reason, detail, labels: labels.clone() });
         }
         let index = match self.by_labels.get(hash) {
@@ -62,7 +62,7 @@ impl Encoder {
             _ => self.stream(&labels.clone(), *hash),
         };
         let Encoder { options, streams, snappy, bytes, file_headers, .. } = self;
-        let (Some(stream), Some(header)) = (streams.get_mut(index), file_headers.get(place)) else {
+        let (Some(stream), Some(header)) = (streams.get_mut(index), file_headers.get(header_index)) else {
             return LineAdded::Entry { cut: false };
         };
         let before = stream.entries.len();
@@ -74,16 +74,16 @@ impl Encoder {
         LineAdded::Entry { cut }
     }
 
-    /// The index of a line's stream header, which is rendered if it is not cached.
+    /// Returns the index of the line's stream header, which is rendered if it is not cached.
     fn header(&mut self, line: &Line<'_>) -> usize {
-        let is = |header: &FileStreamHeader| {
+        let is_match = |header: &FileStreamHeader| {
             header.stream == line.stream && (Arc::ptr_eq(&header.source, &line.source) || header.source == line.source)
         };
-        if let Some(known) = self.file_headers.iter().rposition(is) {
-            // The next line is most likely of the same chunk, and then found by its pointer.
+        if let Some(cached) = self.file_headers.iter().rposition(is_match) {
+            // The next line is probably from the same chunk, and is then found by pointer comparison.
             let last = self.file_headers.len() - 1;
-            if known != last || !Arc::ptr_eq(&self.file_headers[last].source, &line.source) {
-                self.file_headers[known..].rotate_left(1);
+            if cached != last || !Arc::ptr_eq(&self.file_headers[last].source, &line.source) {
+                self.file_headers[cached..].rotate_left(1);
                 self.file_headers[last].source = line.source.clone();
             }
             return last;
@@ -91,25 +91,25 @@ impl Encoder {
         if self.file_headers.len() >= HEADERS_MAX {
             self.file_headers.remove(0);
         }
-        self.file_headers.push(make(line, &self.options));
+        self.file_headers.push(render_header(line, &self.options));
         self.file_headers.len() - 1
     }
 }
 
-fn make(line: &Line<'_>, options: &Options) -> FileStreamHeader {
+fn render_header(line: &Line<'_>, options: &Options) -> FileStreamHeader {
     let (pairs, shared) = options.files.of(&line.source, line.stream);
     let mut labels = Labels::default();
     for (name, value) in &pairs {
         labels.set(&label::label_name(name), value.as_bytes());
     }
-    labels.under(&options.external_labels);
-    let (labels, offence) = labels.finish(&options.limits);
+    labels.add_external(&options.external_labels);
+    let (labels, violation) = labels.finish(&options.limits);
     let mut metadata = MetadataLevel::default();
     for (name, value) in &shared {
         metadata.plain(&String::from_utf8_lossy(&label::metadata_name(name.as_bytes())), value.as_bytes());
     }
-    metadata.settle();
-    // A line's own level needs space too.
+    metadata.deduplicate();
+    // Reserve space for the line's level.
     let limits = Limits {
         metadata_entries: options.limits.metadata_entries.saturating_sub(1),
         metadata_bytes: options.limits.metadata_bytes.saturating_sub(LEVEL_BYTES),
@@ -131,14 +131,14 @@ fn make(line: &Line<'_>, options: &Options) -> FileStreamHeader {
         hash,
         metadata,
         has_level,
-        offence,
+        violation,
     }
 }
 
-/// What a line's own level adds at most: name and value.
+/// The maximum size of the name and value of a line's level.
 const LEVEL_BYTES: usize = 24;
 
-/// Appends the entry; true if the line was cut.
+/// Appends the entry, and returns whether the line was truncated.
 fn entry(out: &mut Vec<u8>, line: &Line<'_>, header: &FileStreamHeader, max: usize) -> bool {
     let start = open(out, ENTRY);
     let time = reserve_timestamp(out);
@@ -171,8 +171,8 @@ mod tests {
     const PATH: &str = "shop_cart_0d1c2b3a-0000-4000-8000-00000000abcd/web/0.log";
 
     fn source(root: &str, path: &str) -> Arc<LogFileInfo> {
-        let known = [("app".to_owned(), "cart".to_owned()), ("k8s.node.name".to_owned(), "n1".to_owned())];
-        Arc::new(LogFileInfo::new(&FileRef { root: root.into(), path: path.into(), ..FileRef::default() }, &known))
+        let enrichment = [("app".to_owned(), "cart".to_owned()), ("k8s.node.name".to_owned(), "n1".to_owned())];
+        Arc::new(LogFileInfo::new(&FileRef { root: root.into(), path: path.into(), ..FileRef::default() }, &enrichment))
     }
 
     fn line<'a>(source: &Arc<LogFileInfo>, at: u64, text: &'a [u8]) -> Line<'a> {
@@ -203,8 +203,11 @@ mod tests {
             ));
             let pushes = encoder.finish(&Packing::default());
             assert_eq!(pushes[0].entries, 2);
-            let labels = r#"{app="cart", cluster="c1", container="web", job="shop/web", namespace="shop", pod="cart", stream="stdout"}"#;
-            // The larger one is the last.
+            let labels = concat!(
+                r#"{app="cart", cluster="c1", container="web", job="shop/web", "#,
+                r#"namespace="shop", pod="cart", stream="stdout"}"#
+            );
+            // The largest stream comes last.
             assert_eq!(pushes[0].streams, [r#"{cluster="c1", filename="/x", job="sys"}"#, labels]);
             let raw = raw(&pushes[0]);
             for part in ["level=warn x", "filename", PATH, "k8s_node_name", "detected_level", "warn", "y\u{fffd}"] {
@@ -214,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_cut_with_a_marker_between_characters() {
+    fn long_line_is_truncated_at_a_character_boundary_with_a_marker() {
         let mut encoder = encoder(loki::Line::Body, 20);
         let text = "é".repeat(30);
         let file = source("sys", "/x");
@@ -228,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_whose_name_is_too_long_for_a_label_is_refused_and_named() {
+    fn line_is_rejected_if_its_file_name_exceeds_the_label_limit() {
         let mut encoder = encoder(loki::Line::Body, 1000);
         let added = encoder.add_line(&line(&source("sys", &"p".repeat(3000)), 7, b"x"));
         let LineAdded::Refused(refused) = added else { panic!("{added:?}") };

@@ -1,7 +1,7 @@
-//! The encoder: which records of a request go into which stream, and what becomes of the rest.
+//! Assigns the records of a request to streams, and collects the records that are rejected.
 //!
-//! Three nested loops, as in the request: resources, scopes, records. Each passes on what it has computed once ([`EncodedResource`], then
-//! [`ScopeContext`]) and can stop between two records and resume there.
+//! Three nested loops iterate over resources, scopes and records. Each passes down what it computed once
+//! ([`EncodedResource`], then [`ScopeContext`]). Encoding can stop between two records and resume there.
 
 use super::entry::{self, EncoderCaches, EntrySize, ScopeContext};
 use super::metadata::MetadataLevel;
@@ -20,17 +20,17 @@ use std::sync::Arc;
 
 pub(super) mod file_lines;
 
-/// Collects entries of one destination until [`Encoder::finish`] makes pushes of them.
+/// Collects the entries for one destination until [`Encoder::finish`] builds pushes from them.
 pub struct Encoder {
     options: Options,
     cache: Cache,
-    tools: EncoderCaches,
+    caches: EncoderCaches,
     snappy: Snappy,
     streams: Vec<Stream>,
-    /// Parts of streams that are as large as a push may be; the rest of each is in `streams`.
+    /// The parts of streams that have reached the push size limit. The rest of each stream is in `streams`.
     full: Vec<Stream>,
     by_labels: ByHash<usize>,
-    /// Cleared streams whose buffers are used again.
+    /// Cleared streams whose buffers are reused.
     free_streams: Vec<Stream>,
     scope: MetadataLevel,
     bytes: usize,
@@ -43,17 +43,17 @@ pub struct Encoder {
 pub struct Filled<'a> {
     pub labels: &'a str,
     pub entries: u32,
-    /// Size before compression.
+    /// The size before compression.
     pub raw_bytes: usize,
-    /// Time of its oldest entry, unix nanoseconds.
+    /// The time of the oldest entry in Unix nanoseconds.
     pub oldest: u64,
 }
 
-/// Which streams go into which push.
+/// Controls how streams are grouped into pushes.
 pub struct Packing<'a> {
-    /// Which streams are sent. The others are discarded: add the same frames again to send them.
+    /// Selects the streams to send. The others are discarded; add the same frames again to send them.
     pub keep: &'a dyn Fn(&str) -> bool,
-    /// Streams that get a push of their own.
+    /// Selects the streams that get a separate push.
     pub alone: &'a dyn Fn(Filled<'_>) -> bool,
 }
 
@@ -63,27 +63,27 @@ impl Default for Packing<'_> {
     }
 }
 
-/// Cleared streams that are kept; each holds at most 256 KiB.
+/// The maximum number of cleared streams that are kept for reuse. Each holds at most 256 KiB.
 const SPARE_STREAMS: usize = 32;
 
 /// The request that is being added.
 struct RequestContext<'a> {
     seq: u64,
     intake_meta: &'a IntakeMetadata,
-    /// Hash of the frame's enrichment.
+    /// The hash of the frame's enrichment.
     seed: u64,
     /// The added attributes of the current resource.
-    tied: &'a [u8],
+    pod_attributes: &'a [u8],
     until_bytes: usize,
     added: EncodeResult,
-    /// Bytes of the rejected records; they count as if they were in the push.
-    offenders_bytes: usize,
+    /// The size of the rejected records, which counts towards `until_bytes`.
+    rejected_bytes: usize,
 }
 
 impl<'a> RequestContext<'a> {
-    fn known(&self) -> ResourceEnrichment<'a> {
+    fn enrichment(&self) -> ResourceEnrichment<'a> {
         let IntakeMetadata { enrichment, promoted, labels, .. } = self.intake_meta;
-        ResourceEnrichment { enrichment, promoted, named: labels, tied: self.tied }
+        ResourceEnrichment { enrichment, promoted, named: labels, pod_attributes: self.pod_attributes }
     }
 }
 
@@ -92,7 +92,7 @@ impl Encoder {
         Encoder {
             options,
             cache: Cache::default(),
-            tools: EncoderCaches::default(),
+            caches: EncoderCaches::default(),
             snappy: Snappy::default(),
             streams: Vec::new(),
             full: Vec::new(),
@@ -105,24 +105,24 @@ impl Encoder {
         }
     }
 
-    /// From now on a push holds about this much at most, if it is more than one entry. Unit: bytes before compression.
+    /// Sets the approximate maximum size of a push before compression. A single entry may exceed it.
     pub fn set_push_bytes(&mut self, push_bytes: usize) {
         self.push_bytes = push_bytes.max(1);
     }
 
-    /// From now on entries have no structured metadata: this Loki stores none. False: that was already set.
+    /// Disables structured metadata, for a Loki that does not store it. Returns `false` if it was already disabled.
     pub fn leave_out_metadata(&mut self) -> bool {
         self.file_headers.clear();
         std::mem::take(&mut self.options.limits.metadata_entries) > 0
     }
 
-    /// Adds a whole `ExportLogsServiceRequest`, however large it becomes. Never panics, whatever the bytes.
+    /// Adds a whole `ExportLogsServiceRequest` without a size limit. Never panics.
     pub fn add(&mut self, seq: u64, intake_meta: &IntakeMetadata, request: &[u8]) -> EncodeResult {
         self.add_from(seq, intake_meta, request, ResumePoint::default(), usize::MAX)
     }
 
-    /// Adds a request from `from` on until [`Encoder::bytes`] reaches `until_bytes`; then [`EncodeResult::next`] is where to continue. An empty
-    /// encoder always takes at least one record.
+    /// Adds a request, starting at `from`, until [`Encoder::bytes`] reaches `until_bytes`. [`EncodeResult::next`] is
+    /// then the position at which to continue. An empty encoder always accepts at least one record.
     pub fn add_from(
         &mut self,
         seq: u64,
@@ -133,23 +133,23 @@ impl Encoder {
     ) -> EncodeResult {
         let seed = resource::enrichment_seed(intake_meta);
         let until_bytes = until_bytes.max(1);
-        let mut job = RequestContext {
+        let mut context = RequestContext {
             seq,
             intake_meta,
             seed,
-            tied: &[],
+            pod_attributes: &[],
             until_bytes,
             added: EncodeResult::default(),
-            offenders_bytes: 0,
+            rejected_bytes: 0,
         };
-        match self.request(&mut job, request, from) {
-            Ok(next) => job.added.next = next,
-            Err(error) => job.added.malformed = Some(locate(request, error)),
+        match self.request(&mut context, request, from) {
+            Ok(next) => context.added.next = next,
+            Err(error) => context.added.malformed = Some(locate(request, error)),
         }
-        job.added
+        context.added
     }
 
-    /// Raw size of what [`Encoder::finish`] would send.
+    /// Returns the uncompressed size of the buffered streams.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -160,7 +160,7 @@ impl Encoder {
 
     fn request(
         &mut self,
-        job: &mut RequestContext,
+        context: &mut RequestContext,
         request: &[u8],
         from: ResumePoint,
     ) -> Result<Option<ResumePoint>, EncodeError> {
@@ -173,8 +173,8 @@ impl Encoder {
                 Some(field) => match field? {
                     (1, Value::Bytes(b)) => {
                         let (scope, record) = std::mem::take(&mut inner);
-                        job.tied = job.intake_meta.resources.of(nth);
-                        if let Some((scope, record)) = self.resource_logs(job, b, scope, record)? {
+                        context.pod_attributes = context.intake_meta.resources.of(nth);
+                        if let Some((scope, record)) = self.resource_logs(context, b, scope, record)? {
                             return Ok(Some(ResumePoint { nth, resource, scope, record }));
                         }
                         nth += 1;
@@ -188,14 +188,14 @@ impl Encoder {
 
     fn resource_logs(
         &mut self,
-        job: &mut RequestContext,
+        context: &mut RequestContext,
         b: &[u8],
         from: usize,
         record: usize,
     ) -> Result<Option<(usize, usize)>, EncodeError> {
         let mut merged = Vec::new();
         let resource = singular(b, &mut merged)?;
-        let known = self.cache.get(resource, job.known(), job.seed, &self.options)?;
+        let encoded = self.cache.get(resource, context.enrichment(), context.seed, &self.options)?;
         let mut fields = Fields(b.get(from..).ok_or(WireError::Short)?);
         let mut record = record;
         loop {
@@ -204,7 +204,7 @@ impl Encoder {
                 None => return Ok(None),
                 Some(field) => match field? {
                     (2, Value::Bytes(b)) => {
-                        if let Some(record) = self.scope_logs(job, b, &known, std::mem::take(&mut record))? {
+                        if let Some(record) = self.scope_logs(context, b, &encoded, std::mem::take(&mut record))? {
                             return Ok(Some((scope, record)));
                         }
                     }
@@ -217,29 +217,29 @@ impl Encoder {
 
     fn scope_logs(
         &mut self,
-        job: &mut RequestContext,
+        context: &mut RequestContext,
         b: &[u8],
-        known: &Arc<EncodedResource>,
+        encoded: &Arc<EncodedResource>,
         from: usize,
     ) -> Result<Option<usize>, EncodeError> {
         let mut merged = Vec::new();
         let scope = singular(b, &mut merged)?;
         let mut level = std::mem::take(&mut self.scope);
-        let done = render_scope(&mut level, scope, &self.options.limits).and_then(|()| {
-            let filtered = known.metadata.overridden_by(&level).then(|| known.metadata.without(&level));
-            let resource = filtered.as_ref().unwrap_or(&known.metadata);
-            let shared = ScopeContext::new(resource, &level, job.intake_meta.received_at);
-            self.records(job, b, known, scope, &shared, from)
+        let result = render_scope(&mut level, scope, &self.options.limits).and_then(|()| {
+            let filtered = encoded.metadata.overridden_by(&level).then(|| encoded.metadata.without(&level));
+            let resource = filtered.as_ref().unwrap_or(&encoded.metadata);
+            let shared = ScopeContext::new(resource, &level, context.intake_meta.received_at);
+            self.records(context, b, encoded, scope, &shared, from)
         });
         self.scope = level;
-        done
+        result
     }
 
     fn records(
         &mut self,
-        job: &mut RequestContext,
+        context: &mut RequestContext,
         b: &[u8],
-        known: &Arc<EncodedResource>,
+        encoded: &Arc<EncodedResource>,
         scope: &[u8],
         shared: &ScopeContext,
         from: usize,
@@ -256,117 +256,117 @@ impl Encoder {
                     _ => continue,
                 },
             };
-            if self.bytes.saturating_add(job.offenders_bytes) >= job.until_bytes {
+            if self.bytes.saturating_add(context.rejected_bytes) >= context.until_bytes {
                 return Ok(Some(at));
             }
-            let offence = match self.options.line {
-                Line::Body => self.body_record(&mut job.added, record, known, shared, &mut stream),
-                Line::AlloyJson => self.alloy_record(job, record, known, scope),
+            let violation = match self.options.line {
+                Line::Body => self.body_record(&mut context.added, record, encoded, shared, &mut stream),
+                Line::AlloyJson => self.alloy_record(context, record, encoded, scope),
             };
-            if let Err((offence, labels, line)) = offence {
-                let offender = RejectedRecord {
-                    seq: job.seq,
-                    reason: offence.reason,
-                    detail: offence.detail,
+            if let Err((violation, labels, line)) = violation {
+                let rejected = RejectedRecord {
+                    seq: context.seq,
+                    reason: violation.reason,
+                    detail: violation.detail,
                     labels,
                     line,
-                    known: known.clone(),
+                    encoded: encoded.clone(),
                     scope: scope.into(),
                     record: record.to_vec(),
                 };
-                job.offenders_bytes += offender.weight();
-                job.added.offenders.push(offender);
+                context.rejected_bytes += rejected.weight();
+                context.added.offenders.push(rejected);
             }
         }
     }
 
-    /// One record whose line is its body. `stream`: that of the scope's earlier records.
+    /// Adds a record with its body as the line. `stream` caches the stream index across the records of a scope.
     #[inline]
     fn body_record(
         &mut self,
         added: &mut EncodeResult,
         record: &[u8],
-        known: &Arc<EncodedResource>,
+        encoded: &Arc<EncodedResource>,
         shared: &ScopeContext,
         stream: &mut Option<usize>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejection> {
         let index = match *stream {
             Some(index) => index,
-            None => *stream.insert(self.stream(&known.labels, known.labels_hash)),
+            None => *stream.insert(self.stream(&encoded.labels, encoded.labels_hash)),
         };
-        let Encoder { options, tools, streams, snappy, bytes, .. } = self;
+        let Encoder { options, caches, streams, snappy, bytes, .. } = self;
         let limits = &options.limits;
         let Some(stream) = streams.get_mut(index) else { return Ok(()) };
         let before = stream.entries.len();
         let out = &mut stream.entries;
-        let mut weight = entry::entry(out, record, shared, tools, limits);
-        if weight == Err(EncodeError::DuplicateField) {
+        let mut totals = entry::entry(out, record, shared, caches, limits);
+        if totals == Err(EncodeError::DuplicateField) {
             out.truncate(before);
-            weight = duplicate_fields::entry(out, record, shared, tools, limits);
+            totals = duplicate_fields::entry(out, record, shared, caches, limits);
         }
-        match weight {
-            Ok(mut weight) if known.offence.is_none() => {
-                if !weight.fits(limits) {
+        match totals {
+            Ok(mut totals) if encoded.violation.is_none() => {
+                if !totals.fits(limits) {
                     fit::fit(out, before, limits);
-                    weight.cut = true;
+                    totals.cut = true;
                 }
                 *bytes += out.len() - before;
                 added.entries += 1;
-                added.cut += u32::from(weight.cut);
-                stream.added(weight.at);
+                added.cut += u32::from(totals.cut);
+                stream.added(totals.at);
                 stream.pack(snappy);
                 if stream.raw_bytes() >= self.push_bytes {
                     self.roll(index);
                 }
                 Ok(())
             }
-            weight => {
-                let offence = offence(weight.err(), known);
+            totals => {
+                let violation = violation(totals.err(), encoded);
                 let line = entry::line_of(&out[before..]);
                 out.truncate(before);
-                Err((offence, known.labels.clone(), line))
+                Err((violation, encoded.labels.clone(), line))
             }
         }
     }
 
-    /// One record whose line holds everything. See [`alloy`].
+    /// Adds a record in Alloy's format; see [`alloy`].
     fn alloy_record(
         &mut self,
-        job: &mut RequestContext,
+        context: &mut RequestContext,
         record: &[u8],
-        known: &EncodedResource,
+        encoded: &EncodedResource,
         scope: &[u8],
-    ) -> Result<(), Refused> {
-        let received_at = job.intake_meta.received_at;
-        let made = alloy::make(record, &known.enriched, scope, received_at, &self.options)
-            .map_err(|error| (offence(Some(error), known), known.labels.clone(), Vec::new()))?;
-        let labels: Arc<str> = made.labels.into();
-        if let Some(offence) = made.offence {
-            return Err((offence, labels, made.line));
+    ) -> Result<(), Rejection> {
+        let received_at = context.intake_meta.received_at;
+        let converted = alloy::encode(record, &encoded.enriched, scope, received_at, &self.options)
+            .map_err(|error| (violation(Some(error), encoded), encoded.labels.clone(), Vec::new()))?;
+        let labels: Arc<str> = converted.labels.into();
+        if let Some(violation) = converted.violation {
+            return Err((violation, labels, converted.line));
         }
         let index = self.stream(&labels, resource::labels_hash(&labels));
         let Some(stream) = self.streams.get_mut(index) else { return Ok(()) };
         let before = stream.entries.len();
-        entry::line_entry(&mut stream.entries, &made.line, made.timestamp);
+        entry::line_entry(&mut stream.entries, &converted.line, converted.timestamp);
         self.bytes += stream.entries.len() - before;
-        stream.added(made.timestamp);
+        stream.added(converted.timestamp);
         stream.pack(&mut self.snappy);
         self.roll(index);
-        job.added.entries += 1;
-        job.added.cut += u32::from(made.cut);
+        context.added.entries += 1;
+        context.added.cut += u32::from(converted.cut);
         Ok(())
     }
 
-    /// The stream of a label set, made if it is not there.
+    /// Returns the index of the stream with these labels, and creates the stream if necessary.
     fn stream(&mut self, labels: &Arc<str>, hash: u64) -> usize {
-        let known = self.by_labels.get(&hash).copied();
-        if let Some(index) = known
+        let cached = self.by_labels.get(&hash).copied();
+        if let Some(index) = cached
             && self.streams.get(index).is_some_and(|s| s.labels == *labels)
         {
             return index;
         }
-        // Two label sets with one 64-bit hash: the later one is found by a linear search.
-        if known.is_some()
+        // After a hash collision, the later label set is found by a linear search.
+        if cached.is_some()
             && let Some(index) = self.streams.iter().position(|s| s.labels == *labels)
         {
             return index;
@@ -379,7 +379,7 @@ impl Encoder {
         self.streams.len() - 1
     }
 
-    /// Ends a stream that is as large as a push may be; what follows of it goes into another push.
+    /// Closes a stream that has reached the push size limit. Its further entries go into another push.
     fn roll(&mut self, index: usize) {
         let Some(stream) = self.streams.get_mut(index).filter(|stream| stream.raw_bytes() >= self.push_bytes) else {
             return;
@@ -389,13 +389,14 @@ impl Encoder {
         self.full.push(std::mem::replace(stream, next));
     }
 
-    /// Makes pushes of everything added since the last call, and clears it. Same input, same bytes.
+    /// Builds pushes from all entries added since the last call, and clears the encoder. The output is deterministic.
     ///
-    /// Entries of a stream stay in order, within a push and from push to push. The largest stream of a push is its last one: Loki's response reports
-    /// the result for that one, and it is the first to exceed a per-stream limit.
+    /// The entries of a stream stay in order, within and across pushes. The largest stream of a push comes last,
+    /// because Loki's response reports the result for the last stream, and the largest is the first to exceed a
+    /// per-stream limit.
     pub fn finish(&mut self, packing: &Packing<'_>) -> Vec<Push> {
         let mut groups: Vec<Vec<&Stream>> = Vec::new();
-        // The group that is being filled, and its size.
+        // These track the group that is being filled.
         let (mut open, mut open_bytes) = (None, 0);
         for stream in self.full.iter().chain(&self.streams).filter(|s| s.count > 0 && (packing.keep)(&s.labels)) {
             let raw_bytes = stream.raw_bytes();
@@ -422,7 +423,7 @@ impl Encoder {
         let pushes = pushes.collect();
         self.bytes = 0;
         self.by_labels.clear();
-        self.tools.severities.forget_long();
+        self.caches.severities.release_oversized();
         for mut stream in self.full.drain(..).chain(self.streams.drain(..)) {
             if self.free_streams.len() < SPARE_STREAMS {
                 stream.clear();
@@ -433,8 +434,8 @@ impl Encoder {
     }
 }
 
-/// Why a record is in no push, with its labels and its line.
-type Refused = (LimitViolation, Arc<str>, Vec<u8>);
+/// The limit that a rejected record violates, with the record's labels and line.
+type Rejection = (LimitViolation, Arc<str>, Vec<u8>);
 
 impl EntrySize {
     fn fits(&self, limits: &Limits) -> bool {
@@ -442,19 +443,19 @@ impl EntrySize {
     }
 }
 
-/// `error`: why the record could not be read, if that is the reason.
+/// Describes why a record was rejected. `error` is set if the record could not be parsed.
 #[cold]
-fn offence(error: Option<EncodeError>, known: &EncodedResource) -> LimitViolation {
-    let detail = match (error, &known.offence) {
+fn violation(error: Option<EncodeError>, encoded: &EncodedResource) -> LimitViolation {
+    let detail = match (error, &encoded.violation) {
         (Some(EncodeError::Fault(fault)), _) => fault.text(),
         (Some(EncodeError::DuplicateField), _) => "a singular field appears twice",
-        (None, Some(offence)) => return offence.clone(),
-        (None, None) => "the record cannot be written",
+        (None, Some(violation)) => return violation.clone(),
+        (None, None) => "the record cannot be encoded",
     };
     LimitViolation { reason: "malformed", detail: detail.to_owned() }
 }
 
-/// Concatenates streams under one length.
+/// Concatenates streams into one snappy block.
 fn push(streams: &[&Stream], snappy: &mut Snappy) -> Push {
     let heads: Vec<Vec<u8>> = streams.iter().map(|s| s.head()).collect();
     let raw_bytes = heads.iter().map(Vec::len).sum::<usize>() + streams.iter().map(|s| s.raw_bytes()).sum::<usize>();
@@ -472,8 +473,8 @@ fn push(streams: &[&Stream], snappy: &mut Snappy) -> Push {
     }
 }
 
-/// Field 1 of `ResourceLogs` or `ScopeLogs`, wherever it occurs. Several occurrences are concatenated in `merged`: that is how protobuf merges
-/// messages.
+/// Returns field 1 of a `ResourceLogs` or `ScopeLogs`. Repeated occurrences are concatenated in `merged`, which is how
+/// protobuf merges messages.
 #[inline]
 fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], WireError> {
     let mut found: Option<&[u8]> = None;
@@ -495,7 +496,7 @@ fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], WireEr
     Ok(if merged.is_empty() { found.unwrap_or(&[]) } else { merged })
 }
 
-/// Attributes of a scope, and its name and version as `scope_name` and `scope_version`.
+/// Renders a scope's attributes, and its name and version as `scope_name` and `scope_version`.
 #[inline]
 fn render_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Result<(), EncodeError> {
     level.clear();
@@ -504,9 +505,9 @@ fn render_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Res
             level.clear();
             read_scope(level, &otlp::merged_scope(scope)?, limits)?;
         }
-        done => done?,
+        result => result?,
     }
-    level.settle();
+    level.deduplicate();
     Ok(())
 }
 
@@ -529,7 +530,7 @@ fn read_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Resul
     Ok(())
 }
 
-/// Where a request that turned out malformed is damaged. Reads it again, since the hot path keeps no positions.
+/// Finds the position of the error in a malformed request by parsing it again, since the hot path tracks no positions.
 #[cold]
 fn locate(request: &[u8], error: EncodeError) -> Malformed {
     let what = match error {

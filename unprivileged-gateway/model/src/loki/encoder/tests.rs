@@ -1,7 +1,7 @@
 use super::*;
 use crate::wire::put_bytes;
 
-/// A request with a unique resource and one empty record.
+/// Builds a request with one resource attribute and one empty record.
 fn request(attribute: &str, value: &str) -> Vec<u8> {
     let (mut resource, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
     put_bytes(&mut resource, 1, &resource::encode(attribute, value));
@@ -38,7 +38,7 @@ fn the_same_bytes_from_two_pods_are_two_streams() {
         encoder.add(1, &intake_meta, &request("service.name", "s"));
     }
     let pushes = encoder.finish(&Packing::default());
-    let [push] = &pushes[..] else { panic!("one push") };
+    let [push] = &pushes[..] else { panic!("expected exactly one push") };
     let stream = |pod| format!(r#"{{exporter="OTLP", job="s", pod="{pod}", service_name="s"}}"#);
     assert_eq!((push.entries, &push.streams), (3, &vec![stream("b"), stream("a")]));
 }
@@ -57,7 +57,7 @@ fn an_attribute_is_a_label_only_in_requests_that_promote_it() {
 
 #[test]
 fn request_that_expands_greatly_is_sent_in_bounded_pushes() {
-    // Two bytes per record, and 4 KiB of resource that are sent with each.
+    // Each record has two bytes, but is sent with 4 KiB of resource attributes.
     let mut scope_logs = Vec::new();
     for _ in 0..10_000 {
         put_bytes(&mut scope_logs, 2, &[]);
@@ -68,10 +68,10 @@ fn request_that_expands_greatly_is_sent_in_bounded_pushes() {
     put_bytes(&mut resource_logs, 2, &scope_logs);
     put_bytes(&mut bytes, 1, &resource_logs);
     let mut encoder = Encoder::new(Options::default());
-    let (mut place, mut entries, mut pushes) = (Some(ResumePoint::default()), 0, 0);
-    while let Some(from) = place {
+    let (mut resume_point, mut entries, mut pushes) = (Some(ResumePoint::default()), 0, 0);
+    while let Some(from) = resume_point {
         let added = encoder.add_from(1, &IntakeMetadata::default(), &bytes, from, 1 << 20);
-        (place, entries, pushes) = (added.next, entries + added.entries, pushes + 1);
+        (resume_point, entries, pushes) = (added.next, entries + added.entries, pushes + 1);
         assert!(encoder.bytes() < (1 << 20) + 8_192);
         assert!(encoder.finish(&Packing::default()).iter().all(|p| p.raw_bytes < (1 << 20) + 9_000));
     }
@@ -93,14 +93,14 @@ fn unreadable_record_is_rejected_and_the_others_are_sent() {
     assert_eq!((added.entries, reasons), (2, vec![short, ("malformed", WireError::Type.text())]));
     assert_eq!(added.malformed, None);
 
-    bytes.push(0x0a); // and now the request itself is cut off
+    bytes.push(0x0a); // This truncates the request itself.
     let added = encoder.add(2, &IntakeMetadata::default(), &bytes);
     assert_eq!((added.entries, added.offenders.len()), (2, 2));
     assert!(added.malformed.is_some());
 }
 
 #[test]
-fn a_push_holds_as_much_as_it_may_and_its_largest_stream_is_the_last() {
+fn pushes_are_filled_to_the_limit_with_the_largest_stream_last() {
     let mut encoder = Encoder::new(Options::default());
     encoder.set_push_bytes(10_000);
     let mut lines = std::collections::BTreeMap::new();
@@ -133,7 +133,7 @@ fn a_push_holds_as_much_as_it_may_and_its_largest_stream_is_the_last() {
 }
 
 #[test]
-fn a_frame_names_its_labels_and_journal_entries_keep_theirs_without() {
+fn frame_labels_replace_the_defaults_and_journal_entries_have_their_own() {
     let mut encoder = Encoder::new(Options::default());
     let mut streams = |labels: &[(&str, &str)], attribute| {
         let labels = labels.iter().map(|(attribute, label)| ((*attribute).into(), (*label).into())).collect();

@@ -1,6 +1,6 @@
-//! `delete`: removes attributes from resources, scopes and records, or labels.
+//! The `delete` stage removes labels, or attributes of resources, scopes and records.
 
-use super::{Kind, Name};
+use super::{Name, StageKind};
 use crate::labels::LabelsBuilder;
 use crate::process::check::StageValidator;
 use crate::process::edit::EditError;
@@ -19,7 +19,7 @@ impl Delete {
     }
 }
 
-impl Kind for Delete {
+impl StageKind for Delete {
     fn can_drop(&self) -> bool {
         false
     }

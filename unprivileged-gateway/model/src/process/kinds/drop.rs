@@ -1,6 +1,6 @@
-//! `drop`: drops the records that match all conditions.
+//! The `drop` stage drops the records that match all conditions.
 
-use super::Kind;
+use super::StageKind;
 use crate::labels::LabelsBuilder;
 use crate::process::Pairs;
 use crate::process::check::StageValidator;
@@ -17,13 +17,13 @@ impl DropMatching {
     pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> DropMatching {
         if pairs.is_empty() {
             let help = "write FIELD: REGEX, such as `line: healthz`";
-            check.error("drop", "names no field: it would be for every record", help);
+            check.error("drop", "has no field, so it would drop every record", help);
         }
         DropMatching(check.conditions("drop", pairs))
     }
 }
 
-impl Kind for DropMatching {
+impl StageKind for DropMatching {
     fn can_drop(&self) -> bool {
         true
     }

@@ -1,7 +1,7 @@
-//! The kinds of stage. Each file has one kind's validation and its effect on OTLP, lines of files and series.
+//! The kinds of stage. Each file holds one kind's validation and its effect on OTLP, log file lines and series.
 //!
-//! A new kind needs a variant of [`Action`], a file here and its key in `config/src/process.rs`. [`Kind`] has no default methods, so
-//! none of the three forms can be forgotten.
+//! A new kind needs a variant of [`Action`], a file here and its key in `config/src/process.rs`. [`StageKind`] has no
+//! default methods, so none of the three forms can be forgotten.
 
 mod delete;
 mod drop;
@@ -21,14 +21,14 @@ use crate::labels::LabelsBuilder;
 use std::sync::Arc;
 
 /// A compiled action. It is applied only to the records that the stage's `where` selects.
-pub(super) trait Kind: std::fmt::Debug + Send + Sync {
+pub(super) trait StageKind: std::fmt::Debug + Send + Sync {
     /// Whether the stage needs a counter of dropped records.
     fn can_drop(&self) -> bool;
 
     /// Processes one resource of an OTLP request. Returns whether it changed.
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError>;
 
-    /// The changes to the labels that all lines of a file share. An empty value removes a label.
+    /// Returns the changes to the labels that all lines of a file share. An empty value removes a label.
     fn file_labels(&self, labels: &[(String, String)]) -> Pairs;
 
     fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError>;
@@ -36,8 +36,8 @@ pub(super) trait Kind: std::fmt::Debug + Send + Sync {
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit;
 }
 
-/// Errors go to `check`; the result must not be used if there are any.
-pub(super) fn compile(action: &Action, check: &mut StageValidator<'_>) -> Arc<dyn Kind> {
+/// Compiles an action and reports errors to `check`. The result must not be used if there are any.
+pub(super) fn compile(action: &Action, check: &mut StageValidator<'_>) -> Arc<dyn StageKind> {
     match action {
         Action::Drop(pairs) => Arc::new(drop::DropMatching::new(pairs, check)),
         Action::Redact(pairs, with) => Arc::new(redact::Redaction::new(pairs, with, check)),
@@ -49,13 +49,13 @@ pub(super) fn compile(action: &Action, check: &mut StageValidator<'_>) -> Arc<dy
     }
 }
 
-/// A name in the spelling of attributes and of labels, with its value or new name.
+/// A name in its attribute and label forms, with its value or new name.
 #[derive(Clone, Debug)]
 pub(super) struct Name {
     attribute: String,
     label: String,
     value: String,
-    /// The value as the name of a label.
+    /// The value, sanitised for use as a label name.
     value_label: String,
 }
 

@@ -1,8 +1,8 @@
-//! `redact`: replaces matched text with a fixed text or a hash.
+//! The `redact` stage replaces matched text with a fixed string or a hash.
 //!
 //! With [`Replacement::Hash`] equal values stay equal. Text that the expression misses stays unchanged.
 
-use super::Kind;
+use super::StageKind;
 use crate::labels::{LabelsBuilder, NAME};
 use crate::process::attributes::{self, AttributeEdit, any_text, text_of};
 use crate::process::check::StageValidator;
@@ -35,7 +35,7 @@ impl fmt::Debug for Hasher {
 #[derive(Clone, Debug)]
 pub enum Replacement {
     Text(String),
-    /// Sixteen hex digits.
+    /// A keyed hash, written as 16 hex digits.
     Hash(Hasher),
 }
 
@@ -48,11 +48,11 @@ impl Replacement {
     }
 }
 
-/// A compiled `redact`.
+/// A compiled `redact` stage.
 #[derive(Clone, Debug)]
 pub(super) struct Redaction {
     lines: Vec<Search>,
-    /// Everything but `line`: the value as a whole.
+    /// The patterns for fields other than `line`. They match and replace the whole value.
     fields: Vec<(Field, Pattern)>,
     with: Replacement,
 }
@@ -61,19 +61,23 @@ impl Redaction {
     pub(super) fn new(pairs: &Pairs, with: &Replacement, check: &mut StageValidator<'_>) -> Redaction {
         let (mut lines, mut fields) = (Vec::new(), Vec::new());
         if pairs.is_empty() {
-            check.error("redact", "names no field", "write FIELD: REGEX, such as `line: '\\d{16}'`");
+            check.error("redact", "has no field", "write FIELD: REGEX, such as `line: '\\d{16}'`");
         }
         if let Replacement::Text(text) = with
             && (text.len() > REPLACEMENT_BYTES_MAX || text.contains(['\n', '\r']))
         {
-            check.error("redact.with", "is longer than 32 bytes, or more than one line", "write a word, such as `***`");
+            check.error(
+                "redact.with",
+                "is longer than 32 bytes or contains a line break",
+                "use a short placeholder, such as `***`",
+            );
         }
         for (name, expression) in pairs {
             let path = format!("redact.{name}");
             let Some(field) = check.field(&path, name) else { continue };
             let compiled = match field {
                 Field::Level => {
-                    check.error(&path, "is no text that could hold a secret", "name `line` or an attribute");
+                    check.error(&path, "cannot be redacted", "specify `line` or an attribute");
                     continue;
                 }
                 Field::Line => Search::new(expression, check.budget).map(|search| lines.push(search)),
@@ -89,35 +93,36 @@ impl Redaction {
         Redaction { lines, fields, with: with.clone() }
     }
 
-    /// A line without its secrets. None: it has none.
+    /// Returns the redacted line, or `None` if nothing matches.
     fn text(&self, text: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
-        let mut now = Cow::Borrowed(text);
+        let mut current = Cow::Borrowed(text);
         for search in &self.lines {
             let (mut out, mut copied) = (None, 0);
-            for found in search.matches(&now) {
-                let out = out.get_or_insert_with(|| Vec::with_capacity(now.len()));
-                out.extend_from_slice(now.get(copied..found.start).unwrap_or_default());
-                self.with.write(now.get(found.clone()).unwrap_or_default(), out);
+            for found in search.matches(&current) {
+                let out = out.get_or_insert_with(|| Vec::with_capacity(current.len()));
+                out.extend_from_slice(current.get(copied..found.start).unwrap_or_default());
+                self.with.write(current.get(found.clone()).unwrap_or_default(), out);
                 copied = found.end;
                 if out.len() > max {
                     return Err(EditError::TooLarge(max));
                 }
             }
             if let Some(mut out) = out {
-                out.extend_from_slice(now.get(copied..).unwrap_or_default());
-                now = Cow::Owned(out);
+                out.extend_from_slice(current.get(copied..).unwrap_or_default());
+                current = Cow::Owned(out);
             }
         }
-        Ok(match now {
+        Ok(match current {
             Cow::Owned(new) => Some(new),
             Cow::Borrowed(_) => None,
         })
     }
 
-    /// The replacement of a field's value. `is`: whether a field is this one. None: it is not a secret.
-    fn value(&self, value: &[u8], is: impl Fn(&Field) -> bool) -> Option<Vec<u8>> {
+    /// Returns the replacement for a value, or `None` if nothing matches. `is_field` identifies the value's field.
+    fn value(&self, value: &[u8], is_field: impl Fn(&Field) -> bool) -> Option<Vec<u8>> {
         let text = String::from_utf8_lossy(value);
-        let secret = !value.is_empty() && self.fields.iter().any(|(field, test)| is(field) && test.is_match(&text));
+        let secret =
+            !value.is_empty() && self.fields.iter().any(|(field, pattern)| is_field(field) && pattern.is_match(&text));
         secret.then(|| {
             let mut out = Vec::new();
             self.with.write(value, &mut out);
@@ -125,7 +130,7 @@ impl Redaction {
         })
     }
 
-    /// The body of a log record. A map keeps its form where the secrets are in its texts, and becomes a text where they do not.
+    /// Redacts a log body. A map keeps its structure if all matches lie within its strings, or else becomes a string.
     fn body(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
         let text = text_of(any)?;
         let Some(clean) = self.text(&text, max)? else { return Ok(None) };
@@ -137,7 +142,7 @@ impl Redaction {
         Ok(Some(left.map_or(leaves, |clean| any_text(&clean))))
     }
 
-    /// The texts within an `AnyValue`, those of lists and maps included.
+    /// Redacts the strings in an `AnyValue`, including those in lists and maps.
     fn leaves(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
         edit(any, |number, content| {
             Ok(match number {
@@ -155,7 +160,7 @@ impl Redaction {
     }
 }
 
-impl Kind for Redaction {
+impl StageKind for Redaction {
     fn can_drop(&self) -> bool {
         false
     }

@@ -1,9 +1,9 @@
-//! `relabel`: Prometheus' relabelling, also for records that have attributes instead of labels.
+//! The `relabel` stage applies Prometheus relabelling, also to records that have attributes instead of labels.
 //!
-//! Attributes are presented as labels, and changes are written back under the attributes' names. A resource's attribute is overridden
-//! on the record and not changed.
+//! Attributes are presented as labels, and changes are written back under the attribute names. A resource attribute is
+//! never changed; it is overridden on the record.
 
-use super::Kind;
+use super::StageKind;
 use crate::cri::Stream;
 use crate::labels::{Labels, LabelsBuilder, NAME};
 use crate::metric_names::label;
@@ -23,15 +23,15 @@ pub(super) struct Relabel(Rules);
 
 impl Relabel {
     pub(super) fn new(rules: &[Rule], check: &mut StageValidator<'_>) -> Relabel {
-        Relabel(Rules::new(rules).unwrap_or_else(|bad| {
+        Relabel(Rules::new(rules).unwrap_or_else(|error| {
             let help = "the keys and their meaning are those of Prometheus' relabel_configs";
-            check.error(&format!("relabel.{}", bad.at), format!("cannot be used: {}", bad.why), help);
+            check.error(&format!("relabel.{}", error.at), format!("cannot be used: {}", error.why), help);
             Rules::default()
         }))
     }
 }
 
-impl Kind for Relabel {
+impl StageKind for Relabel {
     fn can_drop(&self) -> bool {
         true
     }
@@ -44,10 +44,10 @@ impl Kind for Relabel {
         let (before, names) = labels_of(labels, None);
         let mut after = before.edit();
         self.0.apply(&mut after);
-        let gone = before.iter().filter(|(name, _)| after.get(name).is_empty()).map(|(name, _)| (name, ""));
+        let removed = before.iter().filter(|(name, _)| after.get(name).is_empty()).map(|(name, _)| (name, ""));
         let written = after.iter().filter(|(name, value)| before.get(name) != *value);
         let original = |name: &str| names.get(name).map_or(name, |name| name).to_owned();
-        written.chain(gone).map(|(name, value)| (original(name), value.to_owned())).collect()
+        written.chain(removed).map(|(name, value)| (original(name), value.to_owned())).collect()
     }
 
     fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
@@ -63,21 +63,21 @@ impl Kind for Relabel {
     }
 }
 
-/// A file's labels and metadata as Prometheus labels, and the original name of each.
-fn labels_of(known: &[(String, String)], stream: Option<Stream>) -> (Labels, BTreeMap<String, &str>) {
-    let names = known.iter().map(|(name, _)| (label(name), name.as_str())).collect();
+/// Converts a file's labels and metadata to Prometheus labels, and returns the original name of each.
+fn labels_of(pairs: &[(String, String)], stream: Option<Stream>) -> (Labels, BTreeMap<String, &str>) {
+    let names = pairs.iter().map(|(name, _)| (label(name), name.as_str())).collect();
     let mut labels = Labels::default().edit();
-    known.iter().for_each(|(name, value)| labels.set(&label(name), value));
+    pairs.iter().for_each(|(name, value)| labels.set(&label(name), value));
     stream.iter().for_each(|stream| labels.set("stream", stream.name()));
     (labels.finish(), names)
 }
 
 fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, EditError> {
     let mut labels = LabelsBuilder::default();
-    // The attribute behind each label.
+    // This maps each label to its attribute name.
     let mut names: BTreeMap<String, Vec<u8>> = BTreeMap::new();
     let shared = item.shared;
-    let lists = [(shared.known, 1), (shared.resource, 1), (shared.scope, 3), (item.content, item.attributes)];
+    let lists = [(shared.enrichment, 1), (shared.resource, 1), (shared.scope, 3), (item.content, item.attributes)];
     for (message, number) in lists {
         each(message, number, &mut |name, value| {
             let as_label = label(&String::from_utf8_lossy(name));
@@ -92,18 +92,18 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
     if !rules.apply(&mut labels) {
         return Ok(FieldEdit::Drop);
     }
-    let gone = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
+    let removed = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
     let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
-    let mut now: Option<Vec<u8>> = None;
-    for (name, value) in written.chain(gone) {
+    let mut edited: Option<Vec<u8>> = None;
+    for (name, value) in written.chain(removed) {
         if name == NAME && item.signal == StageSignal::Metrics {
             continue;
         }
         let attribute = names.get(name).map_or(name.as_bytes(), Vec::as_slice);
-        let content = now.as_deref().unwrap_or(item.content);
+        let content = edited.as_deref().unwrap_or(item.content);
         let found = attributes::get(content, item.attributes, &String::from_utf8_lossy(attribute))?.is_some();
         let is_shared = !before.get(name).is_empty();
-        now = if found {
+        edited = if found {
             attributes::change(content, item.attributes, &mut |found, _| {
                 Ok(match found == attribute {
                     true if value.is_empty() => AttributeEdit::Drop,
@@ -116,12 +116,12 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
             attributes::append(&mut content, item.attributes, &String::from_utf8_lossy(attribute), value);
             Some(content)
         } else {
-            now
+            edited
         };
     }
-    let named = labels.get(NAME);
-    if item.signal == StageSignal::Metrics && named != before.get(NAME) {
-        return Ok(FieldEdit::Moved(named.to_owned(), now.unwrap_or_else(|| item.content.to_vec())));
+    let metric_name = labels.get(NAME);
+    if item.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
+        return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| item.content.to_vec())));
     }
-    Ok(now.into())
+    Ok(edited.into())
 }

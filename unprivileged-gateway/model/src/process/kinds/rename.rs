@@ -1,6 +1,6 @@
-//! `rename`: renames attributes or labels. One that already has the new name is replaced.
+//! The `rename` stage renames attributes or labels. It replaces any that already has the new name.
 
-use super::{Kind, Name};
+use super::{Name, StageKind};
 use crate::labels::LabelsBuilder;
 use crate::process::Pairs;
 use crate::process::attributes::{self, AttributeEdit};
@@ -17,13 +17,13 @@ pub(super) struct Rename(Vec<Name>);
 impl Rename {
     pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> Rename {
         for (name, _) in pairs.iter().filter(|(_, to)| to.is_empty()) {
-            check.error(&format!("rename.{name}"), "has no new name", "write the new name behind the old one");
+            check.error(&format!("rename.{name}"), "has no new name", "write OLD_NAME: NEW_NAME");
         }
         Rename(check.written_names(pairs))
     }
 }
 
-impl Kind for Rename {
+impl StageKind for Rename {
     fn can_drop(&self) -> bool {
         false
     }
@@ -60,13 +60,13 @@ impl Kind for Rename {
 
 impl AttributeRewrite for Rename {
     fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
-        let mut now: Option<Vec<u8>> = None;
+        let mut edited: Option<Vec<u8>> = None;
         for Name { attribute, value: to, .. } in &self.0 {
-            let message = now.as_deref().unwrap_or(message);
+            let message = edited.as_deref().unwrap_or(message);
             if attribute == to || attributes::get(message, list.number, attribute)?.is_none() {
                 continue;
             }
-            now = attributes::change(message, list.number, &mut |name, _| {
+            edited = attributes::change(message, list.number, &mut |name, _| {
                 Ok(match name {
                     _ if name == attribute.as_bytes() => AttributeEdit::Name(to.clone()),
                     _ if name == to.as_bytes() => AttributeEdit::Drop,
@@ -74,6 +74,6 @@ impl AttributeRewrite for Rename {
                 })
             })?;
         }
-        Ok(now)
+        Ok(edited)
     }
 }

@@ -1,6 +1,6 @@
-//! `sample`: keeps a share of the records, chosen by a hash, so that every node and every retry decides alike.
+//! The `sample` stage keeps a fraction of the records. It selects by hash, so all nodes and retries agree.
 
-use super::Kind;
+use super::StageKind;
 use crate::labels::LabelsBuilder;
 use crate::process::Pairs;
 use crate::process::check::StageValidator;
@@ -17,13 +17,13 @@ pub(super) struct Sample(u64);
 impl Sample {
     pub(super) fn new(share: f64, check: &mut StageValidator<'_>) -> Sample {
         if !(0.0..=1.0).contains(&share) {
-            check.error("sample", "is no share of a whole", "write a percentage from 0% to 100%");
+            check.error("sample", "is out of range", "write a percentage from 0% to 100%");
         }
         Sample(if share >= 1.0 { u64::MAX } else { (share * u64::MAX as f64) as u64 })
     }
 }
 
-impl Kind for Sample {
+impl StageKind for Sample {
     fn can_drop(&self) -> bool {
         true
     }

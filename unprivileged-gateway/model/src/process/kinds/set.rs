@@ -1,6 +1,6 @@
-//! `set`: sets attributes on the resource, or labels. Attributes of the same name on scopes and records are removed.
+//! The `set` stage sets labels or resource attributes. It removes scope and record attributes with the same name.
 
-use super::{Kind, Name};
+use super::{Name, StageKind};
 use crate::labels::LabelsBuilder;
 use crate::process::Pairs;
 use crate::process::attributes::{self, AttributeEdit};
@@ -20,7 +20,7 @@ impl Set {
     }
 }
 
-impl Kind for Set {
+impl StageKind for Set {
     fn can_drop(&self) -> bool {
         false
     }

@@ -1,8 +1,8 @@
-//! Remembers the metric metadata of remote write 1.0, which arrives in requests of its own about once a minute.
+//! Remembers the metric metadata of remote write 1.0, which arrives in separate requests about once a minute.
 //!
-//! It is added to each frame with series of those families, so that a frame describes itself as a scrape does.
-//! Limitations: families are known by name alone, whichever sender described them last, and all are forgotten when
-//! they exceed [`BYTES_MAX`].
+//! The metadata is added to each frame that has series of those families, so that a frame is self-describing like a
+//! scrape. Limitations: families are keyed only by name, so the last sender wins, and the whole catalog is cleared when
+//! it exceeds [`BYTES_MAX`].
 
 use super::super::v2::family_names;
 use super::Decoded;
@@ -10,9 +10,9 @@ use crate::series::put_family;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// This holds about 30,000 ordinary families.
+/// This is enough for about 30,000 typical families.
 const BYTES_MAX: usize = 8 << 20;
-/// The memory of an entry in addition to its texts.
+/// The memory that an entry needs in addition to its strings.
 const ENTRY_BYTES: usize = 96;
 
 #[derive(Debug, Default)]
@@ -23,13 +23,13 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Learns the families that a request describes, and returns those of its series that it does not describe.
+    /// Stores the metadata of a request, and returns the known metadata that the request's series need but lack.
     pub fn complete(&mut self, request: &Decoded<'_>) -> Vec<Arc<[u8]>> {
         let mut field = Vec::new();
         for family in request.families.values() {
             field.clear();
             put_family(&mut field, family.name, family.kind, family.help, family.unit);
-            self.learn(family.name, &field);
+            self.insert(family.name, &field);
         }
         let known = |name| family_names(name).find_map(|family| self.families.get_key_value(family));
         let missing = request.names.iter().copied().filter_map(known);
@@ -37,7 +37,7 @@ impl Catalog {
         missing.into_values().cloned().collect()
     }
 
-    fn learn(&mut self, name: &str, field: &[u8]) {
+    fn insert(&mut self, name: &str, field: &[u8]) {
         let bytes = |field: &[u8]| ENTRY_BYTES + name.len() + field.len();
         if bytes(field) > BYTES_MAX / 64 || self.families.get(name).is_some_and(|known| **known == *field) {
             return;

@@ -10,25 +10,25 @@ use crate::wire::{self, Fields, Value, WireError};
 
 /// A series with more samples, histograms and exemplars is written as several entries, since delivery never splits one.
 const ENTRY_POINTS_MAX: usize = 1_000;
-/// The keys, lengths and numbers around the content of an entry, an exemplar or a family take at most this much.
+/// The maximum size of the keys, lengths and numbers around an entry, an exemplar or a family.
 const FRAMING_BYTES: usize = 32;
-/// The memory of a remembered name or family.
+/// The memory that a remembered name or family needs.
 const NAME_BYTES: usize = 2 * size_of::<&str>();
 const FAMILY_BYTES: usize = 2 * size_of::<(&str, Family<'_>)>();
-/// The characters of a metric's name that an error repeats.
+/// The maximum number of characters of a metric name that an error message quotes.
 const NAME_SHOWN_MAX: usize = 100;
 
 type Labels<'a> = Vec<(&'a str, &'a str)>;
 
-/// Why a series or a part of it is not written.
+/// The reason why a series or a part of it is not written.
 enum Failure {
     Invalid(Flaw, &'static str),
     Overflow,
 }
 
 impl From<WireError> for Failure {
-    fn from(fault: WireError) -> Failure {
-        Failure::Invalid(Flaw::Malformed, fault.text())
+    fn from(error: WireError) -> Failure {
+        Failure::Invalid(Flaw::Malformed, error.text())
     }
 }
 
@@ -65,11 +65,11 @@ impl Field {
     }
 }
 
-/// What applies to all points of a series.
+/// The data that applies to all points of a series.
 #[derive(Default)]
 struct Header<'a> {
     labels: Labels<'a>,
-    /// The encoded size of the labels, at most.
+    /// An upper bound of the encoded size of the labels.
     label_bytes: usize,
     metadata: &'a [u8],
     start_ms: u64,
@@ -85,17 +85,17 @@ pub(super) struct FrameWriter<'a> {
     protocol: Protocol,
     /// A symbol that is not UTF-8 is `None`.
     symbols: Vec<Option<&'a str>>,
-    /// What is left of the capacity.
-    room: usize,
+    /// The remaining capacity in bytes.
+    remaining: usize,
     decoded: Decoded<'a>,
-    /// It is kept between series for its allocation.
+    /// This buffer is reused between series to avoid allocations.
     labels: Labels<'a>,
 }
 
 impl<'a> FrameWriter<'a> {
     pub(super) fn new(protocol: Protocol, symbols: Vec<Option<&'a str>>, capacity: usize) -> FrameWriter<'a> {
         let decoded = Decoded { body: Vec::with_capacity(capacity), ..Decoded::default() };
-        FrameWriter { protocol, symbols, room: capacity, decoded, labels: Vec::new() }
+        FrameWriter { protocol, symbols, remaining: capacity, decoded, labels: Vec::new() }
     }
 
     pub(super) fn finish(mut self) -> Decoded<'a> {
@@ -109,7 +109,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     fn spend(&mut self, bytes: usize) -> Result<(), Overflow> {
-        self.room = self.room.checked_sub(bytes).ok_or(Overflow)?;
+        self.remaining = self.remaining.checked_sub(bytes).ok_or(Overflow)?;
         Ok(())
     }
 
@@ -150,7 +150,7 @@ impl<'a> FrameWriter<'a> {
                 Field::Sample | Field::Exemplar | Field::Histogram | Field::Unknown => {}
             }
         }
-        header.label_bytes = self.settle(&mut header.labels, name_of_label)?;
+        header.label_bytes = self.finish_labels(&mut header.labels, name_of_label)?;
         header.name().map(drop).ok_or(Failure::Invalid(Flaw::NoName, "a series has no label __name__"))
     }
 
@@ -180,7 +180,7 @@ impl<'a> FrameWriter<'a> {
             (Protocol::One, Value::Bytes(label)) => match super::super::read_label(label) {
                 Ok((name, value)) => add_label(labels, name, value),
                 Err(WireError::Text) => Err(NOT_UTF8),
-                Err(fault) => Err(fault.into()),
+                Err(error) => Err(error.into()),
             },
             _ => Err(WireError::Type.into()),
         }
@@ -189,12 +189,12 @@ impl<'a> FrameWriter<'a> {
     fn symbol(&self, number: u64) -> Result<&'a str, Failure> {
         match usize::try_from(number).ok().and_then(|at| self.symbols.get(at)) {
             Some(text) => text.ok_or(NOT_UTF8),
-            None => Err(Failure::Invalid(Flaw::Label, "a label refers to a symbol that the request does not have")),
+            None => Err(Failure::Invalid(Flaw::Label, "a label refers to a symbol that is not in the request")),
         }
     }
 
-    /// Sorts the labels and returns their encoded size, which it takes from the capacity.
-    fn settle(&mut self, labels: &mut Labels<'a>, unpaired: Option<&str>) -> Result<usize, Failure> {
+    /// Sorts and validates the labels, and charges their encoded size to the capacity. Returns that size.
+    fn finish_labels(&mut self, labels: &mut Labels<'a>, unpaired: Option<&str>) -> Result<usize, Failure> {
         if unpaired.is_some() {
             return Err(Failure::Invalid(Flaw::Label, "the number of label references is odd"));
         }
@@ -249,7 +249,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     fn open_entry(&mut self, header: &Header<'_>) -> Result<OpenEntry, Overflow> {
-        // This is a key and the longest length.
+        // This covers a key and the longest possible length.
         self.spend(6)?;
         let body = &mut self.decoded.body;
         let entry = OpenEntry { at: body.len(), content_at: wire::open(body, 1) };
@@ -308,14 +308,14 @@ impl<'a> FrameWriter<'a> {
                 _ => {}
             }
         }
-        let mut encoded = Vec::with_capacity(self.settle(&mut labels, name_of_label)?);
+        let mut encoded = Vec::with_capacity(self.finish_labels(&mut labels, name_of_label)?);
         self.spend(FRAMING_BYTES)?;
         labels.iter().for_each(|(name, value)| put_label(&mut encoded, name, value));
         put_exemplar(&mut self.decoded.body, &encoded, at_ms, value);
         Ok(())
     }
 
-    /// Notes the name of a series, and in protocol 2 its metadata. Metadata that cannot be read is ignored.
+    /// Records the name of a series or, in protocol 2, its metadata. Malformed metadata is ignored.
     fn describe(&mut self, name: &'a str, metadata: &[u8], is_native: bool) -> Result<(), Overflow> {
         if self.protocol == Protocol::One {
             return if self.decoded.names.insert(name) { self.spend(NAME_BYTES) } else { Ok(()) };
@@ -340,7 +340,7 @@ impl<'a> FrameWriter<'a> {
         crate::series::read_family(metadata).map_or(Ok(()), |family| self.add_family(family))
     }
 
-    /// The first description of a family counts.
+    /// The first metadata entry of a family wins.
     fn add_family(&mut self, family: Family<'a>) -> Result<(), Overflow> {
         if !family.name.is_empty() && !self.decoded.families.contains_key(family.name) {
             self.spend(FAMILY_BYTES + FRAMING_BYTES + family.name.len() + family.help.len() + family.unit.len())?;
@@ -350,26 +350,26 @@ impl<'a> FrameWriter<'a> {
     }
 }
 
-/// Where an unfinished `prometheus.TimeSeries` and its content begin.
+/// The offsets of an unfinished `prometheus.TimeSeries` and of its content.
 struct OpenEntry {
     at: usize,
     content_at: usize,
 }
 
-const NOT_UTF8: Failure = Failure::Invalid(Flaw::Label, "a label is not UTF-8");
+const NOT_UTF8: Failure = Failure::Invalid(Flaw::Label, "a label is not valid UTF-8");
 
 fn content(value: Value<'_>) -> Result<&[u8], WireError> {
     if let Value::Bytes(content) = value { Ok(content) } else { Err(WireError::Type) }
 }
 
-/// A label with an empty value is no label, as in Prometheus.
+/// As in Prometheus, a label with an empty value is treated as absent.
 fn add_label<'a>(labels: &mut Labels<'a>, name: &'a str, value: &'a str) -> Result<(), Failure> {
     if value.is_empty() {
         Ok(())
     } else if name.is_empty() {
         Err(Failure::Invalid(Flaw::Label, "a label has no name"))
     } else if labels.len() >= SERIES_LABELS_MAX {
-        Err(Failure::Invalid(Flaw::LabelLimit, "there are more labels than a series may have"))
+        Err(Failure::Invalid(Flaw::LabelLimit, "a series has too many labels"))
     } else {
         labels.push((name, value));
         Ok(())

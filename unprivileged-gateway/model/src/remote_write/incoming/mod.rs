@@ -1,11 +1,11 @@
-//! Turns a received request of remote write 1.0 or 2.0 into the body of a frame of series ([`crate::series`]).
+//! Converts a received remote write 1.0 or 2.0 request to the body of a series frame ([`crate::series`]).
 //!
-//! Invariants: [`crate::series::parts`] can read whatever is written. Labels are sorted and none is empty, so a series
-//! has the same bytes in every frame. The order of the entries is kept. An invalid series, histogram or exemplar is
-//! skipped and counted, and costs nothing else.
+//! Invariants: [`crate::series::parts`] can read all output. Labels are sorted and never empty, so a series has the
+//! same bytes in every frame. The order of the entries is kept. An invalid series, histogram or exemplar is skipped and
+//! counted, and does not affect the rest.
 //!
-//! A request of 2.0 can grow a thousandfold when its symbols are written out, so the caller sets the capacity of the
-//! result. Skipped series use up the capacity too, which also bounds the work.
+//! A 2.0 request can grow a thousandfold when its symbols are expanded, so the caller sets the capacity of the result.
+//! Skipped series also use up capacity, which bounds the work.
 
 mod catalog;
 mod frame_writer;
@@ -19,19 +19,19 @@ use crate::wire::{Fields, Value, WireError};
 use frame_writer::FrameWriter;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Fields of `prometheus.WriteRequest`.
+/// The field numbers of `prometheus.WriteRequest`.
 const SERIES_V1: u32 = 1;
 const METADATA_V1: u32 = 3;
-/// Fields of `io.prometheus.write.v2.Request`.
+/// The field numbers of `io.prometheus.write.v2.Request`.
 const SYMBOL_V2: u32 = 4;
 const SERIES_V2: u32 = 5;
 
 /// The maximum size of one encoded histogram. It holds tens of thousands of buckets.
 const HISTOGRAM_BYTES_MAX: usize = 256 << 10;
-/// Two bytes of a label or bucket can take this many times as much memory while their series is checked.
+/// The factor by which labels and buckets can expand in memory while their series is validated.
 const SCRATCH_FACTOR: usize = 24;
 
-/// Why something in a request is skipped.
+/// The reason why an item of a request is skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flaw {
     Malformed,
@@ -44,7 +44,7 @@ pub enum Flaw {
 }
 
 impl Flaw {
-    /// The label `reason` under which it is counted.
+    /// Returns the value of the metric label `reason`.
     pub const fn reason(self) -> &'static str {
         match self {
             Flaw::Malformed => "malformed",
@@ -58,12 +58,12 @@ impl Flaw {
     }
 }
 
-/// What was skipped for one [`Flaw`].
+/// The items that were skipped because of one [`Flaw`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Skipped {
     /// The number of samples and histograms, or of exemplars for [`Flaw::Exemplar`].
     pub count: u32,
-    /// What is wrong with the first one, and the name of its metric.
+    /// The error of the first skipped item, with its metric name.
     pub first: String,
 }
 
@@ -94,44 +94,44 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Allocates nothing. Errors: the bytes are not a request of this protocol.
+    /// Checks the top-level fields without allocating. Fails if `body` is not a request of this protocol.
     pub fn open(protocol: Protocol, body: &'a [u8]) -> Result<Request<'a>, Malformed> {
         let mut request = Request { protocol, body, symbols: 0, largest_series: 0 };
         let (mut fields, mut has_own, mut has_other) = (Fields(body), false, false);
-        let wrong = |what, at| Malformed { part: "remote-write request", what, at };
+        let malformed = |what, at| Malformed { part: "remote-write request", what, at };
         loop {
             let at = body.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
-            let (number, value) = field.map_err(|fault| wrong(fault.text(), at))?;
-            let of = match number {
+            let (number, value) = field.map_err(|error| malformed(error.text(), at))?;
+            let field_protocol = match number {
                 SERIES_V1 | METADATA_V1 => Protocol::One,
                 SYMBOL_V2 | SERIES_V2 => Protocol::Two,
                 _ => continue,
             };
-            if of != protocol {
+            if field_protocol != protocol {
                 has_other = true;
                 continue;
             }
-            let Value::Bytes(content) = value else { return Err(wrong(WireError::Type.text(), at)) };
+            let Value::Bytes(content) = value else { return Err(malformed(WireError::Type.text(), at)) };
             has_own = true;
             match number {
                 SYMBOL_V2 => request.symbols += 1,
                 _ => request.largest_series = request.largest_series.max(content.len()),
             }
         }
-        // The two messages share no field, so one would pass for an empty request of the other.
+        // The two messages share no field, so one version would otherwise parse as an empty request of the other.
         match has_other && !has_own {
-            true => Err(wrong("it is of the other version of the protocol than its Content-Type names", 0)),
+            true => Err(malformed("the protocol version does not match the Content-Type", 0)),
             false => Ok(request),
         }
     }
 
-    /// The memory that [`Request::decode`] needs in addition to its capacity.
+    /// Returns the memory that [`Request::decode`] needs in addition to its capacity.
     pub fn scratch_bytes(&self) -> usize {
         self.symbols * size_of::<Option<&str>>() + self.largest_series.min(HISTOGRAM_BYTES_MAX) * SCRATCH_FACTOR
     }
 
-    /// A capacity that suffices for what ordinary senders write.
+    /// Returns a capacity that is sufficient for typical requests.
     pub fn usual_capacity(&self) -> usize {
         let growth = match self.protocol {
             Protocol::One => self.body.len() / 4,

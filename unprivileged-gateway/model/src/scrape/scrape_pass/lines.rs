@@ -1,4 +1,4 @@
-//! Text bodies, line by line: the predicted series is tried first, then the full parser.
+//! Processes text bodies line by line. The predicted series is tried first, and then the full parser.
 
 use super::ScrapePass;
 use crate::exposition::ParseError;
@@ -10,11 +10,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 impl ScrapePass<'_> {
     pub(super) fn text(&mut self, body: &[u8], strict: bool) -> Result<(), ScrapeError> {
-        let malformed = |fault: ParseError| ScrapeError { reason: "malformed", text: fault.in_text(body) };
+        let malformed = |error: ParseError| ScrapeError { reason: "malformed", text: error.in_text(body) };
         let mut lines = Lines::new(body, strict);
-        let mut about = FamilyMetadata::default();
+        let mut metadata = FamilyMetadata::default();
         loop {
-            let seed = self.memory.seed ^ bounds(lines.kind());
+            let seed = self.state.seed ^ type_seed(lines.kind());
             if let Some((length, key)) = self.predict_next()
                 && let Some(point) =
                     lines.read_known_series(length, |raw| xxh3_64_with_seed(raw, seed) == key).map_err(malformed)?
@@ -34,12 +34,12 @@ impl ScrapePass<'_> {
                         self.point(slot, point, &lines);
                     }
                 }
-                Some(Line::Help { family, help }) => about.of(family, self).help = unescaped(help, strict),
-                Some(Line::Type { family, kind }) => about.of(family, self).kind = kind,
-                Some(Line::Unit { family, unit }) => about.of(family, self).unit = unit,
+                Some(Line::Help { family, help }) => metadata.select(family, self).help = unescaped(help, strict),
+                Some(Line::Type { family, kind }) => metadata.select(family, self).kind = kind,
+                Some(Line::Unit { family, unit }) => metadata.select(family, self).unit = unit,
             }
         }
-        about.of("", self);
+        metadata.select("", self);
         Ok(())
     }
 
@@ -53,8 +53,8 @@ impl ScrapePass<'_> {
     }
 }
 
-/// Histograms and summaries change how a label is written, so the type is part of a series' hash.
-fn bounds(kind: Type) -> u64 {
+/// The type is part of a series' hash, because histograms and summaries normalise `le` and `quantile`.
+fn type_seed(kind: Type) -> u64 {
     match kind {
         Type::Histogram => 1,
         Type::Summary => 2,
@@ -62,7 +62,7 @@ fn bounds(kind: Type) -> u64 {
     }
 }
 
-/// The metadata of a family, until the next one is named.
+/// The metadata of the current family.
 #[derive(Default)]
 struct FamilyMetadata<'a> {
     family: &'a str,
@@ -72,8 +72,8 @@ struct FamilyMetadata<'a> {
 }
 
 impl<'a> FamilyMetadata<'a> {
-    /// The metadata of this family; writes that of the previous one.
-    fn of(&mut self, family: &'a str, pass: &mut ScrapePass<'_>) -> &mut FamilyMetadata<'a> {
+    /// Switches to this family, and writes the metadata of the previous one.
+    fn select(&mut self, family: &'a str, pass: &mut ScrapePass<'_>) -> &mut FamilyMetadata<'a> {
         if self.family != family {
             if !self.family.is_empty() {
                 pass.describe(self.family, self.kind, &self.help, self.unit);

@@ -1,8 +1,8 @@
-//! Puts the series of a classic histogram or a summary together again, and reads the buckets of native histograms.
+//! Reassembles classic histograms and summaries from their series, and reads the buckets of native histograms.
 
 use crate::series::{Buckets, Histogram};
 
-/// What a series is to its histogram or summary.
+/// The role of a series in its histogram or summary.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Role {
     Count,
@@ -16,13 +16,13 @@ pub(super) enum Role {
 pub(super) struct Distribution {
     pub(super) count: u64,
     pub(super) sum: Option<f64>,
-    /// The finite upper bounds in ascending order, and the count of each bucket, of which there is one more.
+    /// The finite upper bounds in ascending order. `counts` has one more element, for the last bucket.
     pub(super) bounds: Vec<f64>,
     pub(super) counts: Vec<u64>,
     pub(super) quantiles: Vec<(f64, f64)>,
 }
 
-/// Returns `None` for a value that no count can hold without a loss.
+/// Converts a value to a count, or returns `None` if the conversion would be lossy.
 fn whole(value: f64) -> Option<u64> {
     (value >= 0.0 && value.fract() == 0.0 && value < u64::MAX as f64).then_some(value as u64)
 }
@@ -44,7 +44,7 @@ impl Distribution {
         steps.is_sorted_by(|a, b| a.0 < b.0).then_some((totals, steps))
     }
 
-    /// Returns `None` if a histogram would not give the same series back, for example if its buckets do not add up.
+    /// Returns `None` if the series cannot be represented exactly, for example if the buckets do not add up.
     pub(super) fn histogram(parts: impl Iterator<Item = (Role, f64)>) -> Option<Distribution> {
         let (mut histogram, mut steps) = Distribution::totals(parts)?;
         if let Some((_, all)) = steps.pop_if(|(bound, _)| *bound == f64::INFINITY) {
@@ -79,7 +79,7 @@ impl Distribution {
     }
 }
 
-/// Returns the index and the count of each bucket that is not empty. OTLP has only whole counts, so others are rounded.
+/// Returns the index and count of each non-empty bucket. Float counts are rounded, because OTLP has only integers.
 pub(super) fn filled_buckets(buckets: &Buckets) -> impl Iterator<Item = (i64, u64)> {
     let runs = buckets.spans.iter().scan(0_i64, |end, span| {
         let first = *end + i64::from(span.offset);

@@ -12,7 +12,7 @@ use crate::translate::walk::{CUMULATIVE, EXPONENTIAL, GAUGE, HISTOGRAM, SUM, SUM
 use crate::wire::{self, FIXED64, put_bytes, put_varint};
 use crate::{attributes, ids};
 
-/// The scope of metrics that name none is the program that translates them.
+/// The scope name for series that have none.
 const OWN_SCOPE: &str = "bulkhead";
 /// The labels that identify a resource, and their attributes.
 const IDENTITY: [(&str, &str); 2] = [("job", "service.name"), ("instance", "service.instance.id")];
@@ -54,7 +54,7 @@ pub(super) fn request(
     (out, next)
 }
 
-/// Writes a `KeyValue` with a text as this field.
+/// Writes a string attribute as this field.
 fn put_attribute(out: &mut Vec<u8>, field: u8, name: &str, value: &str) {
     let key = out.len();
     attributes::put(out, name, value);
@@ -233,7 +233,7 @@ fn put_buckets(out: &mut Vec<u8>, field: u8, buckets: &Buckets) -> u64 {
     sum
 }
 
-/// An id that does not have OTLP's length stays an attribute.
+/// Writes an exemplar. A trace or span ID with an invalid length stays an attribute.
 fn put_exemplar(out: &mut Vec<u8>, field: u8, exemplar: &Exemplar<'_>) {
     let message = wire::open(out, field);
     put_time(out, 2, exemplar.at_ms);

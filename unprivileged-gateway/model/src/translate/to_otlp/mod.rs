@@ -1,9 +1,9 @@
-//! Series as OTLP metrics: `prometheus.WriteRequest` in, `ExportMetricsServiceRequest` out.
+//! Translates Prometheus series (`prometheus.WriteRequest`) to OTLP metrics (`ExportMetricsServiceRequest`).
 //!
-//! The mapping is that of OpenTelemetry's specification "Prometheus and OpenMetrics Compatibility". [`points`] groups
-//! the samples of a record into data points, [`encode`] writes those, and [`state`] supplies what a record does not say:
-//! start times, and the types of series that have ended. Where the specification drops a series that does not fit its
-//! family, it is sent as a metric of its own.
+//! The mapping follows OpenTelemetry's specification "Prometheus and OpenMetrics Compatibility". [`points`] groups the
+//! samples of a record into data points, and [`encode`] writes them. [`state`] supplies what a record lacks, namely
+//! start times and the types of series that have ended. A series that does not fit its family is sent as a separate
+//! metric, although the specification would drop it.
 //!
 //! As in the other direction, the output depends only on the records read so far, and the three rules for checkpoints
 //! in [`super`] apply.
@@ -26,13 +26,13 @@ use state::State;
 
 const CHECKPOINT: &checkpoint::Header = b"bhstart\x01";
 
-/// Where a record of series comes from.
+/// The origin of a record of series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// It holds whole families with their metadata.
+    /// The record holds complete families with their metadata.
     Scrape,
-    /// It holds any selection of series. The rest of a histogram and the `target_info` of a target may be in other
-    /// records, so each series is translated alone.
+    /// The record holds an arbitrary selection of series. The rest of a histogram and the `target_info` of a target may
+    /// be in other records, so each series is translated separately.
     RemoteWrite,
 }
 
@@ -54,7 +54,7 @@ pub struct SeriesTranslator(State);
 impl SeriesTranslator {
     /// Translates the points of a record from number `from` on, until the request has reached `max_bytes`.
     ///
-    /// Errors: the record is malformed, and nothing has changed.
+    /// Fails without changing the state if the record is malformed.
     pub fn round(
         &mut self,
         raw: &[u8],
@@ -73,19 +73,19 @@ impl SeriesTranslator {
         Ok(Round { request, unfit: if from == 0 { points.unfit } else { 0 }, next })
     }
 
-    /// Returns everything that later records depend on.
+    /// Serialises all state that later records depend on.
     pub fn checkpoint(&self) -> Vec<u8> {
         checkpoint::write(CHECKPOINT, Some(&self.0).filter(|state| !state.is_empty()))
     }
 
-    /// Takes the state of a checkpoint. Errors: it is damaged, or was written by another version.
+    /// Restores the state from a checkpoint. Fails if it is damaged or was written by another version.
     pub fn restore(&mut self, checkpoint: &[u8]) -> Result<(), Malformed> {
         self.0 = checkpoint::read(CHECKPOINT, checkpoint)?.unwrap_or_default();
         Ok(())
     }
 }
 
-/// Returns the number of samples that the points of a translated request stand for, which is the unit of the ledger.
+/// Returns the number of samples that the points of a translated request represent. The ledger counts samples.
 pub fn samples_in(request: &[u8]) -> u64 {
     let scopes = messages(request, 1).flat_map(|resource| messages(resource, 2));
     let samples_of = |metric| {

@@ -11,16 +11,16 @@ use crate::series::{Buckets, CUSTOM_BUCKETS, Exemplar, Histogram, NAME, Reset, S
 use std::collections::HashMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-/// The labels that begin with this describe the instrumentation scope.
+/// The prefix of the labels that describe the instrumentation scope.
 pub(super) const SCOPE_PREFIX: &str = "otel_scope_";
-/// OTLP lists the empty buckets between filled ones too. A histogram that spans more than this is made coarser.
+/// OTLP also lists the empty buckets between populated ones, so a wider histogram has its resolution reduced.
 const BUCKET_RANGE_MAX: i64 = 16_384;
-/// OTLP has unsigned nanoseconds, of which 0 means that there is no time.
+/// OTLP timestamps are unsigned nanoseconds, in which 0 means that the time is not set.
 const TIMES_MS: std::ops::RangeInclusive<i64> = 1..=(u64::MAX / 1_000_000) as i64;
 
-/// Hashes a name with the labels that `counts` selects.
-fn hash(name: &str, series: &Series<'_>, counts: impl Fn(&str) -> bool) -> u128 {
-    let labels = series.labels.iter().filter(|(label, _)| *label != NAME && counts(label));
+/// Hashes a name with the labels that `include` selects.
+fn hash(name: &str, series: &Series<'_>, include: impl Fn(&str) -> bool) -> u128 {
+    let labels = series.labels.iter().filter(|(label, _)| *label != NAME && include(label));
     let pairs = labels.copied().chain([(NAME, name)]);
     pairs
         .map(|(label, value)| xxh3_128_with_seed(value.as_bytes(), xxh3_64(label.as_bytes())))
@@ -34,9 +34,9 @@ pub(super) enum PointValue {
 }
 
 pub(super) struct Point<'a> {
-    /// The numbers of its resource, scope and metric, which count up in the order of their first point.
+    /// The indices of the point's resource, scope and metric, which are numbered in the order of their first point.
     pub(super) place: [usize; 3],
-    /// One of its series, which has its labels.
+    /// One of the point's series, which provides its labels.
     pub(super) series: &'a Series<'a>,
     /// Identifies the metric and the attributes. It is 0 for a gauge, which has no start time.
     pub(super) key: u128,
@@ -45,7 +45,7 @@ pub(super) struct Point<'a> {
     pub(super) start_ms: Option<i64>,
     pub(super) has_ended: bool,
     pub(super) value: PointValue,
-    /// The bound of a bucket or quantile that is sent alone. It is written as receivers write those of whole points.
+    /// The bound of a bucket or quantile that is sent separately. It is formatted as receivers format complete points.
     pub(super) step: Option<(&'static str, f64)>,
     pub(super) exemplars: Vec<&'a Exemplar<'a>>,
 }
@@ -59,7 +59,7 @@ struct Member<'a> {
 
 pub(super) struct Points<'a> {
     pub(super) points: Vec<Point<'a>>,
-    /// The metrics by their number.
+    /// The metrics, by index.
     pub(super) metrics: Vec<Metric<'a>>,
     /// The `target_info` of each resource that has one, by the resource's number.
     pub(super) infos: HashMap<usize, &'a Series<'a>>,
@@ -144,7 +144,7 @@ impl<'a> Points<'a> {
         Some(point)
     }
 
-    /// Adds the samples of a histogram or summary as one point, or as one each if they do not fit together.
+    /// Adds the samples of a histogram or summary as one point, or as separate points if they are inconsistent.
     fn add_group(&mut self, metric: Metric<'a>, members: &[Member<'a>]) {
         let Some(first) = members.first() else { return };
         let (at_ms, first_value) = first.series.samples[first.sample];
@@ -186,7 +186,7 @@ impl<'a> Points<'a> {
         }
     }
 
-    /// Makes the first `target_info` of each resource its attributes, one that has ended only if there is no other.
+    /// Uses the first `target_info` of each resource as its attributes. A stale one is only used if there is no other.
     fn add_infos(&mut self, mut infos: Vec<&'a Series<'a>>) {
         infos.sort_by_key(|info| has_ended(info));
         // A resource without points would not be sent.
@@ -215,7 +215,7 @@ impl<'a> Points<'a> {
         }
     }
 
-    /// Remote write 1 sends exemplars in entries of their own. They go to the last point of their series.
+    /// Attaches exemplars to the last point of their series. Remote write 1.0 sends them in separate entries.
     fn add_lone_exemplars(&mut self) {
         let mut lone = HashMap::<_, Vec<_>>::new();
         let is_lone = |series: &&Series<'_>| series.samples.is_empty() && series.histograms.is_empty();

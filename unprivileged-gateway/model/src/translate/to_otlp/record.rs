@@ -39,7 +39,7 @@ pub(super) struct Metric<'a> {
 
 pub(super) struct Record<'a> {
     pub(super) origin: Origin,
-    /// The job of the last series, which in a scrape is one that reports on the target.
+    /// The job of the last series. In a scrape, that is a report series, which has the target's labels.
     pub(super) job: &'a str,
     pub(super) families: BTreeMap<&'a str, Family<'a>>,
     pub(super) series: Vec<Series<'a>>,
@@ -80,7 +80,7 @@ pub(super) struct Metadata<'a> {
 }
 
 impl<'a> Metadata<'a> {
-    /// Finds the family that is called `name`. That of a series that has ended need not be in the record.
+    /// Finds the family with this name. For a stale series it also searches the families of earlier records.
     pub(super) fn family(self, name: &'a str, series: &Series<'_>) -> Option<Family<'a>> {
         let may_be_missing = self.record.origin == Origin::Scrape && has_ended(series);
         let known = || may_be_missing.then(|| self.known.get(self.record, name)).flatten();
@@ -109,7 +109,7 @@ impl<'a> Metadata<'a> {
         Some((Metric { name, form, family: Some(family) }, role))
     }
 
-    /// Returns the metric of a series that is translated alone.
+    /// Returns the metric of a series that is translated separately.
     pub(super) fn metric_of(self, series: &Series<'a>) -> Metric<'a> {
         let name = series.name();
         // OpenMetrics names the families of counters and infos without their suffix.

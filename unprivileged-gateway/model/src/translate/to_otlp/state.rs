@@ -1,4 +1,4 @@
-//! What the translation to OTLP remembers between records.
+//! The state that the translation to OTLP keeps between records.
 
 use super::Origin;
 use super::record::Record;
@@ -45,17 +45,17 @@ impl StartTimes {
         self.0.at(received_ms);
     }
 
-    /// Returns the start time of a point whose `value` falls only with a reset, or is `None` at the end of its series.
+    /// Returns the start time of a point. `value` decreases only at a reset, and is `None` for a staleness marker.
     ///
-    /// The first point starts at its own time, which in OTLP means that the start is unknown and the value is no
-    /// increase. After a reset the series starts just after its last sample. A series that has ended is remembered,
-    /// because a failed scrape ends all series, and they continue with the next one.
+    /// The first point starts at its own time, which in OTLP means that the start is unknown. After a reset, the series
+    /// starts just after its last sample. A stale series is remembered, because a failed scrape marks all series as
+    /// stale and the next scrape continues them.
     pub(super) fn start_ms(&mut self, key: Key, at_ms: i64, value: Option<f64>) -> i64 {
         // A start after the point's time is from before the clock was set back.
         let known = self.0.take(key).filter(|known| known.start_ms <= at_ms);
         let now = match (known, value) {
             (None, _) => Counting { start_ms: at_ms, last_ms: at_ms, value: value.unwrap_or(0.0) },
-            // An older sample says nothing about a reset.
+            // An older sample does not indicate a reset.
             (Some(known), _) if at_ms <= known.last_ms => known,
             (Some(known), None) => Counting { last_ms: at_ms, ..known },
             (Some(known), Some(value)) => {
@@ -80,8 +80,8 @@ impl Weight for KnownFamily {
     }
 }
 
-/// The types and units of each job's families. A failed scrape has stale markers and no metadata, and a marker ends a
-/// metric only if it has the metric's type.
+/// The types and units of each job's families. A failed scrape has staleness markers but no metadata, and a marker only
+/// ends a metric if it has the metric's type.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct KnownFamilies(TwoGenerationMap<KnownFamily>);
 
