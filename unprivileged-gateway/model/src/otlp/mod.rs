@@ -136,7 +136,7 @@ impl Walk {
                 }
             }
             (FieldType::Unknown, _) => wire::on_copy(b, |b| wire::skip(b, number, wire, levels))?,
-            _ => return Err(WireError::FieldType),
+            _ => return Err(WireError::Type),
         }
         Ok((number, items))
     }
@@ -462,7 +462,7 @@ fn merged(bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<Ve
             continue;
         };
         if wire != LEN {
-            return Err(WireError::FieldType);
+            return Err(WireError::Type);
         }
         let content = match shape.singular >> number & 1 {
             0 => merged(content, inner, levels)?,

@@ -152,7 +152,7 @@ pub fn put_field(out: &mut Vec<u8>, number: u32, value: Value<'_>) {
 pub fn occurrences(message: &[u8], number: u32) -> impl Iterator<Item = Result<&[u8], WireError>> + Clone {
     Fields(message).filter_map(move |field| match field {
         Ok((found, Value::Bytes(content))) if found == number => Some(Ok(content)),
-        Ok((found, _)) if found == number => Some(Err(WireError::FieldType)),
+        Ok((found, _)) if found == number => Some(Err(WireError::Type)),
         Ok(_) => None,
         Err(error) => Some(Err(error)),
     })

@@ -331,7 +331,7 @@ impl AppendAttempt<'_> {
     }
 
     fn names_of(&self, file: &LogFile) -> FileMetadata {
-        file.pod.as_ref().map(|pod| self.names.chunk_context(pod)).unwrap_or_default()
+        file.pod.as_ref().map(|pod| self.names.known(pod)).unwrap_or_default()
     }
 
     /// A file without stored bytes needs no end marker.
