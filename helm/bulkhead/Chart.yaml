@@ -2,8 +2,8 @@ apiVersion: v2
 name: bulkhead
 description: Telemetry that is on a disk before it is answered. A gateway for the cluster, a collector for each node.
 type: application
-version: 0.1.0
-appVersion: "0.1.0"
+version: 0.3.0
+appVersion: "0.3.0"
 kubeVersion: ">=1.30.0-0"
 keywords: [ logs, metrics, traces, profiles, opentelemetry ]
 annotations:
